@@ -14,6 +14,7 @@ use andante_campaign::{
 use andante_cluster::{ShardId, host::Leadership};
 use andante_server::{
     actor::Role,
+    feature::HOLDERS,
     peer::v1::{ScoreRequest, router_service_client::RouterServiceClient},
     router::ListFilter,
     settings::Settings,
@@ -31,6 +32,12 @@ use tonic_types::StatusExt as _;
 mod support;
 
 const SHARDS: u32 = 6;
+
+/// A cluster of nodes that ask the leaders of shards for offers, as those of feature level 2 do: while it is upgraded, new
+/// programs do so, too.
+async fn older(settings: Settings) -> Trio {
+    Trio::of_level(HOLDERS - 1, SHARDS, Settings { tick_ms: 20, ..settings }).await
+}
 
 /// Names of campaigns, at least one per shard.
 fn names(trio: &Trio) -> Vec<String> {
@@ -96,7 +103,7 @@ async fn every_node_scores_settles_writes_and_reads_what_the_others_lead() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
-    let trio = Trio::start(SHARDS).await;
+    let trio = older(Settings::default()).await;
     let names = names(&trio);
     create(&trio, &names).await;
     let victim = trio.leader(&names[0]).expect("it has a leader");
@@ -201,7 +208,7 @@ fn missing(reply: &ScoreResponse, reason: MissingReason) -> BTreeSet<u32> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named() {
-    let trio = Trio::start(SHARDS).await;
+    let trio = older(Settings::default()).await;
     let names = names(&trio);
     create(&trio, &names).await;
     trio.until("each shard has a leader for good", |trio| {
@@ -252,8 +259,7 @@ async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_counts_them() {
     // With this deadline a busy machine alone causes no refusal.
-    let settings = Settings { tick_ms: 20, max_scores_in_flight: 1, score_deadline_ms: 60_000, ..Settings::default() };
-    let trio = Trio::with(SHARDS, settings).await;
+    let trio = older(Settings { max_scores_in_flight: 1, score_deadline_ms: 60_000, ..Settings::default() }).await;
     let names = names(&trio);
     create(&trio, &names).await;
     let (name, slow) = steady(&trio, &names).await;
@@ -290,7 +296,7 @@ async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_cou
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
-    let trio = Trio::start(SHARDS).await;
+    let trio = older(Settings::default()).await;
     let names = names(&trio);
     create(&trio, &names).await;
     let (name, from) = steady(&trio, &names).await;

@@ -28,6 +28,13 @@ fn budgets_of_all_sizes_last_the_day_and_equals_get_equal_shares() {
 }
 
 #[test]
+fn five_nodes_use_the_budgets_as_well_as_one() {
+    let [one, five] = [1, 5].map(|nodes| market(Options { nodes, ..Options::default() }));
+    holds(&five);
+    assert!(five.utilisation[2] >= 0.995 * one.utilisation[2], "{:?} {:?}", five.sizes, one.sizes);
+}
+
+#[test]
 fn the_first_campaigns_of_a_cluster_do_nearly_as_well() {
     holds(&market(Options { known_week: KnownWeek::Typical, ..Options::default() }));
 }

@@ -168,12 +168,12 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
         let leaders = cluster.leaders();
         (leaders.iter().collect::<BTreeSet<_>>().len() == NODES).then_some(leaders)
     });
-    // The first node is asked; the others have the campaigns.
+    // The first node is asked. Shortly before the end of a flight only the campaigns' owners, the others, hand out tokens.
     let campaigns = [1, 2].map(|node| campaign_at(&leaders, node));
     for name in &campaigns {
-        let money = ["--budget-micros", "1000000000", "--price-micros", "1000"];
-        let create = ["campaign", "create", name, "--owner", "o", "--track", name, "--end", "+1h"];
-        cluster.command(0, &[&create[..], &money].concat());
+        let limits = ["--budget-micros", "1000000000", "--price-micros", "1000"];
+        let create = ["campaign", "create", name, "--owner", "o", "--track", name, "--end", "+1m"];
+        cluster.command(0, &[&create[..], &limits].concat());
     }
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -197,8 +197,8 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
         (reply.placements.len() == 2).then_some((trace, reply.placements))
     });
 
-    // Offers and tokens of two nodes.
-    let tree = collector.tree(&trace, 4);
+    // Tokens of two nodes.
+    let tree = collector.tree(&trace, 2);
     assert_eq!(tree.nodes().len(), NODES, "{tree:#?}");
     assert_eq!(tree.root["name"], "andante.v1.ScoreService/Score");
     assert_eq!(tree.root["state"], "vendor=1");
@@ -206,7 +206,7 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
     assert_eq!(tree.root["attributes"]["rpc.response.status_code"], "OK");
     assert_eq!(tree.root["resource"]["service.name"], "andante");
     let names: BTreeSet<&str> = tree.calls.iter().filter_map(|(call, _)| call["name"].as_str()).collect();
-    assert_eq!(names, ["andante.peer.v1.RouterService/Score", "andante.peer.v1.RouterService/Take"].into());
+    assert_eq!(names, ["andante.peer.v1.RouterService/Take"].into());
     assert!(tree.calls.iter().all(|(call, answer)| call["name"] == answer["name"]), "{tree:#?}");
 
     let events = placements.into_iter().map(|placement| v1::OutcomeEvent {

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 /// Every situation, by name, with what it means.
 pub const ALL: &[(&str, &str)] = &[
     ("leader-changed-with-open-allowances", "a shard got another leader while allowances were open"),
+    ("handed-out-beside-the-owner", "a node handed out tokens of a campaign whose owner was on another node"),
     ("snapshot-installed-after-purge", "a follower got a snapshot because the log it missed was purged"),
     ("crash-during-snapshot", "a machine stopped right after a snapshot was written, or while one was being installed"),
     ("retry-met-open-bitmap", "a token reported again was answered by the bitmap of an open allowance"),

@@ -11,6 +11,11 @@ pub trait Blocking: Send + Sync + 'static {
 
     /// Runs a short blocking task.
     fn run(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Runs a blocking task that may take longer: others get the processors first.
+    fn run_in_background(&self, work: Box<dyn FnOnce() + Send>) {
+        self.run(work);
+    }
 }
 
 impl dyn Blocking {
@@ -20,7 +25,18 @@ impl dyn Blocking {
         self.run(Box::new(move || drop(tx.send(work()))));
         rx.await.ok()
     }
+
+    /// The same in the background: see [`Blocking::run_in_background`].
+    pub async fn call_in_background<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let (tx, rx) = oneshot::channel();
+        self.run_in_background(Box::new(move || drop(tx.send(work()))));
+        rx.await.ok()
+    }
 }
+
+/// Share of a processor that work in the background gets where others want all of it: about a quarter.
+#[cfg(target_os = "linux")]
+const BACKGROUND_NICENESS: i32 = 5;
 
 /// OS threads and tokio's blocking pool.
 #[derive(Debug, Default)]
@@ -33,5 +49,18 @@ impl Blocking for OsThreads {
 
     fn run(&self, work: Box<dyn FnOnce() + Send>) {
         drop(tokio::task::spawn_blocking(work));
+    }
+
+    /// On a thread of its own, because a thread can't raise its priority again.
+    fn run_in_background(&self, work: Box<dyn FnOnce() + Send>) {
+        let thread = thread::Builder::new().name("background".to_owned()).spawn(move || {
+            // Elsewhere it would concern the whole process.
+            #[cfg(target_os = "linux")]
+            let _unchanged = rustix::process::setpriority_process(None, BACKGROUND_NICENESS);
+            work();
+        });
+        if let Err(error) = thread {
+            tracing::error!(%error, "a thread for work in the background can't be started");
+        }
     }
 }

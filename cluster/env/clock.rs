@@ -1,6 +1,8 @@
 //! Time.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// The only source of time. Waiting is done with `tokio::time`.
 pub trait Clock: Send + Sync + 'static {
@@ -8,17 +10,28 @@ pub trait Clock: Send + Sync + 'static {
     fn now_ms(&self) -> u64;
     /// Microseconds since a fixed moment of this process. Never decreases.
     fn monotonic_micros(&self) -> u64;
+    /// CPU time that this process has used, microseconds; 0: not known.
+    fn cpu_micros(&self) -> u64 {
+        0
+    }
 }
+
+/// Goes on while the machine is suspended, as the wall clock does: after a laptop's sleep or a pause of a virtual machine
+/// the two must agree, or the wall clock would count as wrong. `Instant` stands still on Linux.
+#[cfg(target_os = "linux")]
+const STEADY: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const STEADY: ClockId = ClockId::Monotonic;
 
 /// The machine's clock.
 #[derive(Debug)]
 pub struct SystemClock {
-    start: Instant,
+    start_micros: u64,
 }
 
 impl Default for SystemClock {
     fn default() -> Self {
-        Self { start: Instant::now() }
+        Self { start_micros: micros(STEADY) }
     }
 }
 
@@ -29,6 +42,15 @@ impl Clock for SystemClock {
     }
 
     fn monotonic_micros(&self) -> u64 {
-        self.start.elapsed().as_micros() as u64
+        micros(STEADY) - self.start_micros
     }
+
+    fn cpu_micros(&self) -> u64 {
+        micros(ClockId::ProcessCPUTime)
+    }
+}
+
+fn micros(clock: ClockId) -> u64 {
+    let now = clock_gettime(clock);
+    now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
 }

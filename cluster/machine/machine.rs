@@ -24,6 +24,12 @@ pub trait Machine: Send + 'static {
     /// together with the index applied last they form one atomic batch of the state store.
     fn take_changes(&mut self) -> Vec<RecordChange>;
 
+    /// The same, but encoded later, on another thread, while `apply` continues: for machines with many records.
+    fn cut_changes(&mut self) -> Box<dyn FnOnce() -> Vec<RecordChange> + Send + Sync> {
+        let changes = self.take_changes();
+        Box::new(|| changes)
+    }
+
     /// All current records, in key order. The iterator is consumed on another thread while `apply` continues, so it
     /// holds a cheap copy (shared, copy-on-write) of the state.
     fn snapshot(&self) -> Box<dyn Iterator<Item = Record> + Send>;

@@ -298,7 +298,7 @@ impl Machine for Restoring {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_installation_does_not_delay_those_who_ask_for_the_position() {
+async fn an_installation_delays_neither_other_groups_nor_those_who_ask_for_the_position() {
     let (from, to) = (MemoryStores::default(), MemoryStores::default());
     let (from, to) = (Storage::in_memory(&from, None), Storage::in_memory(&to, None));
     append_and_apply(&from, 0..5).await;
@@ -315,6 +315,8 @@ async fn an_installation_does_not_delay_those_who_ask_for_the_position() {
     std::thread::spawn(move || answer.send(here.applied().last));
     let position = asked.recv_timeout(Duration::from_secs(10)).expect("answered meanwhile");
     assert_eq!(position, None);
+    let flushed = tokio::time::timeout(Duration::from_secs(10), to.stores.flusher.flush()).await;
+    flushed.expect("records are flushed meanwhile").expect("flushes");
     release.send(()).expect("waits");
     installed.await.expect("runs").expect("installs");
     assert_eq!(replica.applied().last.map(|id| id.index), Some(4));

@@ -57,3 +57,18 @@ async fn entries_are_counted_until_their_records_are_durable() {
     }
     until("all are durable", || host.unsaved_entries() == 0 && host.saving_for().is_zero()).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_of_few_large_entries_is_purged() {
+    let (dir, stores) = (tempfile::tempdir().expect("dir"), MemoryStores::default());
+    let host = try_start(stores, HostConfig { snapshot_every: 50_000, ..config(dir.path()) }).await.expect("starts");
+    let large = bytes::Bytes::from(vec![0; 4 << 20]);
+    for _ in 0..2 {
+        let before = host.status(S0).snapshot;
+        for _ in 0..16 {
+            propose(&host, S0, large.clone()).await.expect("applied");
+        }
+        until("there is a new snapshot", || host.status(S0).snapshot > before).await;
+        until("the log before the older one is gone", || host.status(S0).purged == before).await;
+    }
+}

@@ -56,7 +56,6 @@ const BANS: &[Ban] = &[
 
 /// Exceptions, with the reason.
 const ALLOWED: &[(&str, &str, &str)] = &[
-    ("cluster/env/", "monotonic time", "the seam"),
     ("cluster/env/", "wall clock", "the seam"),
     ("cluster/env/", "threads", "the seam"),
     ("cluster/env/", "sockets", "the seam"),
@@ -68,6 +67,8 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ),
     ("src/cli/", "threads", "the command line is not a node"),
     ("src/tools/backup/", "threads", "a client"),
+    ("src/tools/bench/", "threads", "a client"),
+    ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/demo/", "threads", "a client"),
     ("src/tools/demo/", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/replay/", "threads", "a client"),

@@ -75,6 +75,11 @@ impl Losses {
         Self(counts)
     }
 
+    /// Adds others.
+    pub fn add(&mut self, others: &Losses) {
+        self.0.iter_mut().zip(others.0).for_each(|(count, more)| *count += more);
+    }
+
     /// Opportunities that pacing accepted, and that rivals or guardrails took.
     pub fn contests(&self) -> u64 {
         use LostReason::{FrequencyCap, NoSlot, PromotedShare, SharedTrack};

@@ -15,6 +15,27 @@ pub struct Ledger {
     open: u64,
 }
 
+/// The money of many ledgers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Billed.
+    pub settled_micros: u128,
+    /// Set aside.
+    pub open_micros: u128,
+}
+
+impl Totals {
+    pub(crate) fn add(&mut self, ledger: Ledger) {
+        self.settled_micros += u128::from(ledger.settled);
+        self.open_micros += u128::from(ledger.open);
+    }
+
+    pub(crate) fn remove(&mut self, ledger: Ledger) {
+        self.settled_micros -= u128::from(ledger.settled);
+        self.open_micros -= u128::from(ledger.open);
+    }
+}
+
 impl Ledger {
     /// Nothing billed, nothing set aside.
     ///

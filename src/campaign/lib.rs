@@ -8,7 +8,7 @@
 //!   [`spec`] checks settings against [`limits`]; [`token`]s prove what was handed out; a repeated [`request`] is
 //!   recognised, and a change can expect a [`version`]; digests compare the campaigns of a [`backup`].
 //! - Delivery: [`score`] with the learned [`quality`], [`merge`] within the [`guardrails`], [`pacing`] over the
-//!   expected [`traffic`]; [`explain`] names why placements are lost. [`key_hash`] is for maps by campaign.
+//!   expected [`traffic`], [`sharing`] the money among nodes; [`explain`] names why placements are lost. [`key_hash`] is for maps by campaign.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 
 pub mod allowance;
@@ -23,11 +23,13 @@ pub mod ledger;
 pub mod limits;
 pub mod markets;
 pub mod merge;
+pub mod pace;
 pub mod pacing;
 pub mod quality;
 pub mod relevance;
 pub mod request;
 pub mod score;
+pub mod sharing;
 pub mod spec;
 pub mod token;
 pub mod traffic;

@@ -101,7 +101,7 @@ mod tests {
     /// The hour UTC of Monday at which the nights of some markets are quietest.
     fn quietest(markets: &[&str]) -> usize {
         let shape = typical_shape(markets);
-        (0..24).min_by(|a, b| shape.weights()[*a].total_cmp(&shape.weights()[*b])).expect("a day has hours")
+        (0..24).min_by(|a, b| shape.weight(*a).total_cmp(&shape.weight(*b))).expect("a day has hours")
     }
 
     #[test]

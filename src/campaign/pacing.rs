@@ -157,6 +157,25 @@ pub struct StepInput {
     pub holds: Holds,
 }
 
+impl StepInput {
+    /// Adds what another node saw in the same time. Sums of money, and what is known only in total, stay as they are.
+    pub fn add(&mut self, other: &StepInput) {
+        // Of the samples each keeps a part as large as its part of the opportunities.
+        let known = |opportunities: u64| opportunities.min(SAMPLES as u64) as usize;
+        let (mine, theirs) = (self.opportunities, other.opportunities);
+        let samples = known(mine + theirs);
+        let kept = (samples as u64 * mine).checked_div(mine + theirs).unwrap_or(0) as usize;
+        let kept = kept.max(samples - known(theirs)).min(known(mine));
+        self.ratios[kept..samples].copy_from_slice(&other.ratios[..samples - kept]);
+        self.opportunities += theirs;
+        self.value_sum += other.value_sum;
+        self.price_sum_micros += other.price_sum_micros;
+        self.takes += other.takes;
+        self.taken_micros += other.taken_micros;
+        self.lost.add(&other.lost);
+    }
+}
+
 /// Money of the tokens that were handed out from allowances that are still open.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Holds {
@@ -233,7 +252,7 @@ pub struct Pacer {
     traffic: Traffic,
     /// Money of takes over time, remembered for as long as it is set aside.
     flow: Ratio,
-    /// Times between steps with opportunities, and their logarithms: one night is no reason to expect the next one.
+    /// Times between opportunities, by step, and their logarithms: one night is no reason to expect the next one.
     gaps: Ratio,
     losses: RecentLosses,
     /// When there were opportunities last; 0: never.
@@ -317,8 +336,8 @@ impl Pacer {
         self.ratios.observe(&input.ratios[..known], count, input.price_sum_micros / count);
         self.contests.observe(input.takes, input.lost.contests());
         if self.last_seen_ms > 0 {
-            let gap_ms = input.now_ms.saturating_sub(self.last_seen_ms).max(1) as f64;
-            self.gaps.add((-1.0 / GAPS_MEMORY).exp(), 1.0, gap_ms.ln());
+            let gap_ms = input.now_ms.saturating_sub(self.last_seen_ms) as f64 / count;
+            self.gaps.add((-1.0 / GAPS_MEMORY).exp(), 1.0, gap_ms.max(1.0).ln());
         }
         self.last_seen_ms = input.now_ms;
     }
@@ -441,14 +460,15 @@ impl Pacer {
         (self.left_micros() * part / token_micros).ceil() as u64
     }
 
-    /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities.
+    /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities that
+    /// it wins.
     pub fn mean_ms_between_takes(&self) -> f64 {
         let now_ms = self.last.now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
         let remaining_ms = (self.settings.end_ms - now_ms) as f64;
         let token_micros = self.settings.price_micros.max(1) as f64 * self.share.mean();
         let takes = self.left_micros() / token_micros;
         let planned_ms = if takes > 0.0 { (remaining_ms / takes).min(remaining_ms) } else { remaining_ms };
-        planned_ms.max(self.usual_ms_between_opportunities().unwrap_or(0.0))
+        planned_ms.max(self.usual_ms_between_opportunities().unwrap_or(0.0) / self.contests.share())
     }
 
     /// Usual time between two steps with opportunities, milliseconds; `None` before the second one.
@@ -496,6 +516,11 @@ impl Pacer {
     /// State for the campaign's next owner.
     pub fn checkpoint(&self) -> Control {
         Control { mu: self.mu, estimates: estimates::encode(self), learned: None }
+    }
+
+    /// A checkpoint as programs of feature level 2 understand it.
+    pub fn spell_out(control: Control) -> Control {
+        Control { estimates: estimates::spell_out(&control.estimates), ..control }
     }
 
     /// Continues from a checkpoint. Estimates that can't be read are learned anew.

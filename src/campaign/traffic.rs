@@ -53,8 +53,7 @@ const SHAPE_MEMORY_MS: f64 = 8.0 * HOURS as f64 * HOUR_MS as f64;
 /// Traffic of each hour of a week relative to the mean hour.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Shape {
-    weights: [f64; HOURS],
-    /// Sum of weights before each hour, in milliseconds of an average hour.
+    /// What comes before each hour, and in the whole week, in milliseconds of an average hour.
     before: [f64; HOURS + 1],
 }
 
@@ -78,12 +77,17 @@ impl Shape {
         for hour in 0..HOURS {
             before[hour + 1] = before[hour] + scaled[hour] * HOUR_MS as f64;
         }
-        Shape { weights: scaled, before }
+        Shape { before }
     }
 
     /// Traffic of each hour, mean 1.
-    pub fn weights(&self) -> &[f64; HOURS] {
-        &self.weights
+    pub fn weights(&self) -> [f64; HOURS] {
+        std::array::from_fn(|hour| self.weight(hour))
+    }
+
+    /// Traffic of one hour of the week.
+    pub fn weight(&self, hour: usize) -> f64 {
+        (self.before[hour + 1] - self.before[hour]) / HOUR_MS as f64
     }
 
     /// Traffic between two moments in milliseconds of an average hour; 0 if `until_ms` is not later.
@@ -95,7 +99,8 @@ impl Shape {
         let hours = at_ms / HOUR_MS + EPOCH_HOUR;
         let weeks = hours / HOURS as u64;
         let hour = (hours % HOURS as u64) as usize;
-        weeks as f64 * self.before[HOURS] + self.before[hour] + self.weights[hour] * (at_ms % HOUR_MS) as f64
+        let part = (at_ms % HOUR_MS) as f64 / HOUR_MS as f64;
+        weeks as f64 * self.before[HOURS] + self.before[hour] + (self.before[hour + 1] - self.before[hour]) * part
     }
 }
 
@@ -104,18 +109,26 @@ pub fn hour_of_week(at_ms: u64) -> usize {
     ((at_ms / HOUR_MS + EPOCH_HOUR) % HOURS as u64) as usize
 }
 
+/// What was seen in the hours of one day of the week.
+#[derive(Clone, Debug, Default)]
+struct Day {
+    /// Opportunities (decayed).
+    seen: [f64; 24],
+    /// Time observed (decayed alike).
+    exposure_ms: [f64; 24],
+}
+
 /// What is learned about a campaign's traffic.
 #[derive(Clone, Debug)]
 pub struct Traffic {
     prior: Arc<Shape>,
-    shape: Shape,
+    /// The prior until the first hour is over.
+    shape: Arc<Shape>,
     window_ms: f64,
     /// Decayed count of opportunities, and the mass of the time in which they came.
     level: Ratio,
-    /// Opportunities per hour of the week (decayed).
-    seen: [f64; HOURS],
-    /// Time observed per hour of the week (decayed alike).
-    exposure_ms: [f64; HOURS],
+    /// By day of the week; most campaigns have seen a few of them.
+    days: [Option<Box<Day>>; 7],
     last_ms: Option<u64>,
 }
 
@@ -145,12 +158,11 @@ impl Traffic {
     /// Without observations. `level` is a forecast of the opportunities per millisecond of an average hour.
     pub fn new(prior: Arc<Shape>, flight_ms: u64, level: Option<f64>) -> Self {
         let mut traffic = Traffic {
-            shape: Shape::clone(&prior),
+            shape: prior.clone(),
             prior,
             window_ms: window_ms(flight_ms),
             level: Ratio::default(),
-            seen: [0.0; HOURS],
-            exposure_ms: [0.0; HOURS],
+            days: Default::default(),
             last_ms: None,
         };
         if let Some(level) = level.filter(|l| l.is_finite() && *l > 0.0) {
@@ -167,24 +179,25 @@ impl Traffic {
         if count.is_finite() && mass.is_finite() && count >= 0.0 && mass >= 0.0 {
             traffic.level = parts.level;
         }
-        let load = |to: &mut [f64; HOURS], from: &[f32]| {
-            if from.len() == HOURS && from.iter().all(|v| v.is_finite() && *v >= 0.0) {
-                to.iter_mut().zip(from).for_each(|(to, from)| *to = f64::from(*from));
-            }
+        let is_sound = |hour: &SeenHour| {
+            (hour.hour as usize) < HOURS && [hour.seen, hour.exposure_ms].iter().all(|v| v.is_finite() && *v >= 0.0)
         };
-        load(&mut traffic.seen, &parts.seen);
-        load(&mut traffic.exposure_ms, &parts.exposure_ms);
+        if parts.hours.iter().all(is_sound) {
+            for SeenHour { hour, seen, exposure_ms } in &parts.hours {
+                traffic.add(*hour as usize, f64::from(*seen), f64::from(*exposure_ms));
+            }
+        }
         traffic.learn_shape();
         traffic
     }
 
     /// What the campaign's next owner needs.
     pub fn parts(&self) -> Parts {
-        Parts {
-            level: self.level,
-            seen: self.seen.iter().map(|v| *v as f32).collect(),
-            exposure_ms: self.exposure_ms.iter().map(|v| *v as f32).collect(),
-        }
+        let (seen, exposure_ms) = self.hours();
+        let hours = (0..HOURS).filter(|hour| exposure_ms[*hour] > 0.0);
+        let seen_hour =
+            |hour| SeenHour { hour: hour as u8, seen: seen[hour] as f32, exposure_ms: exposure_ms[hour] as f32 };
+        Parts { level: self.level, hours: hours.map(seen_hour).collect() }
     }
 
     /// The flight's length changed.
@@ -218,7 +231,9 @@ impl Traffic {
         if hour_of_week(last_ms) != hour_of_week(now_ms) {
             self.learn_shape();
             let keep = (-elapsed_ms.max(HOUR_MS as f64) / SHAPE_MEMORY_MS).exp();
-            self.seen.iter_mut().chain(&mut self.exposure_ms).for_each(|v| *v *= keep);
+            for day in self.days.iter_mut().flatten() {
+                day.seen.iter_mut().chain(&mut day.exposure_ms).for_each(|v| *v *= keep);
+            }
         }
     }
 
@@ -247,10 +262,25 @@ impl Traffic {
             } else {
                 (next_ms - at_ms) as f64 / (until_ms - from_ms) as f64
             };
-            self.seen[hour] += n * share;
-            self.exposure_ms[hour] += (next_ms - at_ms) as f64;
+            self.add(hour, n * share, (next_ms - at_ms) as f64);
             at_ms = next_ms;
         }
+    }
+
+    fn add(&mut self, hour: usize, seen: f64, exposure_ms: f64) {
+        let day = self.days[hour / 24].get_or_insert_default();
+        day.seen[hour % 24] += seen;
+        day.exposure_ms[hour % 24] += exposure_ms;
+    }
+
+    /// Opportunities, and time observed, per hour of the week.
+    fn hours(&self) -> ([f64; HOURS], [f64; HOURS]) {
+        let (mut seen, mut exposure_ms) = ([0.0; HOURS], [0.0; HOURS]);
+        for (at, day) in self.days.iter().enumerate().filter_map(|(at, day)| Some((24 * at, day.as_ref()?))) {
+            seen[at..at + 24].copy_from_slice(&day.seen);
+            exposure_ms[at..at + 24].copy_from_slice(&day.exposure_ms);
+        }
+        (seen, exposure_ms)
     }
 
     /// Learns the shape, and measures the level by it.
@@ -262,38 +292,39 @@ impl Traffic {
         if before > 0.0 && after > 0.0 {
             self.level.mass *= after / before;
         }
-        self.shape = shape;
+        self.shape = Arc::new(shape);
     }
 
     /// The prior, fitted to what was seen. Once a whole day was observed, each hour of the week is shrunk towards the same
     /// hour of all days, and that towards the prior.
     fn learned_shape(&self) -> Shape {
-        let observed_ms: f64 = self.exposure_ms.iter().sum();
-        let prior = Shape::from_weights(&fit(&self.prior.weights, &self.seen, &self.exposure_ms));
-        let as_prior: f64 = prior.weights.iter().zip(&self.exposure_ms).map(|(w, ms)| w * ms).sum();
-        let seen: f64 = self.seen.iter().sum();
-        if observed_ms < 24.0 * HOUR_MS as f64 || as_prior <= 0.0 || seen <= 0.0 {
-            return prior;
+        let (seen, exposure_ms) = self.hours();
+        let observed_ms: f64 = exposure_ms.iter().sum();
+        let fitted = Shape::from_weights(&fit(&self.prior.weights(), &seen, &exposure_ms));
+        let prior = fitted.weights();
+        let as_prior: f64 = prior.iter().zip(&exposure_ms).map(|(w, ms)| w * ms).sum();
+        let all_seen: f64 = seen.iter().sum();
+        if observed_ms < 24.0 * HOUR_MS as f64 || as_prior <= 0.0 || all_seen <= 0.0 {
+            return fitted;
         }
         // Opportunities per millisecond of an average hour.
-        let long = seen / as_prior;
+        let long = all_seen / as_prior;
         let noise_ms = PRIOR_OPPORTUNITIES / long;
         let day_prior_ms = (DAY_PRIOR_HOURS * HOUR_MS as f64).max(noise_ms);
         let week_prior_ms = (WEEK_PRIOR_HOURS * HOUR_MS as f64).max(noise_ms);
         let mut weights = [0.0; HOURS];
         for of_day in 0..24 {
             let days = (of_day..HOURS).step_by(24);
-            let (mut seen, mut prior_seen) = (0.0, 0.0);
+            let (mut day_seen, mut prior_seen) = (0.0, 0.0);
             for hour in days.clone() {
-                seen += self.seen[hour] / long;
-                prior_seen += prior.weights[hour] * self.exposure_ms[hour];
+                day_seen += seen[hour] / long;
+                prior_seen += prior[hour] * exposure_ms[hour];
             }
             // By how much this hour of the day differs from the prior.
-            let factor = (day_prior_ms + seen) / (day_prior_ms + prior_seen);
+            let factor = (day_prior_ms + day_seen) / (day_prior_ms + prior_seen);
             for hour in days {
-                let expected = prior.weights[hour] * factor;
-                weights[hour] =
-                    (week_prior_ms * expected + self.seen[hour] / long) / (week_prior_ms + self.exposure_ms[hour]);
+                let expected = prior[hour] * factor;
+                weights[hour] = (week_prior_ms * expected + seen[hour] / long) / (week_prior_ms + exposure_ms[hour]);
             }
         }
         Shape::from_weights(&weights)
@@ -305,10 +336,19 @@ impl Traffic {
 pub struct Parts {
     /// Recent level.
     pub level: Ratio,
-    /// Per hour of the week: opportunities.
-    pub seen: Vec<f32>,
-    /// Per hour of the week: time observed, milliseconds.
-    pub exposure_ms: Vec<f32>,
+    /// The hours that were observed.
+    pub hours: Vec<SeenHour>,
+}
+
+/// An hour of the week that was observed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct SeenHour {
+    /// Monday 00:00 UTC = 0.
+    pub hour: u8,
+    /// Opportunities.
+    pub seen: f32,
+    /// Time observed, milliseconds.
+    pub exposure_ms: f32,
 }
 
 fn window_ms(flight_ms: u64) -> f64 {

@@ -4,6 +4,7 @@ mod access;
 mod backtest;
 mod backup;
 mod backup_schedule;
+mod bench;
 mod campaign;
 mod cluster;
 mod cluster_settings;
@@ -87,6 +88,11 @@ enum Command {
     /// lost or billed twice, a budget was overspent, or nothing was billed. SIGTERM and Ctrl-C end it early: rows in
     /// flight are finished, and everything played is verified.
     Replay(replay::Args),
+    /// Measure how many requests a cluster answers, how quickly, and what they cost.
+    ///
+    /// Requests are sent at a constant rate, each when it is due, and their latency counts from then. The benchmark
+    /// creates campaigns of its own and deletes them. Exit code 1 if requests failed.
+    Bench(bench::Args),
     /// Replay a recorded trace against the pacing code, offline.
     ///
     /// It reports the value compared with the best choice in hindsight, spend against plan, and overspend (exit code 1
@@ -158,6 +164,7 @@ impl Command {
             Command::Access(args) => Box::pin(access::run(args)).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
             Command::Replay(args) => Box::pin(replay::run(args)).await,
+            Command::Bench(args) => Box::pin(bench::run(args)).await,
             Command::Backtest(args) => tokio::task::spawn_blocking(move || backtest::run(&args)).await?,
             Command::Market(args) => tokio::task::spawn_blocking(move || market::run(&args)).await?,
             Command::Completions(args) => completions::run::<Cli>(&args),
@@ -181,6 +188,7 @@ impl Command {
             Command::Access(args) => args.json(),
             Command::Demo(args) => args.json,
             Command::Replay(args) => args.json,
+            Command::Bench(args) => args.json,
             Command::Completions(_) | Command::Man(_) => false,
             Command::Debug(args) => args.json(),
         }

@@ -32,6 +32,9 @@ pub(crate) struct Args {
     /// Callers' relevance is this many times higher from the middle on, as after a new training, 0.000001 to 1,000,000.
     #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
     rescale: f64,
+    /// Nodes that hand out the budgets, 1 to 16: callers ask each of them as often.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=16))]
+    nodes: u64,
     /// Seed of tracks, listeners and outcomes.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -49,6 +52,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         requests: args.requests,
         known_week: args.known_week,
         rescale: args.rescale,
+        nodes: args.nodes as usize,
         seed: args.seed,
     });
     if args.json {

@@ -22,16 +22,26 @@
 //!   - Listeners ([`LISTENERS`]): the book remembers who heard a campaign with a frequency cap. Before, a token counts
 //!     only in its cell, and only until its allowance closes.
 //!   - Plans ([`PLANS`]): planned spend goes on from what was spent at the latest change.
+//!   - Holders on every node ([`HOLDERS`]): the book has always granted allowances to any holder; from this level on every
+//!     node has cells, and asks their owners for allowances.
 //!   - `OwnerCommand` ([`OWNER_COMMANDS`]): the book remembers what a request asked for, and refuses another one that
 //!     comes with its id. Deleted campaigns leave their final ledgers.
+//!   - `CreateMany` ([`CREATE_MANY`]): imports create the campaigns of a shard by one command.
+//!   - Grants ahead ([`GRANTS_AHEAD`]): a campaign gets its first allowance before its flight begins.
+//!   - Short estimates ([`SHORT_ESTIMATES`]): checkpoints have only the hours and values that were seen. Older programs
+//!     would learn anew.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
 //! that is upgraded marks its data directory before it proposes the first of them; programs of level 1 refuse to open
 //! it afterwards.
 
-use andante_campaign::proto::{
-    Content, Delete, Outcome, OwnerCommand, SetState, Settle, State, Update, command::Kind, owner_command::Command,
+use andante_campaign::{
+    pacing::Pacer,
+    proto::{
+        Checkpoint, Content, Delete, Outcome, OwnerCommand, SetState, Settle, State, Update, command::Kind,
+        owner_command::Command,
+    },
 };
 use andante_cluster::directory::Directory;
 
@@ -55,6 +65,9 @@ pub const RESTORE: u32 = 2;
 /// From this level on allowances freeze the shortest stream that counts.
 pub const FROZEN_TERMS: u32 = 3;
 
+/// From this level on a campaign may get an allowance before its flight.
+pub const GRANTS_AHEAD: u32 = 3;
+
 /// From this level on several reports of one play count as one.
 pub const ONE_PLAY: u32 = 3;
 
@@ -66,6 +79,15 @@ pub const PLANS: u32 = 3;
 
 /// From this level on the book knows what owners' requests ask for, and keeps the final ledgers of deleted campaigns.
 pub const OWNER_COMMANDS: u32 = 3;
+
+/// From this level on several campaigns may be created by one command.
+pub const CREATE_MANY: u32 = 3;
+
+/// From this level on checkpoints have only what was seen.
+pub const SHORT_ESTIMATES: u32 = 3;
+
+/// From this level on every node holds allowances of the campaigns that its callers ask for.
+pub const HOLDERS: u32 = 3;
 
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
@@ -97,6 +119,17 @@ pub fn state_change(level: u32, set: SetState) -> Kind {
     let is_exact = level >= EXACT_CHANGES;
     let expected_incarnation = if is_exact { set.expected_incarnation } else { 0 };
     Kind::SetState(SetState { expected_incarnation, remember_unchanged: is_exact, replans: level >= PLANS, ..set })
+}
+
+/// Pacing states in a cluster of this level.
+pub fn checkpoints(level: u32, checkpoints: impl Iterator<Item = Checkpoint>) -> Vec<Checkpoint> {
+    let as_known = |checkpoint: Checkpoint| match checkpoint.control {
+        Some(control) if level < SHORT_ESTIMATES => {
+            Checkpoint { control: Some(Pacer::spell_out(control)), ..checkpoint }
+        }
+        _ => checkpoint,
+    };
+    checkpoints.map(as_known).collect()
 }
 
 /// A command of an owner in a cluster of this level, with what the owner asked for.

@@ -38,7 +38,7 @@ documented! {
         pub purge_after_ms: u64,
         /// At most this share of a reply's candidates is promoted, (0, 1].
         pub promoted_share: f64,
-        /// Campaigns that this node accepts; each takes about 2 KB of memory, 20 KB while it delivers.
+        /// Campaigns that this node accepts; each takes about 2 KB of memory, 12 KB while it delivers.
         pub max_campaigns: u64,
         /// Score requests in flight before new ones are refused.
         pub max_scores_in_flight: u32,

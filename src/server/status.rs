@@ -58,6 +58,8 @@ pub struct Condition {
     pub restoring: bool,
     /// Its disk has hardly any space left: campaigns that it leads deliver nothing.
     pub disk_full: bool,
+    /// CPU time that its process has used since its start; 0: not known.
+    pub cpu_micros: u64,
 }
 
 /// What one node has found out about the cluster.
@@ -126,6 +128,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
                 cordon: info.cordon.clone().filter(|_| info.is_cordoned(seen.now_ms)).map(cordon),
                 load: load_of(*id, &shards),
                 flaws: flaws.map(|ailment| ailment.name().to_owned()).collect(),
+                cpu_micros: seen.conditions.get(id).map_or(0, |condition| condition.cpu_micros),
             }
         })
         .collect();

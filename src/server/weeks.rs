@@ -75,7 +75,7 @@ mod tests {
         weeks.learn(vec![("SE".into(), Learned { shape: seen.clone(), requests_per_hour: 5.0, newest_hour: 9 })]);
         for markets in [&all, &both] {
             let expected = weeks.shape(markets);
-            let apart = expected.weights().iter().zip(seen.weights()).map(|(a, b)| (a - b).abs());
+            let apart = expected.weights().into_iter().zip(seen.weights()).map(|(a, b)| (a - b).abs());
             assert!(apart.fold(0.0, f64::max) < 1e-9, "nobody listens in other markets");
         }
         assert_eq!(*weeks.shape(&other), typical_shape(&other));

@@ -99,3 +99,16 @@ async fn of_several_records_of_one_campaign_the_first_counts() {
     assert_eq!(fields(served.campaign().check_import(many).await), ["campaigns"]);
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_import_creates_what_is_missing_whatever_else_it_contains() {
+    let served = Served::start().await;
+    let mut records: Vec<_> = (0..1_200).map(|number| record(spec(&format!("c{number}")), &[], false)).collect();
+    records[5] = record(v1::CampaignSpec { budget_micros: 0, ..spec("c5") }, &[], false);
+    served.create(records[7].spec.clone().expect("settings")).await;
+    let done = import(&served, records.clone()).await;
+    assert_eq!(counts(&done), [1_198, 1, 0, 1]);
+    assert_eq!((done.failures[0].index, done.failures[0].name.as_str()), (5, "c5"));
+    assert_eq!(counts(&import(&served, records).await), [0, 1_199, 0, 1]);
+    served.stop().await;
+}

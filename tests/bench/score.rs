@@ -4,7 +4,7 @@
 
 use std::{
     hint::black_box,
-    sync::{Arc, Mutex, atomic::AtomicBool, atomic::Ordering},
+    sync::{Mutex, atomic::AtomicBool, atomic::Ordering},
     thread,
     time::Instant,
 };
@@ -18,7 +18,7 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::ids::ShardId;
-use andante_server::actor::{Cell, ScoreQuery, block::Block, cell::TouchList, track_key};
+use andante_server::actor::{Cell, ScoreQuery, block::Block, side::ShardSide, track_key};
 use criterion::{Criterion, criterion_group, criterion_main};
 
 /// Candidates of a request, and campaigns that offer for each.
@@ -83,7 +83,9 @@ fn grant(book: &mut Book, campaign: u64) -> Block {
 fn cell(book: &mut Book, campaign: u64) -> Cell {
     let block = grant(book, campaign);
     let state = book.campaign(campaign).expect("it was created");
-    let cell = Cell::new(ShardId(1), state, WEIGHTS, 100, Arc::new(TouchList::default()));
+    let side = ShardSide::new(ShardId(1), 100);
+    side.lead();
+    let cell = Cell::new(side, state, WEIGHTS);
     cell.begin(1);
     cell.install(block);
     cell

@@ -230,7 +230,7 @@ fn a_shard_holds_at_most_100_000_campaigns() {
     let delete = SetState { name: "c7".into(), state: State::Deleting as i32, ..SetState::default() };
     apply(&mut book, command::Kind::SetState(delete));
     assert_eq!(create(&mut book, "", spec("one-more", 10, 1)), Refusal::Unspecified);
-    let page: Vec<_> = book.campaigns_after(Some("c99989")).map(|state| state.spec.name.as_str()).take(3).collect();
+    let page: Vec<_> = book.campaigns_after(Some("c99989")).map(|(name, _)| &**name).take(3).collect();
     assert_eq!(page, ["c9999", "c99990", "c99991"], "lists go by name");
 }
 

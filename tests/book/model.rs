@@ -203,7 +203,7 @@ impl Model {
             Some(command::Kind::Tick(t)) => {
                 t.shrinks.iter().for_each(|s| self.shrink(s));
                 let time = self.time.max(t.now_ms.into());
-                let grants = t.grants.iter().map(|g| self.grant(g, time, t.freezes_terms)).collect();
+                let grants = t.grants.iter().map(|g| self.grant(g, time, t)).collect();
                 for c in &t.checkpoints {
                     if let Some(control) = &c.control
                         && let Some(campaign) = self.find(c.campaign)
@@ -234,7 +234,8 @@ impl Model {
                 Answer::default()
             }
             Some(command::Kind::Delete(d)) => self.delete(d),
-            // Has properties of its own: see `backup`.
+            // Have properties of their own.
+            Some(command::Kind::CreateMany(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Owner(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Restore(_)) => refused(Refusal::UnknownCommand),
         };
@@ -409,9 +410,10 @@ impl Model {
         Answer::default()
     }
 
-    fn grant(&mut self, grant: &Grant, time: u128, freezes_terms: bool) -> (GrantStatus, u32) {
+    fn grant(&mut self, grant: &Grant, time: u128, tick: &proto::Tick) -> (GrantStatus, u32) {
         let Some(campaign) = self.find(grant.campaign) else { return (GrantStatus::NotEligible, 0) };
-        let in_flight = u128::from(campaign.spec.start_ms) <= time && time < campaign.spec.end_ms.into();
+        let in_flight = u128::from(campaign.spec.start_ms) <= time + u128::from(tick.ahead_ms)
+            && time < campaign.spec.end_ms.into();
         if campaign.incarnation != grant.incarnation || campaign.state != State::Active || !in_flight {
             return (GrantStatus::NotEligible, 0);
         }
@@ -445,7 +447,7 @@ impl Model {
             n,
             price,
             hold,
-            min_stream_ms: freezes_terms.then_some(campaign.spec.min_stream_ms),
+            min_stream_ms: tick.freezes_terms.then_some(campaign.spec.min_stream_ms),
             holder,
             granted: time,
             issue_until: until,

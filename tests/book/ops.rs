@@ -256,7 +256,8 @@ impl Maker {
                 let grants = grants.iter().map(|r| grant(r, model, now_ms, &mut granted)).collect();
                 let shrinks = shrinks.iter().map(|r| shrink(r, model)).collect();
                 let checkpoints = checkpoints.iter().map(|r| checkpoint(r, model)).collect();
-                command::Kind::Tick(Tick { now_ms, shrinks, grants, checkpoints, freezes_terms: newest })
+                let ahead_ms = if newest { 60_000 } else { 0 };
+                command::Kind::Tick(Tick { now_ms, shrinks, grants, checkpoints, freezes_terms: newest, ahead_ms })
             }
             Op::Settle { outcomes, newest } => {
                 let outcomes =

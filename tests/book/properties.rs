@@ -2,7 +2,7 @@
 
 use andante_campaign::{
     book::Book,
-    proto::{Command, Outcome, command},
+    proto::{Command, CreateMany, NotCreated, Outcome, command},
 };
 use proptest::prelude::*;
 use prost::Message;
@@ -50,6 +50,52 @@ proptest! {
             prop_assert_eq!(untouched.apply(&command), reply);
             prop_assert_eq!(untouched.digest(), driver.book.digest());
             prop_assert_eq!(untouched.last_effects(), driver.book.last_effects());
+        }
+    }
+
+    #[test]
+    fn packing_changes_nothing_and_leaves_no_campaign_at_rest_whole(ops in ops(COMMANDS_MAX), period in 1..9_usize) {
+        let (mut whole, mut packed) = (Book::new(), Book::new());
+        let (mut maker, mut model) = (Maker::default(), Model::default());
+        for (i, op) in ops.iter().enumerate() {
+            let command = maker.make(op, &model);
+            model.apply(&command);
+            prop_assert_eq!(packed.apply(&command), whole.apply(&command));
+            packed.pack();
+            prop_assert!(packed.unpacked().all(|c| c.open.len() + c.closed.len() > 0 || !c.heard.is_empty()));
+            prop_assert_eq!(packed.last_effects(), whole.last_effects());
+            prop_assert_eq!(packed.digest(), whole.digest());
+            if i % period == 0 {
+                prop_assert_eq!(packed.take_changes(), whole.take_changes());
+            }
+            for c in whole.campaigns() {
+                let (stored, expected) = (packed.stored(c.key).unwrap(), (c.state, &*c.spec.owner, &c.spec.labels));
+                prop_assert!(stored.passes(|state, owner, labels| (state, owner, labels) == expected));
+            }
+        }
+    }
+
+    #[test]
+    fn campaigns_created_together_are_those_created_one_after_the_other(ops in ops(COMMANDS_MAX)) {
+        let (mut single, mut together) = (Book::new(), Book::new());
+        let (mut maker, mut model) = (Maker::default(), Model::default());
+        let (mut many, mut not_created) = (CreateMany::default(), Vec::new());
+        for op in &ops {
+            let command = maker.make(op, &model);
+            model.apply(&command);
+            let reply = single.apply(&command);
+            if let Some(command::Kind::Create(create)) = command.kind {
+                if reply.refusal != 0 || reply.campaign.is_none() {
+                    let position = many.campaigns.len() as u32;
+                    not_created.push(NotCreated { position, refusal: reply.refusal, detail: reply.detail });
+                }
+                many.campaigns.push(create);
+                continue;
+            }
+            let kind = Some(command::Kind::CreateMany(std::mem::take(&mut many)));
+            prop_assert_eq!(together.apply(&Command { kind }).not_created, std::mem::take(&mut not_created));
+            together.apply(&command);
+            prop_assert_eq!(together.digest(), single.digest());
         }
     }
 

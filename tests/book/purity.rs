@@ -12,7 +12,6 @@ const BANS: &[(&str, &str)] = &[
     ("eprintln!", "return a value; callers print"),
     ("static ", "pass the state as an argument"),
     ("thread_local", "pass the state as an argument"),
-    ("OnceLock", "pass the state as an argument"),
     ("LazyLock", "pass the state as an argument"),
     ("std::thread", "let the caller run it where it likes"),
     ("std::fs", "take bytes as an argument"),

@@ -202,7 +202,7 @@ impl Stage {
     }
 
     fn restore(&self, step: &str) -> command::Kind {
-        let campaigns = self.backup.campaigns.iter().map(|state| state.to_backup()).collect();
+        let campaigns = self.backup.campaigns.iter().map(|stored| stored.state().to_backup()).collect();
         let next_incarnation = self.backup.next_incarnation;
         let step = match step {
             "begin" => Step::Begin(RestoreBegin { next_incarnation }),

@@ -19,22 +19,6 @@ const UNDISTURBED: Duration = Duration::from_secs(5);
 const CAMPAIGNS: usize = 96;
 const WORKERS: usize = 16;
 
-/// Lag, in entries, up to which a replica counts as in sync with a busy leader.
-const IN_STEP: u64 = 200;
-
-/// Whether a node's replicas are in sync with their leaders, according to the cluster's status.
-fn in_step(cluster: &Cluster, node: usize) -> bool {
-    let status = cluster.try_command(0, &["cluster", "status", "--json"]);
-    let status: serde_json::Value = serde_json::from_slice(&status.stdout).expect("JSON");
-    let is_it = |other: &&serde_json::Value| other["address"] == cluster.members[node].peer.to_string();
-    let id = &status["nodes"].as_array().expect("nodes").iter().find(is_it).expect("a node of the cluster")["node"];
-    status["shards"].as_array().expect("shards").iter().all(|shard| {
-        let replicas = shard["replicas"].as_array().expect("replicas");
-        let here = replicas.iter().find(|replica| replica["node"] == *id);
-        here.is_some_and(|here| here["follows"] == true && here["lag_entries"].as_u64().expect("a number") <= IN_STEP)
-    })
-}
-
 #[test]
 fn a_node_that_missed_much_catches_up_by_snapshots_while_the_others_serve() {
     let _alone = alone();
@@ -64,7 +48,7 @@ fn a_node_that_missed_much_catches_up_by_snapshots_while_the_others_serve() {
     load.record.take_failures();
     cluster.run(away);
     cluster.until_ready(away);
-    until("the node to be in step with the others", || in_step(&cluster, away).then_some(()));
+    until("the node to be in step with the others", || cluster.is_in_step(away).then_some(()));
     let meanwhile = load.record.take_score_micros();
     let (failed, _) = load.record.take_failures();
     let record = runtime.block_on(load.stop());

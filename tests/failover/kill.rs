@@ -56,7 +56,7 @@ fn a_killed_node_costs_its_shards_a_moment_and_nobody_any_money() {
     let shards = runtime.block_on(probes.stop());
     let record = runtime.block_on(load.stop());
 
-    let (mut scores, mut reports) = (Vec::new(), Vec::new());
+    let (mut scores, mut placements, mut reports, mut lacking) = (Vec::new(), Vec::new(), Vec::new(), 0);
     let (mut elsewhere, mut failed) = (0, Vec::new());
     for (at, victim, leaders) in moments {
         let to = at + WINDOW;
@@ -64,6 +64,8 @@ fn a_killed_node_costs_its_shards_a_moment_and_nobody_any_money() {
             let times = shards[shard].lock();
             if leader == victim {
                 scores.push(times.scores.gap(at, to));
+                placements.push(times.placements.gap(at, to));
+                lacking += times.scores.failed(at, to).len();
                 reports.push(times.reports.gap(at, to));
             } else {
                 elsewhere += times.scores.succeeded(at, to);
@@ -73,8 +75,9 @@ fn a_killed_node_costs_its_shards_a_moment_and_nobody_any_money() {
     }
     let excused = if slow() { elsewhere / SLOW_PART as usize } else { 0 };
     tell(format!("led elsewhere: {elsewhere} scores, {} failed", failed.len()));
+    tell(format!("led by the killed node: {lacking} scores failed or lacked their shard"));
     assert!(failed.len() <= excused, "scores of shards led elsewhere failed: {failed:#?}");
-    for (what, gaps) in [("scores", &mut scores), ("reports", &mut reports)] {
+    for (what, gaps) in [("scores", &mut scores), ("placements", &mut placements), ("reports", &mut reports)] {
         gaps.sort();
         let (p95, max) = (gaps[gaps.len() * 95 / 100], gaps[gaps.len() - 1]);
         let median = gaps[gaps.len() / 2];

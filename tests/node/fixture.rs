@@ -174,9 +174,14 @@ impl Fixture {
         self.node.metrics().ticks.get()
     }
 
-    /// Waits for a tick after the first `ticks`. One comes only if a shard had a request since then.
+    /// Lets time pass until a tick after the first `ticks`. One comes only if a shard had a request since then, and the less
+    /// it had the later.
     pub(crate) async fn tick_after(&self, ticks: u64) {
-        self.until("a tick within 30 s", |node| node.metrics().ticks.get() > ticks).await;
+        let ticked = |node: &Node| {
+            self.clock.pass(200);
+            node.metrics().ticks.get() > ticks
+        };
+        self.until("a tick within 30 s", ticked).await;
     }
 
     pub(crate) async fn report(&self, token: &[u8], kind: OutcomeKind, stream_ms: u64) -> OutcomeStatus {

@@ -21,6 +21,8 @@ pub use waits::{PATIENCE, until};
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lines of a log shown when something fails.
 const TAIL_LINES: usize = 30;
+/// Lag, in entries, up to which a replica counts as in sync with a busy leader.
+const IN_STEP: u64 = 200;
 
 /// How a cluster is set up.
 #[derive(Debug, Clone)]
@@ -250,6 +252,21 @@ impl Cluster {
         };
         let shards = status["shards"].as_array().expect("shards");
         shards.iter().map(|shard| position(&shard["leader"])).collect()
+    }
+
+    /// Whether a node's replicas are in sync with their leaders, according to the cluster's status.
+    pub fn is_in_step(&self, node: usize) -> bool {
+        let status = self.try_command(0, &["cluster", "status", "--json"]);
+        let status: serde_json::Value = serde_json::from_slice(&status.stdout).expect("JSON");
+        let is_it = |other: &&serde_json::Value| other["address"] == self.members[node].peer.to_string();
+        let id = &status["nodes"].as_array().expect("nodes").iter().find(is_it).expect("a node of the cluster")["node"];
+        status["shards"].as_array().expect("shards").iter().all(|shard| {
+            let replicas = shard["replicas"].as_array().expect("replicas");
+            let here = replicas.iter().find(|replica| replica["node"] == *id);
+            here.is_some_and(|here| {
+                here["follows"] == true && here["lag_entries"].as_u64().expect("a number") <= IN_STEP
+            })
+        })
     }
 
     /// Waits until every shard has all its replicas, according to the cluster's status.

@@ -11,6 +11,7 @@ use andante_cluster::{
 };
 use andante_server::{
     actor::Role,
+    feature::FEATURE_LEVEL,
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig, PeerConfig},
     settings::Settings,
@@ -36,6 +37,8 @@ pub struct Trio {
     settings: Vec<Settings>,
     clock: Arc<dyn Clock>,
     shards: u32,
+    /// Feature level of the nodes' programs.
+    level: u32,
 }
 
 /// A node's API, served until this is dropped.
@@ -72,19 +75,24 @@ impl Trio {
 
     /// As [`Trio::start`], with settings of each node, by position; further nodes have the last ones.
     pub async fn each(shards: u32, settings: Vec<Settings>) -> Self {
-        Self::build(shards, settings, Arc::new(SystemClock::default())).await
+        Self::build(shards, settings, Arc::new(SystemClock::default()), FEATURE_LEVEL).await
+    }
+
+    /// As [`Trio::with`], of programs of an older feature level.
+    pub async fn of_level(level: u32, shards: u32, settings: Settings) -> Self {
+        Self::build(shards, vec![settings], Arc::new(SystemClock::default()), level).await
     }
 
     /// As [`Trio::start`], with settings and the one clock of all nodes.
     pub async fn with_clock(shards: u32, settings: Settings, clock: Arc<dyn Clock>) -> Self {
-        Self::build(shards, vec![settings], clock).await
+        Self::build(shards, vec![settings], clock, FEATURE_LEVEL).await
     }
 
-    async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>) -> Self {
+    async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>, level: u32) -> Self {
         let member =
             |_| Member { stores: Arc::default(), dir: tempfile::tempdir().expect("a temporary folder"), node: None };
         let members = (0..NODES).map(member).collect();
-        let mut trio = Self { wires: Arc::default(), members, settings, clock, shards };
+        let mut trio = Self { wires: Arc::default(), members, settings, clock, shards, level };
         for i in 0..NODES {
             trio.run(i).await;
         }
@@ -126,6 +134,7 @@ impl Trio {
         let env = self.env(i);
         let config = NodeConfig {
             shards: Some(self.shards),
+            feature_level: self.level,
             settings: self.settings[i.min(self.settings.len() - 1)].clone(),
             peers: PeerConfig { join, plaintext: true, ..PeerConfig::default() },
             ..NodeConfig::new(self.members[i].dir.path())
@@ -260,6 +269,15 @@ pub fn request(campaign: &str, slots: u32) -> v1::ScoreRequest {
 
 /// The report of a stream that counts.
 pub fn streamed(token: &[u8]) -> v1::ReportRequest {
-    let event = v1::OutcomeEvent { token: token.to_vec(), kind: v1::OutcomeKind::Stream.into(), stream_ms: 60_000 };
-    v1::ReportRequest { events: vec![event] }
+    reported(token, v1::OutcomeKind::Stream)
+}
+
+/// The report of a placement that was not used.
+pub fn not_used(token: &[u8]) -> v1::ReportRequest {
+    reported(token, v1::OutcomeKind::NotUsed)
+}
+
+fn reported(token: &[u8], kind: v1::OutcomeKind) -> v1::ReportRequest {
+    let stream_ms = if kind == v1::OutcomeKind::Stream { 60_000 } else { 0 };
+    v1::ReportRequest { events: vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms }] }
 }

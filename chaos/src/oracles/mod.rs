@@ -1,10 +1,12 @@
 //! Oracles find broken promises. Each has its own file; a new oracle is a file and a line in [`all`].
 
 mod backups;
+mod caps;
 mod deadlines;
 mod digests;
 mod endings;
 mod grace;
+mod holders;
 mod identities;
 mod linearizable;
 mod operations;
@@ -268,6 +270,8 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(told::Told::default()),
         Box::new(replies::Replies::new(plan, markers.clone())),
         Box::new(placements::Placements::new(plan)),
+        Box::new(holders::Holders::new(plan, markers.clone())),
+        Box::new(caps::Caps::new(plan)),
         Box::new(deadlines::Deadlines::new(plan)),
         Box::new(operations::Operations::new(markers.clone())),
         Box::new(backups::Backups::new(markers.clone())),

@@ -8,6 +8,7 @@ use std::{
 
 use andante_api::v1::{self, MissingReason};
 use andante_cluster::ShardId;
+use andante_server::actor::side::OWNER_SILENCE_MS;
 
 use super::{ClientEvent, Found, Oracle, TokenId};
 use crate::{
@@ -179,8 +180,8 @@ impl Oracle for Replies {
 
     fn tick(&mut self, world: &World) -> Found {
         let now_ms = world.now_ms();
-        // A node that can answer now may be able to until the next check.
-        let until_ms = now_ms + TICK.as_millis() as u64;
+        // A node that can answer now may be able to until the next check. Others go on for a while without it.
+        let until_ms = now_ms + TICK.as_millis() as u64 + OWNER_SILENCE_MS;
         self.is_restoring &= world.stage.now() < Stage::Recovered;
         for (_, node) in world.running() {
             for shard in node.shards().filter(|shard| shard.scores()) {

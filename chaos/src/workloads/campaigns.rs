@@ -15,6 +15,12 @@ pub const PRICE_MICROS: u64 = 1_000;
 pub const MIN_STREAM_MS: u64 = 5_000;
 /// Tracks of a campaign.
 pub const TRACKS: u64 = 3;
+/// Placements per listener and window of campaigns with a frequency cap.
+pub const CAP: u32 = 1;
+/// The shortest window.
+pub const CAP_WINDOW_MS: u64 = 60_000;
+/// One permanent campaign in so many has a cap.
+const CAPPED_ONE_IN: u32 = 4;
 const DEADLINE: Duration = Duration::from_secs(3);
 const RETRY_MS: u64 = 500;
 
@@ -41,6 +47,12 @@ pub fn is_permanent(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
+/// Whether a campaign has a frequency cap.
+pub fn is_capped(name: &str) -> bool {
+    let number = name.strip_prefix(PREFIX).and_then(|number| number.parse::<u32>().ok());
+    number.is_some_and(|number| number % CAPPED_ONE_IN == 1)
+}
+
 /// The shard of a campaign: neighbouring buckets go to one.
 pub fn shard_of(campaign: &str, shards: u32) -> u32 {
     u32::from(bucket_of(campaign_key(campaign))) * shards / u32::from(BUCKETS)
@@ -48,7 +60,10 @@ pub fn shard_of(campaign: &str, shards: u32) -> u32 {
 
 /// The settings of a campaign.
 pub fn spec(client: &Client, name: &str, deliveries: u64) -> v1::CampaignSpec {
+    let capped = is_capped(name);
     v1::CampaignSpec {
+        frequency_cap: if capped { CAP } else { 0 },
+        frequency_window_ms: if capped { CAP_WINDOW_MS } else { 0 },
         name: name.to_owned(),
         owner: "label".to_owned(),
         track_ids: (0..TRACKS).map(|number| track(name, number)).collect(),

@@ -24,6 +24,8 @@ const RETRY_MS: u64 = 600;
 /// Reports of one event, at most, until it is given up.
 const TRIES_MAX: u32 = 8;
 const LISTENERS: u64 = 500;
+/// After the faults some new ones come back all the time: all nodes together must count them.
+const LATE_LISTENERS: u64 = 10;
 /// Once a run has billed this many tokens, clients send requests a third as often. Requests are the main cost of a run,
 /// and other runs find more than additional requests in this one.
 const BILLED_PLENTY: u64 = 2_000;
@@ -114,9 +116,15 @@ fn request(client: &Client) -> v1::ScoreRequest {
         candidates.push(v1::Candidate { track_id: edits::track(dice), relevance: dice.unit() });
     }
     candidates.push(v1::Candidate { track_id: format!("nobody-{}", dice.within(0..=99)), relevance: dice.unit() });
+    let comes_late = client.stage.now() == Stage::Recovered && dice.one_in(2);
+    let listener_id = if comes_late {
+        format!("late-{}", dice.within(1..=LATE_LISTENERS))
+    } else {
+        format!("listener-{}", dice.within(1..=LISTENERS))
+    };
     v1::ScoreRequest {
         request_id: String::new(),
-        listener_id: format!("listener-{}", dice.within(1..=LISTENERS)),
+        listener_id,
         surface: dice.pick(&["radio", "autoplay", "mix"]).to_string(),
         market: dice.pick(&["DE", "SE", "BR"]).to_string(),
         slots: load.slots.min(candidates.len() as u32),

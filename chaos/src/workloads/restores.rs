@@ -113,6 +113,7 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
     let deliveries = campaigns::deliveries(client) + SET_ASIDE;
     let v1::CampaignSpec { name, owner, track_ids: tracks, end_ms, budget_micros, price_micros, hold_ms, .. } =
         campaigns::spec(client, &campaigns::name(number), deliveries);
+    let capped = campaigns::is_capped(&name);
     let (campaign, issue_until_ms) = (campaign_key(&name), now_ms + hold_ms);
     let spec = proto::Spec {
         name,
@@ -124,6 +125,8 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
         billable: proto::Kind::Stream.into(),
         min_stream_ms: 30_000,
         hold_ms,
+        frequency_cap: if capped { campaigns::CAP } else { 0 },
+        frequency_window_ms: if capped { campaigns::CAP_WINDOW_MS } else { 0 },
         boost_cap: 1.0,
         expected_billable_share: 0.8,
         ..Default::default()

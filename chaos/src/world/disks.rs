@@ -164,6 +164,17 @@ impl Disks {
         Ok(Image { dir, logs: logs.collect(), records: self.stores.state.image(), snapshots })
     }
 
+    /// Whether the node has promised something since this copy was made: it has other votes, or later entries.
+    pub fn has_more_than(&self, image: &Image) -> bool {
+        let heads = self.notes.heads.lock().clone();
+        heads.into_iter().filter(|(group, _)| *group != GroupId::MARKS).any(|(group, head)| {
+            let copied = image.logs.iter().find(|(copied, ..)| *copied == group);
+            copied.is_none_or(|(_, copied, entries)| {
+                copied.vote != head.vote || entries.last() != self.stores.log.durable(group).last()
+            })
+        })
+    }
+
     /// A node gives its data up by moving its folders aside: the stores are new then, and the node's own.
     fn renew(&self) {
         self.stores.wipe();
@@ -297,7 +308,9 @@ mod tests {
         fs::write(dir.join("identity"), "node 1").expect("writes");
         write(&*log, 1).await;
         let image = disks.copy_to(root.path().join("copy")).expect("copies");
+        assert!(!disks.has_more_than(&image));
         write(&*log, 2).await;
+        assert!(disks.has_more_than(&image));
 
         let copy = Disks::of_copy(&image, witness()).expect("writes");
         let found = || copy.open_log(&copy.dir.join("log"), &OsThreads).expect("opens").recovered();

@@ -70,6 +70,9 @@ mutants! {
     CloneAdmitted: "a second process with a node's data is admitted although the first one runs",
     OldCopyAdmitted: "a node is admitted with an old copy of its data",
     StandbyVotes: "the newer of two replicas of a shard votes, so that both are needed",
+    SilenceIgnored: "a node goes on handing out for owners that it no longer hears",
+    GrantedToAnybody: "the owner of a campaign tells a node of allowances that were granted to others",
+    CapPerNode: "for frequency caps a node counts only what it handed out itself",
     NothingHeldBack: "a cluster that goes on without its majority holds no money back",
 }
 

@@ -84,6 +84,8 @@ use crate::{
 
 /// How long a shutdown waits for what is in flight; proposals have deadlines, the disk has none.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a shutdown writes changed records: after a large import that would take a minute.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One node with all its shards. See the [module](self).
 pub struct Host {
@@ -416,6 +418,7 @@ impl Host {
                 // Keeps the reason of an earlier failure, which usually caused this one.
                 self.shared.gate.fatal.fail(format_args!("state store: {e}"));
             },
+            () = tokio::time::sleep(FLUSH_TIMEOUT) => tracing::info!("not all records are written: the next start takes the rest from the log"),
             // The flush would wait for ever for a log that has failed.
             _ = fatal.wait_for(Option::is_some) => {}
         }

@@ -15,12 +15,19 @@ use super::{
 };
 use crate::{GroupId, Machine, env::Blocking, fatal::Fatal, storage::StateStore};
 
-/// Time from the first change to the batch that makes it durable. A longer time loses nothing, because the log has all
-/// entries, but a restart applies more of them again; a shorter one means more syncs.
+/// Shortest time from the first change to the batch that makes it durable. A longer time loses nothing, because the log has
+/// all entries, but a restart applies more of them again; a shorter one means more syncs.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A pass that takes longer is reported, again and again: the disk or the state store does not answer, and nothing else
-/// shows it until the log is too long.
+/// The longest such time. It is as long as the passes need to take up a small part of the node's time only: the longer it is,
+/// the more changes of a record are written at once.
+const FLUSH_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// How much longer than a pass the time until the next one is.
+const PASSES_APART: u32 = 10;
+
+/// A pass in which nothing was written for so long is reported, again and again: the disk or the state store does not answer,
+/// and nothing else shows it until the log is too long.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 
 /// Makes the changed records of all groups of a node durable.
@@ -29,10 +36,10 @@ pub struct Flusher {
     blocking: Arc<dyn Blocking>,
     signals: Arc<FlushSignals>,
     replicas: Mutex<Vec<Arc<Replica>>>,
-    /// Held during a pass, and while a group's records are replaced: an older batch must not overwrite them.
+    /// Held during a pass.
     pass: tokio::sync::Mutex<()>,
-    /// When the pass that is under way began.
-    pass_since: Mutex<Option<Instant>>,
+    /// When the pass that is under way began, or wrote the records of a group last.
+    pass_since: Arc<Mutex<Option<Instant>>>,
     fatal: Fatal,
 }
 
@@ -57,7 +64,7 @@ impl Flusher {
             signals: Arc::default(),
             replicas: Mutex::default(),
             pass: tokio::sync::Mutex::default(),
-            pass_since: Mutex::default(),
+            pass_since: Arc::default(),
             fatal,
         })
     }
@@ -76,22 +83,27 @@ impl Flusher {
         self.replicas.lock().retain(|replica| replica.group() != group);
     }
 
-    /// Flushes changes after [`FLUSH_INTERVAL`], or earlier if there are many. Idle while nothing changes. Returns when
+    /// Flushes changes after a second, or later if that takes long, or earlier if there are many. Idle while nothing changes. Returns when
     /// stopped, or after an error, which stops the node.
     pub async fn run(self: Arc<Self>) {
+        let mut interval = FLUSH_INTERVAL;
         loop {
             self.signals.dirty.notified().await;
             tokio::select! {
                 () = self.signals.now.notified() => {}
-                () = sleep(FLUSH_INTERVAL) => {}
+                () = sleep(interval) => {}
             }
+            let began = Instant::now();
             let mut flush = pin!(self.flush());
             let flushed = loop {
                 tokio::select! {
                     flushed = &mut flush => break flushed,
                     () = sleep(REPORT_AFTER) => {
-                        let seconds = self.busy_for().as_secs();
-                        tracing::warn!(seconds, "changed records are not durable yet: the disk is slow or hangs");
+                        let busy_for = self.busy_for();
+                        if busy_for >= REPORT_AFTER {
+                            let seconds = busy_for.as_secs();
+                            tracing::warn!(seconds, "changed records are not durable yet: the disk is slow or hangs");
+                        }
                     }
                 }
             };
@@ -102,6 +114,7 @@ impl Flusher {
                 }
                 return;
             }
+            interval = (PASSES_APART * began.elapsed()).clamp(FLUSH_INTERVAL, FLUSH_INTERVAL_MAX);
         }
     }
 
@@ -112,7 +125,7 @@ impl Flusher {
     pub async fn flush(&self) -> io::Result<()> {
         let _pass = self.pause().await;
         let replicas = self.replicas.lock().clone();
-        // On a thread: encoding the records of all groups takes long.
+        // On a thread: it waits for machines that are at work.
         let cut = self.blocking.call(move || {
             let mut cuts: Vec<(Arc<Replica>, Cut)> = Vec::new();
             for replica in replicas {
@@ -131,15 +144,16 @@ impl Flusher {
                 replica.log_flushed(last.index).await?;
             }
         }
-        let state = self.state.clone();
-        let written = self.blocking.call(move || {
-            for (replica, cut) in &cuts {
-                state.write(replica.group(), &cut.changes, &codec::encode_applied(&cut.applied))?;
+        let (state, pass_since) = (self.state.clone(), self.pass_since.clone());
+        let written = self.blocking.call_in_background(move || {
+            let mut written = Vec::new();
+            for (replica, Cut { changes, applied }) in cuts {
+                state.write(replica.group(), &changes(), &codec::encode_applied(&applied))?;
+                *pass_since.lock() = Some(Instant::now());
+                written.push((replica, applied));
             }
             state.sync()?;
-            for (replica, cut) in &cuts {
-                replica.set_durable(&cut.applied);
-            }
+            written.iter().for_each(|(replica, applied)| replica.set_durable(applied));
             io::Result::Ok(())
         });
         written.await.unwrap_or_else(|| Err(io::Error::other("the write panicked")))
@@ -150,12 +164,12 @@ impl Flusher {
         self.signals.stopped.send_replace(true);
     }
 
-    /// How long the pass that is under way has taken.
+    /// How long the pass that is under way has written nothing.
     pub(crate) fn busy_for(&self) -> Duration {
         self.pass_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// Blocks other passes: during one, and while a group's records are replaced.
+    /// Blocks other passes.
     pub(super) async fn pause(&self) -> Pass<'_> {
         let alone = self.pass.lock().await;
         *self.pass_since.lock() = Some(Instant::now());

@@ -6,7 +6,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -71,7 +71,7 @@ struct Core {
 
 /// The changes since the last cut, and the position that the records reach with them.
 pub(super) struct Cut {
-    pub(super) changes: Vec<RecordChange>,
+    pub(super) changes: Box<dyn FnOnce() -> Vec<RecordChange> + Send + Sync>,
     pub(super) applied: Applied,
 }
 
@@ -94,6 +94,8 @@ pub struct Replica {
     applied_bytes: AtomicU64,
     /// The same when the last snapshot was begun.
     snapshot_bytes: AtomicU64,
+    /// A snapshot replaces its state and records: there is nothing to flush.
+    installing: AtomicBool,
     gate: FlushGate,
     signals: Arc<FlushSignals>,
     /// The log index of the durable records.
@@ -124,6 +126,7 @@ impl Replica {
             applied: Mutex::new(applied),
             applied_bytes: AtomicU64::new(0),
             snapshot_bytes: AtomicU64::new(0),
+            installing: AtomicBool::new(false),
             gate,
             signals,
             durable: watch::Sender::new(last.map(|id| id.index)),
@@ -272,6 +275,9 @@ impl Replica {
 
     /// Takes the changes since the last cut, between two applies. `None`: nothing was applied since.
     pub(super) fn cut(&self) -> io::Result<Option<Cut>> {
+        if self.installing.load(Ordering::Acquire) {
+            return Ok(None);
+        }
         self.with_core(|core| {
             let applied = self.applied();
             if core.cut_at == applied.last {
@@ -279,8 +285,12 @@ impl Replica {
             }
             core.cut_at = applied.last;
             core.applies_since_cut = 0;
-            Some(Cut { changes: core.machine.take_changes(), applied })
+            Some(Cut { changes: core.machine.cut_changes(), applied })
         })
+    }
+
+    pub(super) fn set_installing(&self, installing: bool) {
+        self.installing.store(installing, Ordering::Release);
     }
 
     /// The records of a cut are durable.

@@ -160,7 +160,7 @@ impl SnapshotBuilder {
         }
         let _publishing = self.replica.publishing().await?;
         let (replica, stores) = (self.replica.clone(), self.stores.clone());
-        let built = blocking.call(move || publish(&*stores.snapshots, &replica, view));
+        let built = blocking.call_in_background(move || publish(&*stores.snapshots, &replica, view));
         built.await.ok_or_else(panicked)
     }
 
@@ -256,7 +256,7 @@ pub(super) async fn install(
     let marker = codec::encode_applied(&applied);
     let _publishing = replica.publishing().await?;
     let (on_thread, announced, group) = (stores.clone(), marker.clone(), replica.group());
-    let read = stores.blocking.call(move || {
+    let read = stores.blocking.call_in_background(move || {
         let store = &*on_thread.snapshots;
         match data {
             SnapshotData::Received(install) => drop(install.publish()?),
@@ -276,15 +276,19 @@ pub(super) async fn install(
     });
     let panicked = || io::Error::other("the installation panicked");
     let records = read.await.ok_or_else(panicked)??;
-    // Only now: the changed records of all groups wait for it.
-    let _pass = stores.flusher.pause().await;
+    // Between two passes, so that no older batch lands on the new records.
+    let pass = stores.flusher.pause().await;
+    replica.set_installing(true);
+    // Other groups wait for the directory alone: it is small, and the removal of a replica relies on its records.
+    let _pass = (group == GroupId::DIRECTORY).then_some(pass);
     let on_thread = (replica.clone(), stores.clone());
-    let installed = stores.blocking.call(move || {
+    let installed = stores.blocking.call_in_background(move || {
         let (replica, stores) = on_thread;
         // The machine first: if it can't read the records, the old ones are still there.
         replica.replace(&mut records.iter().cloned(), applied.clone())?;
         stores.state.replace(group, &mut records.into_iter(), &marker)?;
         replica.set_durable(&applied);
+        replica.set_installing(false);
         io::Result::Ok(())
     });
     installed.await.ok_or_else(panicked)?

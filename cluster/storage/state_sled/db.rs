@@ -15,8 +15,8 @@ use parking_lot::{Mutex, RwLock};
 use super::super::{durable_files::sync_dir, invalid_data};
 
 /// Limit of sled's page cache. The state of a shard lives in memory as its book; sled only needs the pages that it is
-/// changing, and everything once at start.
-const CACHE_BYTES: u64 = 64 << 20;
+/// changing, and everything once at start. It counts pages as they are on disk: in memory they take several times as much.
+const CACHE_BYTES: u64 = 16 << 20;
 
 /// Number and interval of checks whether sled has released its file. Its IO threads hold it for the last
 /// moments of their work after the database is dropped; a reopen in this process would fail meanwhile.

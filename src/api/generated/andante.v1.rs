@@ -1438,6 +1438,9 @@ pub struct NodeStatus {
     /// What is wrong with it although it answers, in a few words each.
     #[prost(string, repeated, tag = "12")]
     pub flaws: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// CPU time that its process has used since its start, microseconds; 0: not known.
+    #[prost(uint64, tag = "13")]
+    pub cpu_micros: u64,
 }
 /// Load of shards, measured by their leaders. It is not known for the first half minute of a leader.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -5964,10 +5967,11 @@ pub mod score_service_client {
         /// scored again and gets new tokens. Tokens of a lost response hold their money until they expire, and are not billed.
         /// `request_id` is for tracing only.
         ///
-        /// Frequency caps count the placements that a listener got. One that was reported, other than as NOT_USED, counts for
-        /// the whole window from its first report on, through restarts, changes of leader and moves of its shard. One without
-        /// a report counts until it is released, or until its allowance closes after it has expired; a restart or a change of
-        /// leader may forget it earlier. A restored backup has no counts.
+        /// Frequency caps count the placements that a listener got from all nodes, those of another node after about a second:
+        /// nodes that serve one listener within the same second may each give up to the cap. A placement that was reported, other
+        /// than as NOT_USED, counts for the whole window from its first report on, through restarts, changes of leader and moves
+        /// of its shard. One without a report counts until it is released, or until its allowance closes after it has expired; a
+        /// restart or a change of leader may forget it earlier. A restored backup has no counts.
         pub async fn score(
             &mut self,
             request: impl tonic::IntoRequest<super::ScoreRequest>,
@@ -6010,10 +6014,11 @@ pub mod score_service_server {
         /// scored again and gets new tokens. Tokens of a lost response hold their money until they expire, and are not billed.
         /// `request_id` is for tracing only.
         ///
-        /// Frequency caps count the placements that a listener got. One that was reported, other than as NOT_USED, counts for
-        /// the whole window from its first report on, through restarts, changes of leader and moves of its shard. One without
-        /// a report counts until it is released, or until its allowance closes after it has expired; a restart or a change of
-        /// leader may forget it earlier. A restored backup has no counts.
+        /// Frequency caps count the placements that a listener got from all nodes, those of another node after about a second:
+        /// nodes that serve one listener within the same second may each give up to the cap. A placement that was reported, other
+        /// than as NOT_USED, counts for the whole window from its first report on, through restarts, changes of leader and moves
+        /// of its shard. One without a report counts until it is released, or until its allowance closes after it has expired; a
+        /// restart or a change of leader may forget it earlier. A restored backup has no counts.
         async fn score(
             &self,
             request: tonic::Request<super::ScoreRequest>,

@@ -10,8 +10,8 @@ use super::{
         ledger::Ledger,
         limits::*,
         proto::{
-            Command, Content, Counters, Create, Operation, OwnerCommand, Refusal, Reply, SetState, Spec, State, Update,
-            command::Kind, owner_command,
+            Command, Content, Counters, Create, CreateMany, NotCreated, Operation, OwnerCommand, Refusal, Reply,
+            SetState, Spec, State, Update, command::Kind, owner_command,
         },
         request::{Asked, Known},
         spec::check_safe,
@@ -42,13 +42,13 @@ impl Book {
     /// If the ledger's invariants are broken: going on could overspend.
     pub fn apply(&mut self, command: &Command) -> Reply {
         self.effects.clear();
-        self.commands += 1;
         match &command.kind {
             Some(Kind::Restore(restore)) => self.restore_backup(restore),
             Some(kind) if self.is_restoring() && !matches!(kind, Kind::Settle(_)) && !mutant!(DeliversTooEarly) => {
                 backup::refuse_while_restoring(kind)
             }
             Some(Kind::Create(create)) => self.create(create, None),
+            Some(Kind::CreateMany(many)) => self.create_many(many),
             Some(Kind::Update(update)) => self.update(update, None),
             Some(Kind::SetState(set)) => self.set_state(set, None),
             Some(Kind::Tick(tick)) => self.tick(tick),
@@ -80,7 +80,7 @@ impl Book {
             return reply;
         }
         if let Some(at) = self.by_key.get(&key).copied() {
-            let state = &self.slot(at).state;
+            let state = self.state(at);
             if state.spec.name != spec.name {
                 return refused(Refusal::NameCollision, "the hash of this name is taken: choose another name");
             }
@@ -126,6 +126,16 @@ impl Book {
         self.owner_changed(at)
     }
 
+    fn create_many(&mut self, many: &CreateMany) -> Reply {
+        let create = |(position, create)| {
+            let reply = self.create(create, None);
+            let refusal = reply.refusal;
+            let is_there = refusal == Refusal::Unspecified as i32 && reply.campaign.is_some();
+            (!is_there).then_some(NotCreated { position, refusal, detail: reply.detail })
+        };
+        Reply { not_created: (0..).zip(&many.campaigns).filter_map(create).collect(), ..Reply::default() }
+    }
+
     fn update(&mut self, update: &Update, content: Option<Content>) -> Reply {
         let Some(spec) = &update.spec else {
             return refused(Refusal::Invalid, "settings are missing");
@@ -138,7 +148,7 @@ impl Book {
     }
 
     fn replace_settings(&mut self, at: u32, spec: &Spec, update: &Update, asked: Asked<'_>) -> Result<(), Refused> {
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         if !matches!(state.state, State::Active | State::Paused) {
             return Err(Refused::new(Refusal::WrongState, "the campaign is over"));
         }
@@ -177,7 +187,7 @@ impl Book {
         let expected = Version { incarnation: set.expected_incarnation, revision: set.expected_revision };
         let asked = Asked { id: &set.request_id, content };
         self.owner_command(&set.name, asked, operation, expected, |book, at| {
-            let from = book.slot(at).state.state;
+            let from = book.state(at).state;
             let allowed = match from {
                 State::Active | State::Paused => true,
                 State::Ended => matches!(to, State::Ended | State::Deleting),
@@ -200,7 +210,7 @@ impl Book {
                     }
                 });
             } else if set.remember_unchanged && !asked.id.is_empty() {
-                book.slot_mut(at).state_mut().remember(asked, operation);
+                book.state_mut(at).remember(asked, operation);
                 book.mark(at, Part::Ledger);
             }
             Ok(())
@@ -227,7 +237,7 @@ impl Book {
             let campaign = self.deleted_campaign(name).map(|deleted| (**deleted).clone());
             return Reply { campaign, ..refused(Refusal::NotFound, "no campaign of this name") };
         };
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         if let Some(reply) = answered_before(state, asked, operation) {
             return reply;
         }
@@ -245,12 +255,12 @@ impl Book {
             Err(Refused::new(Refusal::StaleRevision, detail))
         };
         match done {
-            Ok(()) if self.slot(at).state.revision == revision => {
-                Reply { campaign: Some(self.slot(at).state.to_proto()), ..Reply::default() }
+            Ok(()) if self.state(at).revision == revision => {
+                Reply { campaign: Some(self.state(at).to_proto()), ..Reply::default() }
             }
             Ok(()) => self.owner_changed(at),
             Err(Refused { refusal, detail, lowest_budget_micros }) => {
-                let campaign = Some(self.slot(at).state.to_proto());
+                let campaign = Some(self.state(at).to_proto());
                 Reply { campaign, lowest_budget_micros, ..refused(refusal, detail) }
             }
         }
@@ -268,14 +278,14 @@ impl Book {
     /// Changes a campaign's settings or state, with the indexes that depend on them.
     pub(super) fn change_owned(&mut self, at: u32, change: impl FnOnce(&mut CampaignState)) {
         self.unindex(at);
-        change(self.slot_mut(at).state_mut());
+        change(self.state_mut(at));
         self.index(at);
     }
 
     /// Settings or state changed: marks the records, adds the effect, and removes a deleted campaign.
     fn owner_changed(&mut self, at: u32) -> Reply {
         self.mark(at, Part::Ledger);
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         let (key, incarnation) = (state.key, state.incarnation);
         if state.revision == 1 {
             self.mark(at, Part::Settings);
@@ -287,7 +297,7 @@ impl Book {
 
     /// Removes a campaign that is DELETING and has nothing open.
     pub(super) fn remove_if_deleted(&mut self, at: u32) {
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         if state.state == State::Deleting && state.open.is_empty() {
             self.remove(at);
         }

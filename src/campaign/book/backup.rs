@@ -18,7 +18,7 @@ use super::{
         },
         token::campaign_key,
     },
-    Book, CampaignState, Effect,
+    Book, CampaignState, Effect, StoredCampaign,
     apply::refused,
     records::{Part, campaign_state},
 };
@@ -36,7 +36,7 @@ const NO_HOLDER: Holder = Holder { node_id: 0, boot_id: 0, cell_epoch: 0 };
 #[derive(Debug, Clone)]
 pub struct ShardBackup {
     /// The campaigns.
-    pub campaigns: Vec<Arc<CampaignState>>,
+    pub campaigns: Vec<StoredCampaign>,
     /// The incarnation that the next campaign would get.
     pub next_incarnation: u32,
     /// The backup that the book itself was restored from, finished or not.
@@ -101,7 +101,7 @@ impl Book {
     /// All campaigns as of now.
     pub fn back_up(&self) -> ShardBackup {
         ShardBackup {
-            campaigns: self.slots.iter().flatten().map(|slot| slot.state.clone()).collect(),
+            campaigns: self.slots.iter().flatten().map(|slot| slot.stored()).collect(),
             next_incarnation: self.next_incarnation,
             restoration: self.restoration.clone(),
         }
@@ -169,7 +169,7 @@ impl Book {
             self.next_incarnation += 1;
             let open: Vec<u32> = state.open.keys().copied().collect();
             let at = self.insert(state);
-            for part in [Part::Settings, Part::Ledger, Part::Control] {
+            for part in Part::ALL {
                 self.mark(at, part);
             }
             for number in open {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::super::{
-    allowance::Allowance,
+    allowance::{Allowance, TokenState},
     guardrails::Heard,
     ledger::Ledger,
     limits::REQUESTS_REMEMBERED,
@@ -67,9 +67,27 @@ impl CampaignState {
         self.state == State::Active && self.is_in_flight(now_ms)
     }
 
+    /// Whether it may get allowances now, or will within `ahead_ms`, when its flight begins.
+    pub fn is_eligible_within(&self, now_ms: u64, ahead_ms: u64) -> bool {
+        self.is_eligible(self.spec.start_ms.clamp(now_ms, now_ms.saturating_add(ahead_ms)))
+    }
+
+    /// Whether it has neither allowances nor listeners.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.open.is_empty() && self.closed.is_empty() && self.heard.is_empty()
+    }
+
     /// Whether no token can be granted any more: less than one delivery is free, and no allowance is open.
     pub fn is_exhausted(&self) -> bool {
         self.open.is_empty() && self.ledger.free_micros() < self.spec.price_micros
+    }
+
+    /// Whether a token that was handed out has no outcome yet, and may still get one. What is not applied here yet counts.
+    pub fn awaits_outcome(&self, number: u32, sequence: u32) -> bool {
+        match self.open.get(&number) {
+            Some(allowance) => !allowance.is_heard(sequence) && allowance.token(sequence) == TokenState::Outstanding,
+            None => number >= self.next_allowance,
+        }
     }
 
     /// The purge age counts from here: from when it was ended, or else from its flight's end.
@@ -108,6 +126,8 @@ impl CampaignState {
             if requests.len() >= REQUESTS_REMEMBERED {
                 requests.remove(0);
             }
+            // Most campaigns have one or two.
+            requests.reserve_exact(1);
             let Asked { id, content } = asked;
             requests.push(Request { id: id.into(), revision: self.revision, operation: operation as i32, content });
         }
@@ -141,26 +161,5 @@ impl CampaignState {
             leaves_ledger: self.leaves_ledger,
             deleted_ms: 0,
         }
-    }
-}
-
-/// A campaign's place in the book, with what is not part of its state.
-#[derive(Debug)]
-pub(super) struct Slot {
-    pub(super) state: Arc<CampaignState>,
-    /// The latest command with outcomes of this campaign, and their position in its effects.
-    pub(super) delta: (u64, u32),
-    /// Records to write, as of a generation of changes.
-    pub(super) dirty: super::records::DirtyCampaign,
-}
-
-impl Slot {
-    pub(super) fn new(state: CampaignState) -> Self {
-        Self { state: Arc::new(state), delta: (0, 0), dirty: Default::default() }
-    }
-
-    /// The state, to change. Copies it if a snapshot still holds it.
-    pub(super) fn state_mut(&mut self) -> &mut CampaignState {
-        Arc::make_mut(&mut self.state)
     }
 }

@@ -1,7 +1,7 @@
 //! The invariants, checked from scratch.
 
 use super::{
-    super::{limits::*, proto::State, spec::check_safe, token::campaign_key},
+    super::{ledger::Totals, limits::*, proto::State, spec::check_safe, token::campaign_key},
     Book, CampaignState, Due,
 };
 
@@ -12,11 +12,19 @@ impl Book {
     /// The invariant that is broken, and where.
     pub fn check(&self) -> Result<(), String> {
         let mut found = [0; 5];
-        for (name, at) in &self.by_name {
-            let state = &self.slot(*at).state;
+        let mut totals = Totals::default();
+        if let Some((name, _)) = self.by_name.iter().find(|(name, at)| self.by_key.get(&campaign_key(name)) != Some(at))
+        {
+            return Err(format!("campaign {name}: its name points elsewhere"));
+        }
+        for (at, slot) in (0..).zip(&self.slots) {
+            let Some(slot) = slot else { continue };
+            let state = &slot.stored().state();
+            let name = &state.spec.name;
+            totals.add(state.ledger);
             self.check_campaign(state).map_err(|broken| format!("campaign {name}: {broken}"))?;
-            if **name != *state.spec.name || self.by_key.get(&state.key) != Some(at) {
-                return Err(format!("campaign {name}: its indexes point elsewhere"));
+            if self.by_key.get(&state.key) != Some(&at) {
+                return Err(format!("campaign {name}: its key points elsewhere"));
             }
             found[0] += 1;
             found[1] += state.open.len();
@@ -24,11 +32,13 @@ impl Book {
             found[3] += usize::from(self.purges.contains(&(state.over_since_ms(), state.key)));
             found[4] += usize::from(!state.heard.is_empty());
         }
-        let occupied = self.slots.iter().flatten().count();
         let indexed =
             [self.by_key.len(), self.closings.len(), self.forgettings.len(), self.purges.len(), self.lapses.len()];
-        if found != indexed || occupied != found[0] || occupied + self.free_slots.len() != self.slots.len() {
+        if found != indexed || self.by_name.len() != found[0] || found[0] + self.free_slots.len() != self.slots.len() {
             return Err(format!("indexes hold {indexed:?} entries, not {found:?}"));
+        }
+        if totals != self.totals {
+            return Err(format!("its totals are {:?}, not {totals:?}", self.totals));
         }
         self.deletions.check()?;
         self.final_ledgers.check()?;

@@ -57,16 +57,16 @@ impl Book {
     pub(super) fn close(&mut self, at: u32, number: u32) {
         // 0 means "open".
         let closed_ms = self.shard_time_ms.max(1);
-        let state = self.slot_mut(at).state_mut();
+        let state = self.state_mut(at);
         let mut allowance = state.open.remove(&number).expect("only open allowances close");
         let (key, incarnation) = (state.key, state.incarnation);
         let closing = Due::closing(key, &allowance);
         let (expired, price_micros) = (allowance.outstanding(), allowance.price_micros);
-        state.ledger.give_back(expired, price_micros);
         state.counters.expired += u64::from(expired);
         Arc::make_mut(&mut allowance).closed_ms = closed_ms;
         let forgetting = Due::forgetting(key, &allowance);
         state.closed.insert(number, allowance);
+        self.change_ledger(at, |ledger| ledger.give_back(expired, price_micros));
         assert!(self.closings.remove(&closing), "open allowances are due to close");
         self.forgettings.insert(forgetting);
         self.mark_allowance(at, number);
@@ -78,10 +78,11 @@ impl Book {
     fn forget(&mut self, due: Due) {
         self.forgettings.remove(&due);
         let at = self.by_key[&due.campaign];
-        let state = self.slot_mut(at).state_mut();
+        let state = self.state_mut(at);
         state.closed.remove(&due.number).expect("only closed allowances are forgotten");
         let incarnation = state.incarnation;
         self.changes.remove_allowance(due.campaign, incarnation, due.number);
+        self.may_rest(at);
     }
 
     /// An operator sets shard time. Times after it came from a clock that was ahead; they move back. Otherwise money
@@ -101,7 +102,7 @@ impl Book {
     }
 
     fn move_back(&mut self, at: u32, now_ms: u64) {
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         let key = state.key;
         let latest_ms = state.ended_ms.max(state.plan_from_ms).max(state.heard.latest_ms().unwrap_or(0));
         if latest_ms > now_ms {
@@ -114,7 +115,7 @@ impl Book {
             self.mark(at, Part::Ledger);
             groups.into_iter().for_each(|group| self.mark_heard(at, group));
         }
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         let ahead: Vec<u32> = state
             .open
             .values()
@@ -123,7 +124,7 @@ impl Book {
             .map(|allowance| allowance.number)
             .collect();
         for number in ahead {
-            let state = self.slot_mut(at).state_mut();
+            let state = self.state_mut(at);
             let is_open = state.open.contains_key(&number);
             let allowances = if is_open { &mut state.open } else { &mut state.closed };
             let allowance = Arc::make_mut(allowances.get_mut(&number).expect("listed above"));

@@ -56,7 +56,7 @@ impl Book {
         let expected = if had_begun { Version::ANY } else { expected };
         self.owner_command(name, asked, Operation::DeleteOnce, expected, |book, at| {
             let now_ms = book.time(*now_ms);
-            if book.slot(at).state.state != State::Deleting {
+            if book.state(at).state != State::Deleting {
                 book.change_owned(at, |state| {
                     state.state = State::Deleting;
                     state.deleted_once = true;
@@ -64,7 +64,7 @@ impl Book {
                     state.changed(asked, Operation::DeleteOnce, now_ms);
                 });
             } else {
-                let state = book.slot_mut(at).state_mut();
+                let state = book.state_mut(at);
                 state.deleted_once = true;
                 state.leaves_ledger |= leaves_ledger;
                 state.updated_ms = now_ms;

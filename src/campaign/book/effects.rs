@@ -126,12 +126,13 @@ impl Effects {
 impl Book {
     /// The latest command's outcomes of the campaign at this position.
     pub(super) fn delta(&mut self, at: u32) -> &mut OutcomeDelta {
+        let (key, incarnation) = (self.state(at).key, self.state(at).incarnation);
         let slot = self.slots[at as usize].as_mut().expect("indexes point at campaigns");
-        if slot.delta.0 != self.commands {
-            slot.delta = (self.commands, self.effects.outcomes.len() as u32);
-            let (key, incarnation) = (slot.state.key, slot.state.incarnation);
-            self.effects.outcomes.push(OutcomeDelta { key, incarnation, ..OutcomeDelta::default() });
+        let outcomes = &mut self.effects.outcomes;
+        if outcomes.get(slot.delta as usize).is_none_or(|delta| delta.key != key) {
+            slot.delta = outcomes.len() as u32;
+            outcomes.push(OutcomeDelta { key, incarnation, ..OutcomeDelta::default() });
         }
-        &mut self.effects.outcomes[slot.delta.1 as usize]
+        &mut outcomes[slot.delta as usize]
     }
 }

@@ -22,7 +22,7 @@ impl Book {
 
     /// Remembers a play; returns its group of listeners.
     fn hear(&mut self, at: u32, play: Play) -> u16 {
-        let state = self.slot_mut(at).state_mut();
+        let state = self.state_mut(at);
         let limit = FrequencyLimit::from(&*state.spec);
         let before = state.forgets_listeners_ms();
         let group = state.heard.add(play, limit);
@@ -46,10 +46,11 @@ impl Book {
         {
             self.lapses.pop_first();
             let at = self.by_key[&key];
-            let state = self.slot_mut(at).state_mut();
+            let state = self.state_mut(at);
             let (heard, incarnation) = (mem::take(&mut state.heard), state.incarnation);
             forgotten += heard.groups().count();
             self.changes.remove_heard(key, &heard);
+            self.may_rest(at);
             self.effects.events.push(Effect::ListenersForgotten { key, incarnation });
         }
     }

@@ -8,13 +8,14 @@
 //!   leave for their owners. `tick`: shrinks, grants, checkpoints. `settle`: outcomes. `heard`: who heard campaigns
 //!   with a frequency cap. `close`: closing, forgetting, purging, shard time. `backup`: backup and restore of
 //!   campaigns.
-//! - `records`: what is persisted. `check`: the invariants. `effects`: what the latest command changed, for actors.
+//! - `records`: what is persisted. `stored`: campaigns in memory. `check`: the invariants. `effects`: what the latest
+//!   command changed, for actors.
 //!
 //! # Duties of the caller
 //! 1. Propose only settings that [`normalise`](super::spec::normalise) and [`validate_new`](super::spec::validate_new)
 //!    or `validate_update` passed: `apply` checks no more than it needs to be safe.
 //! 2. Hand out only tokens of an allowance that was applied with the caller as its holder, each sequence number once,
-//!    before `issue_until`, and before the flight's end as it is *now*: an update may have moved it.
+//!    before `issue_until`, and within the flight as it is *now*: an update may have moved it.
 //! 3. Seal an allowance for good before proposing its shrink.
 //! 4. Propose `CloseExpired` only with a clock that is trusted: it decides when promises end.
 //! 5. After [`Effect::TimeSet`] start all holders anew.
@@ -26,7 +27,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     ops::Bound,
-    sync::Arc,
+    sync::{Arc, Mutex},
 };
 
 mod apply;
@@ -40,22 +41,25 @@ mod final_ledgers;
 mod heard;
 mod records;
 mod settle;
+mod stored;
 mod tick;
 
 pub use backup::ShardBackup;
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Reported};
 pub use records::RestoreError;
+pub use stored::StoredCampaign;
 
 use andante_machine::mutant;
 
 use super::{
     allowance::Allowance,
     key_hash::KeyState,
+    ledger::{Ledger, Totals},
     limits::TIME_MAX_MS,
     proto::{Deletion, Restoration},
 };
-use campaign::Slot;
+use stored::Slot;
 
 /// All campaigns of a shard.
 #[derive(Debug)]
@@ -86,11 +90,12 @@ pub struct Book {
     purges: BTreeSet<(u64, u64)>,
     /// Campaigns whose listeners are remembered, by the time from which none of them counts.
     lapses: BTreeSet<(u64, u64)>,
+    totals: Totals,
 
     // ---- bookkeeping for the caller
     effects: Effects,
-    /// Commands applied by this instance; identifies the latest one.
-    commands: u64,
+    /// Positions of campaigns that are not packed, and may be at rest.
+    to_pack: Mutex<BTreeSet<u32>>,
     changes: records::Changes,
 }
 
@@ -125,38 +130,52 @@ impl Book {
             forgettings: BTreeSet::new(),
             purges: BTreeSet::new(),
             lapses: BTreeSet::new(),
+            totals: Totals::default(),
             effects: Effects::default(),
-            commands: 0,
+            to_pack: Mutex::default(),
             changes: records::Changes::new(),
         }
     }
 
-    /// The campaign with this key.
+    /// The campaign with this key. It stays unpacked until the next [`Book::pack`].
     pub fn campaign(&self, key: u64) -> Option<&CampaignState> {
         let at = *self.by_key.get(&key)?;
-        Some(&self.slot(at).state)
+        Some(self.state(at))
+    }
+
+    /// The same, as it is stored.
+    pub fn stored(&self, key: u64) -> Option<StoredCampaign> {
+        Some(self.slot(*self.by_key.get(&key)?).stored())
     }
 
     /// The campaign of this name.
     pub fn campaign_by_name(&self, name: &str) -> Option<&CampaignState> {
         let at = *self.by_name.get(name)?;
-        Some(&self.slot(at).state)
+        Some(self.state(at))
     }
 
-    /// Campaigns in the order of their names, after `after` (all if `None`).
-    pub fn campaigns_after<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a CampaignState> + use<'a> {
+    /// Campaigns with their names, in the order of these, after `after` (all if `None`).
+    pub fn campaigns_after<'a>(
+        &'a self,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, StoredCampaign)> + use<'a> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(_, at)| &*self.slot(*at).state)
+        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(name, at)| (name, self.slot(*at).stored()))
     }
 
-    /// All campaigns in the order of their names.
+    /// All campaigns in the order of their names, unpacked.
     pub fn campaigns(&self) -> impl Iterator<Item = &CampaignState> {
-        self.campaigns_after(None)
+        self.by_name.values().map(|at| &**self.state(*at))
     }
 
     /// What is remembered of deleted campaigns, in the order of their keys and incarnations.
     pub fn deletions(&self) -> impl Iterator<Item = &Deletion> {
         self.deletions.iter().map(|remains| &remains.deletion)
+    }
+
+    /// The money of all its campaigns.
+    pub fn totals(&self) -> Totals {
+        self.totals
     }
 
     /// Number of campaigns.
@@ -218,6 +237,15 @@ impl Book {
         proposed_ms.min(TIME_MAX_MS).max(self.shard_time_ms)
     }
 
+    /// Moves money of a campaign.
+    fn change_ledger<T>(&mut self, at: u32, change: impl FnOnce(&mut Ledger) -> T) -> T {
+        let ledger = &mut self.state_mut(at).ledger;
+        let (before, result, after) = (*ledger, change(ledger), *ledger);
+        self.totals.remove(before);
+        self.totals.add(after);
+        result
+    }
+
     /// Adds a campaign and its index entries.
     fn insert(&mut self, state: CampaignState) -> u32 {
         let key = state.key;
@@ -228,7 +256,8 @@ impl Book {
         for allowance in state.closed.values() {
             self.forgettings.insert(Due::forgetting(key, allowance));
         }
-        let slot = Some(Slot::new(state));
+        self.totals.add(state.ledger);
+        let slot = Some(Slot::new(Arc::new(state)));
         let at = match self.free_slots.pop() {
             Some(at) => {
                 self.slots[at as usize] = slot;
@@ -242,12 +271,13 @@ impl Book {
         let fresh = self.by_key.insert(key, at).is_none() && self.by_name.insert(name, at).is_none();
         assert!(fresh, "keys and names are unique");
         self.index(at);
+        self.may_rest(at);
         at
     }
 
     /// Enters a campaign in the indexes by time.
     fn index(&mut self, at: u32) {
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
         self.purges.insert((over_since_ms, key));
         self.lapses.extend(forgets_ms.map(|at_ms| (at_ms, key)));
@@ -255,7 +285,7 @@ impl Book {
 
     /// Takes a campaign out of them, before something changes that they depend on.
     fn unindex(&mut self, at: u32) {
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
         self.purges.remove(&(over_since_ms, key));
         if let Some(at_ms) = forgets_ms {
@@ -266,8 +296,9 @@ impl Book {
     /// Removes a campaign without open allowances, with its closed ones and its index entries.
     fn remove(&mut self, at: u32) {
         self.unindex(at);
-        let slot = self.slots[at as usize].take().expect("indexes point at campaigns");
-        let state = &slot.state;
+        let state = &self.state(at).clone();
+        self.slots[at as usize] = None;
+        self.totals.remove(state.ledger);
         assert!(state.open.is_empty() && state.ledger.open_micros() == 0, "money that is set aside is not forgotten");
         for allowance in state.closed.values() {
             self.forgettings.remove(&Due::forgetting(state.key, allowance));

@@ -35,7 +35,7 @@ use super::{
         spec::check_safe,
         token::campaign_key,
     },
-    Book, CampaignState,
+    Book, CampaignState, StoredCampaign,
     delete::{DeletionKey, Remains},
     heard,
 };
@@ -63,10 +63,16 @@ pub struct RestoreError(pub String);
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
 pub(super) enum Part {
-    Settings,
-    Ledger,
-    Control,
+    Settings = SETTINGS,
+    Ledger = LEDGER,
+    Control = CONTROL,
+}
+
+impl Part {
+    /// In the order of their keys.
+    pub(super) const ALL: [Self; 3] = [Self::Settings, Self::Ledger, Self::Control];
 }
 
 /// What changed since the last [`Book::take_changes`].
@@ -81,16 +87,30 @@ pub(super) struct Changes {
     removed: BTreeSet<Vec<u8>>,
 }
 
-/// What changed of one campaign, as of one generation.
+/// What changed of one campaign.
 #[derive(Debug, Default)]
 pub(super) struct DirtyCampaign {
-    generation: u64,
     settings: bool,
     ledger: bool,
     control: bool,
     allowances: Vec<u32>,
     /// Groups of listeners.
     heard: BTreeSet<u16>,
+}
+
+impl DirtyCampaign {
+    /// The changed records. Allowances and listeners that were forgotten have none: their keys are among the removed ones.
+    fn records(&self, campaign: &StoredCampaign) -> impl Iterator<Item = Record> {
+        let parts = [self.settings, self.ledger, self.control].into_iter().zip(Part::ALL);
+        let parts = parts.filter(|(is_dirty, _)| *is_dirty).filter_map(|(_, part)| campaign_record(part, campaign));
+        let allowances = self.allowances.iter().filter_map(|number| {
+            let state = campaign.whole()?;
+            let allowance = state.open.get(number).or_else(|| state.closed.get(number))?;
+            Some(allowance_record(ALLOWANCE, (state.key, state.incarnation), allowance))
+        });
+        let heard = |group: &u16| Some(heard_record(campaign.key(), *group, campaign.whole()?.heard.group(*group)?));
+        parts.chain(allowances).chain(self.heard.iter().filter_map(heard))
+    }
 }
 
 impl Changes {
@@ -143,7 +163,7 @@ impl Book {
     /// Marks an allowance that was changed, and the ledger with it.
     pub(super) fn mark_allowance(&mut self, at: u32, number: u32) {
         let generation = self.changes.generation;
-        let state = self.slot_mut(at).state_mut();
+        let state = self.state_mut(at);
         let allowances = if state.open.contains_key(&number) { &mut state.open } else { &mut state.closed };
         let allowance = Arc::make_mut(allowances.get_mut(&number).expect("it was just changed"));
         let fresh = mem::replace(&mut allowance.dirty_in, generation) != generation;
@@ -160,50 +180,31 @@ impl Book {
     }
 
     fn dirty(&mut self, at: u32) -> &mut DirtyCampaign {
-        let generation = self.changes.generation;
-        let dirty = &mut self.slots[at as usize].as_mut().expect("indexes point at campaigns").dirty;
-        if dirty.generation != generation {
-            *dirty = DirtyCampaign { generation, allowances: mem::take(&mut dirty.allowances), ..Default::default() };
-            dirty.allowances.clear();
+        self.slots[at as usize].as_mut().expect("indexes point at campaigns").dirty.get_or_insert_with(|| {
             self.changes.slots.push(at);
-        }
-        dirty
+            Box::default()
+        })
     }
 
     /// The records that changed since the last call, in key order, with their values now.
     pub fn take_changes(&mut self) -> Vec<RecordChange> {
+        self.cut_changes()()
+    }
+
+    /// The same, to be encoded later. Costs one reference per changed campaign; later commands copy what they change.
+    pub fn cut_changes(&mut self) -> impl FnOnce() -> Vec<RecordChange> + Send + use<> {
         let mut changes: BTreeMap<Vec<u8>, Option<Vec<u8>>> =
             mem::take(&mut self.changes.removed).into_iter().map(|key| (key, None)).collect();
         if mem::take(&mut self.changes.meta) {
             changes.insert(vec![META], Some(self.meta().encode_to_vec()));
         }
-        let generation = self.changes.generation;
         self.changes.generation += 1;
-        for at in mem::take(&mut self.changes.slots) {
+        let changed = mem::take(&mut self.changes.slots).into_iter().filter_map(|at| {
             // The campaign may be removed, or another one may have its position (and then is listed again).
-            let Some(slot) = self.slots[at as usize].as_ref().filter(|slot| slot.dirty.generation == generation) else {
-                continue;
-            };
-            let (state, dirty) = (&*slot.state, &slot.dirty);
-            let parts = [(dirty.settings, SETTINGS), (dirty.ledger, LEDGER), (dirty.control, CONTROL)];
-            for (_, kind) in parts.into_iter().filter(|(is_dirty, _)| *is_dirty) {
-                changes.extend(campaign_record(kind, state).map(|record| (record.key, Some(record.value))));
-            }
-            for number in &dirty.allowances {
-                // An allowance that is in neither map was forgotten: its key is among the removed ones.
-                if let Some(allowance) = state.open.get(number).or_else(|| state.closed.get(number)) {
-                    let record = allowance_record(ALLOWANCE, (state.key, state.incarnation), allowance);
-                    changes.insert(record.key, Some(record.value));
-                }
-            }
-            for group in &dirty.heard {
-                // Likewise for groups that were forgotten.
-                if let Some(plays) = state.heard.group(*group) {
-                    let record = heard_record(state.key, *group, plays);
-                    changes.insert(record.key, Some(record.value));
-                }
-            }
-        }
+            let slot = self.slots[at as usize].as_mut()?;
+            Some((slot.dirty.take()?, slot.stored()))
+        });
+        let changed: Vec<_> = changed.collect();
         for remains in self.deletions.take_changes() {
             let records = std::iter::once(deletion_record(&remains)).chain(deleted_allowance_records(remains));
             changes.extend(records.map(|record| (record.key, Some(record.value))));
@@ -211,30 +212,35 @@ impl Book {
         let final_ledgers = self.final_ledgers.take_changes();
         let records = final_ledgers.iter().map(|campaign| final_ledger_record(campaign));
         changes.extend(records.map(|record| (record.key, Some(record.value))));
-        changes.into_iter().map(|(key, value)| RecordChange { key, value }).collect()
+        move || {
+            for (dirty, campaign) in changed {
+                changes.extend(dirty.records(&campaign).map(|record| (record.key, Some(record.value))));
+            }
+            changes.into_iter().map(|(key, value)| RecordChange { key, value }).collect()
+        }
     }
 
     /// All records in key order, as of now. Costs one reference per campaign; later commands copy what they change.
     pub fn snapshot(&self) -> impl Iterator<Item = Record> + Send + 'static {
         let meta = Record { key: vec![META], value: self.meta().encode_to_vec() };
-        let campaigns: Vec<Arc<CampaignState>> = self.slots.iter().flatten().map(|slot| slot.state.clone()).collect();
-        let capped: Vec<_> = campaigns.iter().filter(|state| !state.heard.is_empty()).cloned().collect();
+        let campaigns: Vec<StoredCampaign> = self.slots.iter().flatten().map(|slot| slot.stored()).collect();
+        let capped: Vec<_> = self.lapses.iter().map(|(_, key)| self.state(self.by_key[key]).clone()).collect();
         let remains: Vec<Arc<Remains>> = self.deletions.iter().cloned().collect();
         let deletions = remains.clone().into_iter().map(|remains| deletion_record(&remains));
         let deleted_allowances = remains.into_iter().flat_map(deleted_allowance_records);
         // Sorted on first use, on the reader's thread.
         let records = std::iter::once(campaigns).flat_map(|mut campaigns| {
-            campaigns.sort_unstable_by_key(|state| state.key);
-            let campaigns: Arc<[Arc<CampaignState>]> = campaigns.into();
-            let parts = [SETTINGS, LEDGER, CONTROL].into_iter().flat_map({
+            campaigns.sort_by_cached_key(StoredCampaign::key);
+            let campaigns: Arc<[StoredCampaign]> = campaigns.into();
+            let parts = Part::ALL.into_iter().flat_map({
                 let campaigns = campaigns.clone();
-                move |kind| {
+                move |part| {
                     let campaigns = campaigns.clone();
-                    (0..campaigns.len()).filter_map(move |i| campaign_record(kind, &campaigns[i]))
+                    (0..campaigns.len()).filter_map(move |i| campaign_record(part, &campaigns[i]))
                 }
             });
-            let allowances = (0..campaigns.len()).flat_map(move |i| {
-                let state = campaigns[i].clone();
+            let whole = (0..campaigns.len()).filter_map(move |i| campaigns[i].whole().cloned());
+            let allowances = whole.flat_map(|state| {
                 let numbers: BTreeSet<u32> = state.open.keys().chain(state.closed.keys()).copied().collect();
                 numbers.into_iter().map(move |number| {
                     let allowance = state.open.get(&number).or_else(|| state.closed.get(&number));
@@ -270,7 +276,7 @@ impl Book {
         hash.digest()
     }
 
-    /// The book of these records, in key order; an empty one if there are none.
+    /// The book of these records, in key order; an empty one if there are none. No campaign is packed yet.
     ///
     /// # Errors
     /// When they are damaged, incomplete, of an unknown format, or break an invariant.
@@ -314,7 +320,7 @@ impl Book {
                 continue;
             };
             let (key, mut forgettings) = (state.key, Vec::new());
-            let own = self.slot_mut(at).state_mut();
+            let own = self.state_mut(at);
             for (number, allowance) in state.closed.iter().filter(|_| own.incarnation == state.incarnation) {
                 if !own.open.contains_key(number) && !own.closed.contains_key(number) {
                     own.closed.insert(*number, allowance.clone());
@@ -340,8 +346,8 @@ impl Book {
 #[derive(Default)]
 struct Reader {
     meta: Option<ShardMeta>,
-    settings: BTreeMap<u64, Spec>,
-    campaigns: BTreeMap<u64, CampaignState>,
+    settings: BTreeMap<u64, Box<Spec>>,
+    campaigns: BTreeMap<u64, Box<CampaignState>>,
     deletions: BTreeMap<DeletionKey, Remains>,
     final_ledgers: Vec<proto::Campaign>,
 }
@@ -357,12 +363,12 @@ impl Reader {
                 if campaign_key(&spec.name) != key {
                     return Err("its name has another hash".into());
                 }
-                self.settings.insert(key, spec);
+                self.settings.insert(key, Box::new(spec));
             }
             LEDGER => {
                 let key = campaign_id(id)?;
                 let spec = self.settings.remove(&key).ok_or("the campaign has no settings")?;
-                self.campaigns.insert(key, campaign_state(key, spec, decode(&record.value)?)?);
+                self.campaigns.insert(key, Box::new(campaign_state(key, *spec, decode(&record.value)?)?));
             }
             CONTROL => {
                 let control: Control = decode(&record.value)?;
@@ -424,8 +430,10 @@ impl Reader {
         for campaign in self.final_ledgers {
             book.final_ledgers.insert(campaign);
         }
+        book.slots.reserve_exact(self.campaigns.len());
+        book.by_key.reserve(self.campaigns.len());
         for state in self.campaigns.into_values() {
-            book.insert(state);
+            book.insert(*state);
         }
         book.changes.meta = false;
         book.check()?;
@@ -467,13 +475,8 @@ pub(super) fn campaign_state(key: u64, spec: Spec, record: proto::Campaign) -> R
 }
 
 /// A record of a campaign; `None` if it has none of that kind.
-fn campaign_record(kind: u8, state: &CampaignState) -> Option<Record> {
-    let value = match kind {
-        SETTINGS => state.spec.encode_to_vec(),
-        LEDGER => state.to_record().encode_to_vec(),
-        _ => state.control.as_ref()?.encode_to_vec(),
-    };
-    Some(Record { key: campaign_record_key(kind, state.key), value })
+fn campaign_record(part: Part, campaign: &StoredCampaign) -> Option<Record> {
+    Some(Record { value: campaign.value(part)?, key: campaign_record_key(part as u8, campaign.key()) })
 }
 
 /// The record of an allowance, of an existing or a deleted campaign.

@@ -55,15 +55,14 @@ impl Book {
             return self.status_after_deletion(outcome, rules).unwrap_or(OutcomeStatus::UnknownCampaign);
         };
         let (number, sequence) = (outcome.number, outcome.sequence);
-        let slot = self.slots[at as usize].as_mut().expect("indexes point at campaigns");
-        let is_other = slot.state.incarnation != outcome.incarnation && !mutant!(IncarnationIgnored);
+        let is_other = self.state(at).incarnation != outcome.incarnation && !mutant!(IncarnationIgnored);
         if is_other {
             return self.status_after_deletion(outcome, rules).unwrap_or(OutcomeStatus::InvalidToken);
         }
-        if number == 0 || number >= slot.state.next_allowance {
+        if number == 0 || number >= self.state(at).next_allowance {
             return OutcomeStatus::InvalidToken;
         }
-        let state = Arc::make_mut(&mut slot.state);
+        let state = self.state_mut(at);
         let spec = &*state.spec;
         let is_open = state.open.contains_key(&number);
         let allowances = if is_open { &mut state.open } else { &mut state.closed };
@@ -102,13 +101,11 @@ impl Book {
         let status = match action {
             Action::Bill(_) => {
                 allowance.settle(sequence);
-                state.ledger.settle(price_micros);
                 state.counters.billed += 1;
                 OutcomeStatus::Billed
             }
             Action::Release => {
                 allowance.release(sequence);
-                state.ledger.give_back(1, price_micros);
                 state.counters.released += 1;
                 OutcomeStatus::Released
             }
@@ -124,6 +121,11 @@ impl Book {
         for note in taken_back.into_iter().flatten() {
             let count = note.counter(&mut state.counters);
             *count = count.saturating_sub(1);
+        }
+        match action {
+            Action::Bill(_) => self.change_ledger(at, |ledger| ledger.settle(price_micros)),
+            Action::Release => self.change_ledger(at, |ledger| ledger.give_back(1, price_micros)),
+            Action::Note(_) => {}
         }
 
         self.mark_allowance(at, number);
@@ -184,13 +186,14 @@ impl Book {
 impl Book {
     /// Bills a token against its bitmaps, with free money, so that the sums still add up.
     fn bill_anew(&mut self, at: u32, number: u32) -> OutcomeStatus {
-        let state = self.slot_mut(at).state_mut();
+        let state = self.state_mut(at);
         let allowance = state.open.get(&number).or_else(|| state.closed.get(&number)).expect("it was just found");
         let price_micros = allowance.price_micros;
-        if state.ledger.grant(1, price_micros) == 0 {
+        if self.change_ledger(at, |ledger| ledger.grant(1, price_micros)) == 0 {
             return OutcomeStatus::Duplicate;
         }
-        state.ledger.settle(price_micros);
+        self.change_ledger(at, |ledger| ledger.settle(price_micros));
+        let state = self.state_mut(at);
         state.counters.granted += 1;
         state.counters.billed += 1;
         self.mark_allowance(at, number);

@@ -18,15 +18,15 @@ impl Book {
             self.shrink(shrink);
         }
         let now_ms = self.time(tick.now_ms);
-        let grants = tick.grants.iter().map(|grant| self.grant(grant, now_ms, tick.freezes_terms)).collect();
+        let grants = tick.grants.iter().map(|grant| self.grant(grant, now_ms, tick)).collect();
         for checkpoint in &tick.checkpoints {
             self.checkpoint(checkpoint);
         }
         Reply { grants, ..Reply::default() }
     }
 
-    fn grant(&mut self, grant: &Grant, now_ms: u64, freezes_terms: bool) -> GrantReply {
-        match self.try_grant(grant, now_ms, freezes_terms) {
+    fn grant(&mut self, grant: &Grant, now_ms: u64, tick: &Tick) -> GrantReply {
+        match self.try_grant(grant, now_ms, tick) {
             Ok(allowance) => GrantReply { status: GrantStatus::Granted as i32, allowance: Some(allowance) },
             Err(status) => {
                 let allowance = (status == GrantStatus::WrongNumber).then(|| self.granted_before(grant)).flatten();
@@ -39,12 +39,11 @@ impl Book {
         &mut self,
         grant: &Grant,
         now_ms: u64,
-        freezes_terms: bool,
+        tick: &Tick,
     ) -> Result<super::super::proto::Allowance, GrantStatus> {
         let at = self.position(grant.campaign, grant.incarnation).ok_or(GrantStatus::NotEligible)?;
-        let slot = self.slot_mut(at);
-        let state = &slot.state;
-        if !state.is_eligible(now_ms) {
+        let state = self.state(at);
+        if !state.is_eligible_within(now_ms, tick.ahead_ms) {
             return Err(GrantStatus::NotEligible);
         }
         if grant.number != state.next_allowance {
@@ -61,14 +60,14 @@ impl Book {
             return Err(GrantStatus::TooManyOpen);
         }
         let spec = &state.spec;
-        let min_stream_ms = freezes_terms.then_some(spec.min_stream_ms);
+        let min_stream_ms = tick.freezes_terms.then_some(spec.min_stream_ms);
         let terms = Terms { price_micros: spec.price_micros, hold_ms: spec.hold_ms, min_stream_ms };
         if state.ledger.free_micros() < terms.price_micros {
             return Err(GrantStatus::NothingFree);
         }
 
-        let state = slot.state_mut();
-        let n = state.ledger.grant(grant.n.min(ALLOWANCE_TOKENS_MAX), terms.price_micros);
+        let n = self.change_ledger(at, |ledger| ledger.grant(grant.n.min(ALLOWANCE_TOKENS_MAX), terms.price_micros));
+        let state = self.state_mut(at);
         state.next_allowance += 1;
         state.counters.granted += u64::from(n);
         let times = Times { granted_ms: now_ms, issue_until_ms };
@@ -92,21 +91,22 @@ impl Book {
 
     fn shrink(&mut self, shrink: &Shrink) {
         let Some(at) = self.position(shrink.campaign, shrink.incarnation) else { return };
-        let state = &self.slot(at).state;
+        let state = self.state(at);
         let Some(allowance) = state.open.get(&shrink.number) else { return };
         if Some(allowance.holder) != shrink.holder || shrink.issued >= allowance.n {
             return;
         }
-        let state = self.slot_mut(at).state_mut();
+        let state = self.state_mut(at);
         let allowance = Arc::make_mut(state.open.get_mut(&shrink.number).expect("found above"));
         let tokens = allowance.shrink(shrink.issued);
         if tokens == 0 {
             return;
         }
         let complete = allowance.outstanding() == 0;
-        state.ledger.give_back(tokens, allowance.price_micros);
+        let price_micros = allowance.price_micros;
         state.counters.shrunk += u64::from(tokens);
         let (key, incarnation, number) = (state.key, state.incarnation, shrink.number);
+        self.change_ledger(at, |ledger| ledger.give_back(tokens, price_micros));
         self.mark_allowance(at, number);
         self.effects.events.push(Effect::Shrunk { key, incarnation, number, tokens });
         if complete {
@@ -120,13 +120,13 @@ impl Book {
         if !control.mu.is_finite() || control.estimates.len() > ESTIMATES_BYTES_MAX {
             return;
         }
-        self.slot_mut(at).state_mut().control = Some(Arc::new(control.clone()));
+        self.state_mut(at).control = Some(Arc::new(control.clone()));
         self.mark(at, Part::Control);
     }
 
     /// The position of this incarnation of a campaign.
     fn position(&self, key: u64, incarnation: u32) -> Option<u32> {
         let at = *self.by_key.get(&key)?;
-        (self.slot(at).state.incarnation == incarnation).then_some(at)
+        (self.state(at).incarnation == incarnation).then_some(at)
     }
 }

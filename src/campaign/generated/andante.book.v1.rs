@@ -90,7 +90,7 @@ pub struct Control {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
     /// Exactly one.
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -128,7 +128,17 @@ pub mod command {
         /// A command of an owner, with what was asked for. Feature level 3.
         #[prost(message, tag = "10")]
         Owner(super::OwnerCommand),
+        /// Several new campaigns. Feature level 3.
+        #[prost(message, tag = "11")]
+        CreateMany(super::CreateMany),
     }
+}
+/// Creates campaigns, each as if its command came alone.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateMany {
+    /// In this order.
+    #[prost(message, repeated, tag = "1")]
+    pub campaigns: ::prost::alloc::vec::Vec<Create>,
 }
 /// A command of an owner, with what the caller asked for: another request that comes with the same id is refused. A Delete
 /// also leaves the campaign's final ledger. Feature level 3.
@@ -334,6 +344,9 @@ pub struct Tick {
     /// The allowances freeze the shortest stream that counts, as they do the price. Feature level 3.
     #[prost(bool, tag = "5")]
     pub freezes_terms: bool,
+    /// Campaigns whose flights begin within this time get allowances, too. Feature level 3.
+    #[prost(uint64, tag = "6")]
+    pub ahead_ms: u64,
 }
 /// One outcome of one authenticated token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -510,6 +523,22 @@ pub struct Reply {
     /// it is now, or unset if it is gone.
     #[prost(bool, tag = "8")]
     pub repeated: bool,
+    /// Campaigns of a CreateMany that were not created, in order.
+    #[prost(message, repeated, tag = "9")]
+    pub not_created: ::prost::alloc::vec::Vec<NotCreated>,
+}
+/// Why a campaign of a CreateMany was not created.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotCreated {
+    /// Its position among them, from 0.
+    #[prost(uint32, tag = "1")]
+    pub position: u32,
+    /// The kind of refusal; unset: it was created by the same request before, and deleted since.
+    #[prost(enumeration = "Refusal", tag = "2")]
+    pub refusal: i32,
+    /// In words.
+    #[prost(string, tag = "3")]
+    pub detail: ::prost::alloc::string::String,
 }
 /// A campaign with its ledger, without its allowances. As a record without settings and pacing state, which are records
 /// of their own: the ledger changes with every outcome, they do not.
@@ -1083,7 +1112,8 @@ impl Operation {
 /// Estimates of a pacer.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PacingEstimates {
-    /// 2. Another version means that the fields have another meaning. In 1 relevance was as callers gave it.
+    /// 3. Another version means that the fields have another meaning. In 1 relevance was as callers gave it. In 1 and 2
+    /// `seen`, `exposure_ms`, `ratio_micros` and `ratio_places` had a value for each hour of the week, and for each of 160 bins.
     #[prost(uint32, tag = "1")]
     pub version: u32,
     /// Opportunities in the running means (decayed).
@@ -1107,16 +1137,16 @@ pub struct PacingEstimates {
     /// The time in which they came, milliseconds of an average hour.
     #[prost(double, tag = "10")]
     pub level_mass_ms: f64,
-    /// Per hour of the week, Monday 00:00 UTC first: opportunities (decayed). Empty or 168 values.
+    /// Per hour in `hours`: opportunities (decayed).
     #[prost(float, repeated, tag = "11")]
     pub seen: ::prost::alloc::vec::Vec<f32>,
-    /// Per hour of the week: time observed (decayed alike). Empty or 168 values.
+    /// Per hour in `hours`: time observed (decayed alike).
     #[prost(float, repeated, tag = "12")]
     pub exposure_ms: ::prost::alloc::vec::Vec<f32>,
-    /// Opportunities by value per price: their price per bin, micros (decayed). Empty or one value per bin.
+    /// Opportunities by value per price: their price per bin, micros (decayed), from bin `ratio_first` on.
     #[prost(float, repeated, tag = "13")]
     pub ratio_micros: ::prost::alloc::vec::Vec<f32>,
-    /// Logarithm of the lowest ratio of the first bin.
+    /// Logarithm of the lowest ratio of bin 0.
     #[prost(double, tag = "14")]
     pub ratio_from: f64,
     /// Opportunities in the bins (decayed).
@@ -1140,4 +1170,10 @@ pub struct PacingEstimates {
     /// Where the money of each bin lies in it, from 0 to 1, times its micros.
     #[prost(float, repeated, tag = "21")]
     pub ratio_places: ::prost::alloc::vec::Vec<f32>,
+    /// The hours of the week that were observed, a byte each; Monday 00:00 UTC is 0.
+    #[prost(bytes = "vec", tag = "22")]
+    pub hours: ::prost::alloc::vec::Vec<u8>,
+    /// The number of the first bin.
+    #[prost(uint32, tag = "23")]
+    pub ratio_first: u32,
 }

@@ -2,23 +2,32 @@
 
 use prost::Message;
 
-use super::{Contests, Means, Pacer, ratios::Ratios};
+use super::{
+    Contests, Means, Pacer,
+    ratios::{self, Bin, Ratios},
+};
 use crate::{
     proto::PacingEstimates,
     quality::BillableShare,
-    traffic::{Parts, Ratio, Traffic},
+    traffic::{HOURS, Parts, Ratio, SeenHour, Traffic},
 };
 
 /// Version of the meaning of the fields.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 
-/// Its relevance was as callers gave it, on scales of their own; the rest is the same.
+/// It has a value for each hour of the week and each bin of ratios.
+const SPELLED_OUT: u32 = 2;
+
+/// The same, but relevance was as callers gave it, on scales of their own.
 const RAW_RELEVANCE: u32 = 1;
+
+/// Bins of the versions that are spelled out.
+const BINS: usize = 160;
 
 pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
     let traffic = pacer.traffic.parts();
     let (billed, known) = pacer.share.counts();
-    let (ratio_from, ratio_micros, ratio_places, ratio_count) = pacer.ratios.parts();
+    let ratios = pacer.ratios.parts();
     PacingEstimates {
         version: VERSION,
         opportunities: pacer.means.count,
@@ -28,12 +37,14 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         known,
         level_count: traffic.level.count,
         level_mass_ms: traffic.level.mass,
-        seen: traffic.seen,
-        exposure_ms: traffic.exposure_ms,
-        ratio_micros: ratio_micros.to_vec(),
-        ratio_places: ratio_places.to_vec(),
-        ratio_from,
-        ratio_count,
+        hours: traffic.hours.iter().map(|hour| hour.hour).collect(),
+        seen: traffic.hours.iter().map(|hour| hour.seen).collect(),
+        exposure_ms: traffic.hours.iter().map(|hour| hour.exposure_ms).collect(),
+        ratio_from: ratios.from,
+        ratio_first: ratios.first as u32,
+        ratio_micros: ratios.bins.iter().map(|bin| bin.micros).collect(),
+        ratio_places: ratios.bins.iter().map(|bin| bin.places).collect(),
+        ratio_count: ratios.count,
         won: pacer.contests.won,
         accepted: pacer.contests.accepted,
         gaps: pacer.gaps.count,
@@ -43,20 +54,44 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
     .encode_to_vec()
 }
 
+/// The same for programs that only know the version before: they would learn anew.
+pub(super) fn spell_out(bytes: &[u8]) -> Vec<u8> {
+    let Ok(mut stored) = PacingEstimates::decode(bytes) else { return bytes.into() };
+    if stored.version != VERSION {
+        return bytes.into();
+    }
+    let hours = std::mem::take(&mut stored.hours);
+    for values in [&mut stored.seen, &mut stored.exposure_ms] {
+        let mut all = vec![0.0; HOURS];
+        for (hour, value) in hours.iter().zip(&*values) {
+            all.get_mut(usize::from(*hour)).into_iter().for_each(|of_hour| *of_hour = *value);
+        }
+        *values = all;
+    }
+    let first = std::mem::take(&mut stored.ratio_first) as usize;
+    for values in [&mut stored.ratio_micros, &mut stored.ratio_places].into_iter().filter(|values| !values.is_empty()) {
+        values.splice(..0, std::iter::repeat_n(0.0, first));
+        values.resize(BINS, 0.0);
+    }
+    PacingEstimates { version: SPELLED_OUT, ..stored }.encode_to_vec()
+}
+
 /// Each group of fields is used only if it is plausible: damaged or newer bytes can't upset pacing.
 pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
-    let Ok(stored) = PacingEstimates::decode(bytes) else { return };
-    if ![RAW_RELEVANCE, VERSION].contains(&stored.version) {
+    let Ok(mut stored) = PacingEstimates::decode(bytes) else { return };
+    if ![RAW_RELEVANCE, SPELLED_OUT, VERSION].contains(&stored.version) {
         return;
+    }
+    if stored.version != VERSION {
+        stored.hours = (0..HOURS as u8).collect();
     }
     let sound = |values: &[f64]| values.iter().all(|v| v.is_finite() && *v >= 0.0);
     let means = [stored.opportunities, stored.value_sum, stored.price_sum_micros];
-    if stored.version == VERSION && sound(&means) && stored.opportunities > 0.0 {
+    if stored.version != RAW_RELEVANCE && sound(&means) && stored.opportunities > 0.0 {
         let [count, value_sum, price_sum_micros] = means;
         pacer.means = Means { count, value_sum, price_sum_micros };
     }
-    let PacingEstimates { ratio_from, ratio_micros, ratio_places, ratio_count, .. } = stored;
-    if let Some(ratios) = Ratios::restore(ratio_from, ratio_micros, ratio_places, ratio_count) {
+    if let Some(ratios) = bins(&stored).and_then(Ratios::restore) {
         pacer.ratios = ratios;
     }
     if sound(&[stored.won, stored.accepted]) && stored.won <= stored.accepted {
@@ -67,11 +102,35 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
         pacer.last_seen_ms = stored.last_seen_ms;
     }
     pacer.share = BillableShare::restore(pacer.settings.expected_billable_share, stored.billed, stored.known);
-    let parts = Parts {
-        level: Ratio { count: stored.level_count, mass: stored.level_mass_ms },
-        seen: stored.seen,
-        exposure_ms: stored.exposure_ms,
-    };
+    let level = Ratio { count: stored.level_count, mass: stored.level_mass_ms };
+    let parts = Parts { level, hours: hours(&stored).unwrap_or_default() };
     let shape = pacer.traffic.prior().clone();
     pacer.traffic = Traffic::restore(shape, pacer.settings.flight_ms(), &parts);
+}
+
+/// The bins without those at both ends that are empty; `None` if their parts don't fit together.
+fn bins(stored: &PacingEstimates) -> Option<ratios::Parts> {
+    let PacingEstimates { ratio_from, ratio_first, ratio_micros, ratio_places, ratio_count, .. } = stored;
+    let used = |micros: &f32| *micros > 0.0;
+    let (from, last) = (ratio_micros.iter().position(used)?, ratio_micros.iter().rposition(used)?);
+    let places = ratio_places.get(from..=last).filter(|_| ratio_places.len() == ratio_micros.len())?;
+    let bins = ratio_micros[from..=last].iter().zip(places);
+    Some(ratios::Parts {
+        from: *ratio_from,
+        first: (*ratio_first as usize).checked_add(from)?,
+        bins: bins.map(|(micros, places)| Bin { micros: *micros, places: *places }).collect(),
+        count: *ratio_count,
+    })
+}
+
+/// The hours that were observed; `None` if their parts don't fit together.
+fn hours(stored: &PacingEstimates) -> Option<Vec<SeenHour>> {
+    let PacingEstimates { hours, seen, exposure_ms, .. } = stored;
+    if [seen.len(), exposure_ms.len()] != [hours.len(); 2] {
+        return None;
+    }
+    let all = hours.iter().zip(seen).zip(exposure_ms);
+    let observed =
+        all.map(|((hour, seen), exposure_ms)| SeenHour { hour: *hour, seen: *seen, exposure_ms: *exposure_ms });
+    Some(observed.filter(|hour| hour.exposure_ms != 0.0).collect())
 }

@@ -13,15 +13,24 @@ const TAKES: f64 = 50.0;
 /// The shortest and the longest such memory, opportunities.
 const MEMORY: (f64, f64) = (400.0, 20_000.0);
 
+/// What was seen of the ratios in one bin.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Bin {
+    /// Price of its opportunities, micros (decayed).
+    pub(super) micros: f32,
+    /// Where in the bin this money lies, from 0 to 1: the sum over the opportunities, each as often as its micros.
+    pub(super) places: f32,
+}
+
 /// Opportunities by their ratio of value to price.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Ratios {
-    /// Logarithm of the lowest ratio of the first bin.
+    /// Logarithm of the lowest ratio of bin 0.
     from: f64,
-    /// Price of the opportunities per bin, micros (decayed). Empty before the first one.
-    micros: Vec<f32>,
-    /// Where in its bin this money lies, from 0 to 1: the sum over the opportunities, each as often as its micros.
-    places: Vec<f32>,
+    /// The number of the first of the bins below.
+    first: usize,
+    /// From the lowest to the highest ratio that was seen. Empty before the first one.
+    bins: Vec<Bin>,
     /// Opportunities (decayed).
     count: f64,
     /// What the latest threshold let pass, of all.
@@ -32,19 +41,37 @@ impl Ratios {
     /// Counts opportunities of this mean price; `ratios` are samples of their value per micro.
     pub(super) fn observe(&mut self, ratios: &[f32], count: f64, price_micros: f64) {
         let Some(first) = ratios.first() else { return };
-        if self.micros.is_empty() {
+        if self.bins.is_empty() {
             self.from = logarithm(*first) - WIDTH * BINS as f64 / 2.0;
-            self.micros = vec![0.0; BINS];
-            self.places = vec![0.0; BINS];
+            self.first = BINS / 2;
         }
         let keep = (-count / (TAKES / self.share).clamp(MEMORY.0, MEMORY.1)).exp();
-        self.micros.iter_mut().chain(&mut self.places).for_each(|sum| *sum *= keep as f32);
+        self.scale(keep as f32);
         self.count = self.count * keep + count;
         let each = (count * price_micros / ratios.len() as f64) as f32;
         for ratio in ratios {
             let at = ((logarithm(*ratio) - self.from) / WIDTH).clamp(0.0, BINS as f64 - 1e-6);
-            self.micros[at as usize] += each;
-            self.places[at as usize] += each * at.fract() as f32;
+            let bin = self.bin(at as usize);
+            bin.micros += each;
+            bin.places += each * at.fract() as f32;
+        }
+    }
+
+    /// A bin by its number, added if it is new.
+    fn bin(&mut self, number: usize) -> &mut Bin {
+        let missing = self.first.saturating_sub(number);
+        self.bins.splice(..0, std::iter::repeat_n(Bin::default(), missing));
+        self.first -= missing;
+        let at = number - self.first;
+        if at >= self.bins.len() {
+            self.bins.resize(at + 1, Bin::default());
+        }
+        &mut self.bins[at]
+    }
+
+    fn scale(&mut self, factor: f32) {
+        for Bin { micros, places } in &mut self.bins {
+            (*micros, *places) = (*micros * factor, *places * factor);
         }
     }
 
@@ -55,16 +82,16 @@ impl Ratios {
             return None;
         }
         let wanted = rho_micros * self.count;
-        self.share = (wanted / self.micros.iter().map(|micros| f64::from(*micros)).sum::<f64>()).min(1.0);
+        self.share = (wanted / self.bins.iter().map(|bin| f64::from(bin.micros)).sum::<f64>()).min(1.0);
         let mut above = 0.0;
-        for (bin, micros) in self.micros.iter().enumerate().rev() {
-            let micros = f64::from(*micros);
+        for (at, bin) in self.bins.iter().enumerate().rev() {
+            let micros = f64::from(bin.micros);
             if micros > 0.0 && above + micros > wanted {
                 // As if it were spread evenly from one end of the bin, so far that its middle is where it is.
-                let middle = (f64::from(self.places[bin]) / micros).clamp(0.0, 1.0);
+                let middle = (f64::from(bin.places) / micros).clamp(0.0, 1.0);
                 let (from, to) = ((2.0 * middle - 1.0).max(0.0), (2.0 * middle).min(1.0));
                 let part = (wanted - above) / micros;
-                return Some((self.from + WIDTH * (bin as f64 + to - part * (to - from))).exp());
+                return Some((self.from + WIDTH * ((self.first + at) as f64 + to - part * (to - from))).exp());
             }
             above += micros;
         }
@@ -74,22 +101,33 @@ impl Ratios {
     /// The price of all opportunities changed by this factor.
     pub(super) fn reprice(&mut self, factor: f64) {
         self.from -= factor.ln();
-        self.micros.iter_mut().chain(&mut self.places).for_each(|sum| *sum *= factor as f32);
+        self.scale(factor as f32);
     }
 
-    /// To be stored: the logarithm of the lowest ratio, the bins' money and where it lies, the count.
-    pub(super) fn parts(&self) -> (f64, &[f32], &[f32], f64) {
-        (self.from, &self.micros, &self.places, self.count)
+    /// To be stored.
+    pub(super) fn parts(&self) -> Parts {
+        Parts { from: self.from, first: self.first, bins: self.bins.clone(), count: self.count }
     }
 
     /// Continues from stored parts; `None` if they make no sense.
-    pub(super) fn restore(from: f64, micros: Vec<f32>, places: Vec<f32>, count: f64) -> Option<Self> {
+    pub(super) fn restore(Parts { from, first, bins, count }: Parts) -> Option<Self> {
         let sound = from.is_finite() && count.is_finite() && count > 0.0;
-        let all = [&micros, &places]
-            .iter()
-            .all(|sums| sums.len() == BINS && sums.iter().all(|sum| sum.is_finite() && *sum >= 0.0));
-        (sound && all).then_some(Ratios { from, micros, places, count, share: 1.0 })
+        let fits = !bins.is_empty() && first.checked_add(bins.len()).is_some_and(|end| end <= BINS);
+        let all = bins.iter().flat_map(|bin| [bin.micros, bin.places]).all(|sum| sum.is_finite() && sum >= 0.0);
+        (sound && fits && all).then_some(Ratios { from, first, bins, count, share: 1.0 })
     }
+}
+
+/// What is stored of [`Ratios`].
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Parts {
+    /// Logarithm of the lowest ratio of bin 0.
+    pub(super) from: f64,
+    /// The number of the first of the bins.
+    pub(super) first: usize,
+    pub(super) bins: Vec<Bin>,
+    /// Opportunities (decayed).
+    pub(super) count: f64,
 }
 
 fn logarithm(ratio: f32) -> f64 {
@@ -150,12 +188,17 @@ mod tests {
             ratios.observe(&[ratio], 1.0, 5.0);
         }
         assert!(ratios.threshold(1.0).is_some_and(f64::is_finite));
-        let (from, micros, places, count) = ratios.parts();
-        let (micros, places) = (micros.to_vec(), places.to_vec());
-        let restored = Ratios::restore(from, micros.clone(), places.clone(), count).expect("they are sound");
-        assert_eq!(restored.parts(), ratios.parts());
-        assert_eq!(Ratios::restore(f64::NAN, micros.clone(), places.clone(), count), None);
-        assert_eq!(Ratios::restore(from, vec![1.0; 3], places, count), None);
-        assert_eq!(Ratios::restore(from, micros, vec![f32::NAN; BINS], count), None);
+        let parts = ratios.parts();
+        assert_eq!((parts.first, parts.bins.len()), (0, BINS));
+        assert_eq!(Ratios::restore(parts.clone()).expect("they are sound").parts(), parts);
+        let bin = Bin { micros: f32::NAN, places: 0.0 };
+        for unsound in [
+            Parts { from: f64::NAN, ..parts.clone() },
+            Parts { first: 1, ..parts.clone() },
+            Parts { bins: Vec::new(), ..parts.clone() },
+            Parts { bins: vec![bin], ..parts },
+        ] {
+            assert_eq!(Ratios::restore(unsound.clone()), None, "{unsound:?}");
+        }
     }
 }

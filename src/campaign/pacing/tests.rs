@@ -175,6 +175,24 @@ fn a_successor_goes_on_from_a_checkpoint() {
 }
 
 #[test]
+fn a_checkpoint_is_short_and_programs_of_the_level_before_read_the_same_from_it() {
+    let mut pacer = warm();
+    for second in (60..3 * 3_600).step_by(60) {
+        pacer.step(&idle(second, 5));
+    }
+    let short = pacer.checkpoint();
+    let spelled_out = Pacer::spell_out(short.clone());
+    assert!(short.estimates.len() < 600 && spelled_out.estimates.len() > 2_000, "{}", short.estimates.len());
+    let [a, b] = [&short, &spelled_out].map(|control| {
+        let restored = Pacer::restore(settings(), Arc::new(Shape::flat()), control);
+        assert_eq!(restored.weights(), pacer.weights());
+        restored.checkpoint()
+    });
+    assert_eq!(a, b);
+    assert_eq!(Pacer::spell_out(spelled_out.clone()), spelled_out, "it is as it should be");
+}
+
+#[test]
 fn a_damaged_or_foreign_checkpoint_is_learned_anew() {
     let flat = || Arc::new(Shape::flat());
     for mu in [f64::NAN, f64::INFINITY, -1.0, 0.0] {
@@ -296,5 +314,25 @@ proptest! {
             let successor = Pacer::restore(settings, Arc::new(Shape::flat()), &pacer.checkpoint());
             prop_assert_eq!(successor.weights(), weights);
         }
+    }
+}
+
+#[test]
+fn what_two_nodes_saw_adds_up_with_samples_of_both() {
+    let saw = |opportunities: u64, ratio: f32| StepInput {
+        opportunities,
+        value_sum: opportunities as f64,
+        ratios: std::array::from_fn(|at| if at < opportunities as usize { ratio } else { 0.0 }),
+        takes: 1,
+        ..StepInput::default()
+    };
+    for (mine, theirs, samples) in
+        [(2, 3, (2, 3)), (0, 3, (0, 3)), (16, 0, (16, 0)), (30, 10, (12, 4)), (1, 1_000, (0, 16)), (4, 14, (3, 13))]
+    {
+        let mut all = saw(mine, 1.0);
+        all.add(&saw(theirs, 2.0));
+        assert_eq!((all.opportunities, all.value_sum, all.takes), (mine + theirs, (mine + theirs) as f64, 2));
+        let count = |ratio: f32| all.ratios.iter().filter(|other| **other == ratio).count();
+        assert_eq!((count(1.0), count(2.0)), samples, "{mine} and {theirs}");
     }
 }

@@ -78,7 +78,7 @@ fn daily_levels(seen: &[Seen], week: &Shape) -> Vec<(u64, f64)> {
     for hour in seen {
         let day = days.entry(hour.day).or_default();
         day.requests += hour.requests;
-        day.hours += hour.observed * week.weights()[hour.hour_of_week];
+        day.hours += hour.observed * week.weight(hour.hour_of_week);
     }
     days.into_iter().filter(|(_, sum)| sum.hours > 0.0).map(|(day, sum)| (day, sum.requests / sum.hours)).collect()
 }
@@ -179,7 +179,7 @@ mod tests {
     fn counted(hours: u64, requests_per_hour: impl Fn(u64) -> f64) -> MarketWeek {
         let truth = truth();
         let count = |hour: u64| {
-            let requests = requests_per_hour(hour) * truth.weights()[(hour % HOURS as u64) as usize];
+            let requests = requests_per_hour(hour) * truth.weight((hour % HOURS as u64) as usize);
             (MONDAY + hour, HourCount { requests: requests.round() as u32, observed: u8::MAX })
         };
         MarketWeek::restore((0..hours).map(count), [])
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn a_few_hours_leave_the_others_as_they_typically_are() {
         let (prior, learned) = (prior(), counted(7, |_| 1_000.0).learned(&prior()));
-        let relative = |shape: &Shape, hour: usize| shape.weights()[hour] / shape.weights()[12];
+        let relative = |shape: &Shape, hour: usize| shape.weight(hour) / shape.weight(12);
         for hour in (0..HOURS).filter(|hour| hour % 24 >= 6) {
             assert!((relative(&learned.shape, hour) - relative(&prior, hour)).abs() < 1e-9, "hour {hour}");
         }

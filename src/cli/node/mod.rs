@@ -1,5 +1,6 @@
 //! `andante node`.
 
+mod actors;
 mod args;
 mod check;
 mod membership;
@@ -8,6 +9,7 @@ mod signals;
 use std::{
     collections::HashMap,
     future::{pending, ready},
+    mem,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -23,12 +25,13 @@ use sd_notify::NotifyState;
 use serde::Serialize;
 use tokio::{sync::oneshot, time::sleep};
 
-pub(super) use self::{args::Args, signals::signal};
 use self::{
+    actors::Actors,
     check::{Checked, check_files, describe},
     membership::{forms, peer_config, start},
     signals::{stop_signal, tell_systemd, tell_when_ready},
 };
+pub(super) use self::{args::Args, signals::signal};
 use super::{failure::Failure, output::Output};
 use andante_server::{
     access::{CertificateSource, ServerTls},
@@ -143,6 +146,7 @@ async fn serve(
     // An address in use is an error before anything is recovered.
     let listeners = Listeners::bind(&env, config.grpc, config.http).await?;
     let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());
+    let actors = Actors::start().context("the actors' threads can't be started")?;
     let node_config = NodeConfig {
         data_dir: config.data_dir.clone(),
         shards: config.shards,
@@ -153,9 +157,12 @@ async fn serve(
         take_over,
         client_port: grpc.port(),
         observer: None,
+        actors: actors.handle(),
     };
     let node = start(&env, node_config, grpc.port()).await.with_context(|| why_it_cant_start(&config.data_dir))?;
     let node = Arc::new(node);
+    // Never dropped: to give back the memory of a million campaigns takes ten seconds, and the process ends with the node.
+    mem::forget(Arc::clone(&node));
     let info = node.info();
     let instance = format!("{:032x}-{}", u128::from_be_bytes(info.cluster_id), info.node_id);
     let _traces = telemetry::export_traces(config.otlp_endpoint.as_deref(), instance);

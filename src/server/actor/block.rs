@@ -30,6 +30,21 @@ pub struct Block {
     word: AtomicU64,
 }
 
+/// What a holder needs to know of an allowance that was applied for it.
+#[derive(Debug, Clone, Copy)]
+pub struct Granted {
+    /// Its number.
+    pub number: u32,
+    /// Tokens in it.
+    pub n: u32,
+    /// Price of each, micros.
+    pub price_micros: u64,
+    /// Hold time of its tokens.
+    pub hold_ms: u64,
+    /// Tokens are handed out until this moment.
+    pub issue_until_ms: u64,
+}
+
 impl Block {
     /// Only for allowances that were applied with this node's holder.
     pub fn new(allowance: &Allowance) -> Self {
@@ -42,6 +57,12 @@ impl Block {
             holder: allowance.holder,
             word: AtomicU64::new(0),
         }
+    }
+
+    /// The same of an allowance that another node knows to be applied.
+    pub fn granted(holder: Holder, granted: Granted) -> Self {
+        let Granted { number, n, price_micros, hold_ms, issue_until_ms } = granted;
+        Self { number, n, price_micros, hold_ms, issue_until_ms, holder, word: AtomicU64::new(0) }
     }
 
     /// A block of a grant that may never be applied.
@@ -70,6 +91,13 @@ impl Block {
             holder: Holder { cell_epoch: 1, ..Holder::default() },
             word: AtomicU64::new(0),
         }
+    }
+
+    /// The same with another number.
+    #[cfg(test)]
+    pub(crate) fn numbered(mut self, number: u32) -> Self {
+        self.number = number;
+        self
     }
 
     /// The same for another holder.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use andante_machine::mutant;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 
 use super::{
     block::Block,
@@ -14,18 +14,29 @@ use super::{
     clock::NodeClock,
     shard::Shard,
     supervisor::ShardMessage,
+    upcoming::AHEAD_MS,
 };
 use crate::{metrics::Metrics, settings::Settings};
 use andante_campaign::{
     book::CampaignState,
     explain::LostReason,
     holder::{Current, grant, holds},
+    pace::MANY,
     pacing::{self, Pacer, StepInput},
     proto::{self, Holder},
+    sharing::Sharing,
 };
 
-/// Shortest time between two checkpoints of the pacing state; there are none without traffic.
+/// Shortest time between two checkpoints of the pacing state.
 const CHECKPOINT_EVERY_MS: u64 = 30_000;
+/// The first one of a campaign comes earlier: until then its next owner would know nothing.
+const FIRST_CHECKPOINT_MS: u64 = 1_000;
+/// So many opportunities are worth a checkpoint. With fewer it comes later.
+const CHECKPOINT_OPPORTUNITIES: u64 = 100;
+/// The same for the first one.
+const FIRST_CHECKPOINT_OPPORTUNITIES: u64 = MANY;
+/// Longest time between two checkpoints if there is any traffic.
+const CHECKPOINT_MAX_MS: u64 = 900_000;
 /// Candidates may come for this many of their usual distances after the latest one. Until then the actor of a campaign that
 /// has few stays, and has an allowance for the next one.
 const EXPECTED_GAPS: f64 = 10.0;
@@ -35,24 +46,22 @@ const EXPECTED_MS: u64 = 86_400_000;
 const EXPECTED_TOKENS: u32 = 20;
 /// An actor without candidates for this long ends, unless some are expected; the next score starts it again.
 const IDLE_MS: u64 = 120_000;
-/// The actor requests the next allowance when the current one lasts for this many ticks: a grant takes two.
-const TICKS_AHEAD: f64 = 3.0;
 /// The status for operators is published this often.
 const STATUS_EVERY_MS: u64 = 1_000;
 /// Listeners whose frequency windows have lapsed are forgotten this often.
 const FORGET_EVERY_TICKS: u64 = 1_000;
-/// Weight of the newest tick in the average of takes per tick.
-const TAKES_WEIGHT: f64 = 0.3;
 
 /// Messages to a campaign's actor.
 #[derive(Debug)]
 pub enum CampaignMessage {
-    /// The shard's tick: the cell saw traffic, or something is due.
+    /// The shard's tick: something is due.
     Tick,
     /// The entry with this actor's grant was applied, or failed.
     EntryDone,
     /// Give up the allowance and end.
     Retire,
+    /// Stop, and leave the state with the supervisor until the next message.
+    Park,
     /// Panic like a bug (for `andante demo` and tests).
     Panic,
 }
@@ -62,8 +71,8 @@ pub enum CampaignMessage {
 pub struct ActorRequest {
     /// Epoch of the actor.
     pub epoch: u64,
-    /// A grant for the next entry.
-    pub grant: Option<proto::Grant>,
+    /// Grants for the next entry, for this holder and others; their numbers follow each other.
+    pub grants: Vec<proto::Grant>,
     /// Unissued tokens to give back.
     pub shrinks: Vec<proto::Shrink>,
     /// Pacing state to store.
@@ -96,6 +105,14 @@ pub struct CampaignArgs {
     pub supervisor: ActorRef<ShardMessage>,
 }
 
+/// What an actor's task starts with.
+pub enum Start {
+    /// A holder begins.
+    New(CampaignArgs),
+    /// It goes on.
+    Parked(Box<ActorState>),
+}
+
 /// The actor.
 pub struct CampaignActor;
 
@@ -120,6 +137,8 @@ pub struct ActorState {
     args: CampaignArgs,
     guard: SealGuard,
     pacer: Pacer,
+    /// The holders on other nodes.
+    sharing: Sharing,
     /// The highest allowance number that the cell got.
     newest_installed: u32,
     /// Revision of the pacer's settings.
@@ -131,26 +150,67 @@ pub struct ActorState {
     ticks: u64,
     /// A grant was requested, and its entry is not done yet.
     waiting: bool,
-    takes_per_tick: f64,
     last_traffic_ms: u64,
     last_checkpoint_ms: u64,
+    /// Opportunities since then.
+    unsaved: u64,
+    /// Its part of the shard's stranded money.
+    stranded_micros: u64,
 }
 
 impl Actor for CampaignActor {
     type Msg = CampaignMessage;
-    type State = ActorState;
-    type Arguments = CampaignArgs;
+    type State = Box<ActorState>;
+    type Arguments = Start;
 
-    async fn pre_start(
+    async fn pre_start(&self, _myself: ActorRef<Self::Msg>, start: Start) -> Result<Self::State, ActorProcessingErr> {
+        match start {
+            Start::New(args) => ActorState::start(args),
+            Start::Parked(state) => Ok(state),
+        }
+    }
+
+    async fn handle(
         &self,
-        _myself: ActorRef<Self::Msg>,
-        args: CampaignArgs,
-    ) -> Result<ActorState, ActorProcessingErr> {
+        myself: ActorRef<Self::Msg>,
+        message: CampaignMessage,
+        state: &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            CampaignMessage::Retire => state.retire(),
+            CampaignMessage::Park => myself.stop(None),
+            // Without the panic hook's message: the panic was requested.
+            CampaignMessage::Panic => std::panic::resume_unwind(Box::new("a panic was requested")),
+            // Another holder has the cell now.
+            _ if !state.args.cell.is_held_by(state.args.holder.cell_epoch) => {}
+            CampaignMessage::Tick => state.tick(),
+            CampaignMessage::EntryDone => {
+                state.args.cell.ask(state.args.clock.monotonic_ms());
+                state.entry_done();
+                state.answer();
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for ActorState {
+    fn drop(&mut self) {
+        self.set_stranded(0);
+    }
+}
+
+impl ActorState {
+    fn start(args: CampaignArgs) -> Result<Box<Self>, ActorProcessingErr> {
         let now_ms = args.clock.now_ms();
         let book = args.shard.book();
         let closed_until_ms = book.shard_time_ms();
+        let mut last_checkpoint_ms = now_ms;
         let (pacer, revision, counters) = match book.campaign(args.cell.key) {
             Some(campaign) => {
+                if campaign.control.is_none() {
+                    last_checkpoint_ms = (now_ms + FIRST_CHECKPOINT_MS).saturating_sub(CHECKPOINT_EVERY_MS);
+                }
                 // The first step learns from the outcomes since the checkpoint.
                 let learned = campaign.control.as_ref().and_then(|control| control.learned);
                 (args.shard.pacer(campaign), campaign.revision, learned.unwrap_or(campaign.counters))
@@ -162,6 +222,7 @@ impl Actor for CampaignActor {
         let guard = SealGuard { cell: args.cell.clone(), epoch, life: Some(Life::Failed) };
         let mut state = ActorState {
             pacer,
+            sharing: Sharing::default(),
             guard,
             // The cell has it already and continues its counter: it must not be installed again.
             newest_installed: args.inherited_allowance.filter(|_| !mutant!(ResumeOldSequence)).unwrap_or(0),
@@ -170,38 +231,28 @@ impl Actor for CampaignActor {
             closed_until_ms,
             ticks: 0,
             waiting: false,
-            takes_per_tick: 0.0,
             last_traffic_ms: now_ms,
-            last_checkpoint_ms: now_ms,
+            last_checkpoint_ms,
+            unsaved: 0,
+            stranded_micros: 0,
             args,
         };
         if state.args.inherited_allowance.is_none() {
             state.args.cell.begin(epoch);
         }
         state.tick();
-        Ok(state)
+        Ok(Box::new(state))
     }
 
-    async fn handle(
-        &self,
-        _myself: ActorRef<Self::Msg>,
-        message: CampaignMessage,
-        state: &mut ActorState,
-    ) -> Result<(), ActorProcessingErr> {
-        match message {
-            CampaignMessage::Retire => state.retire(),
-            // Without the panic hook's message: the panic was requested.
-            CampaignMessage::Panic => std::panic::resume_unwind(Box::new("a panic was requested")),
-            // Another holder has the cell now.
-            _ if !state.args.cell.is_held_by(state.args.holder.cell_epoch) => {}
-            CampaignMessage::Tick => state.tick(),
-            CampaignMessage::EntryDone => state.entry_done(),
-        }
-        Ok(())
+    pub(super) fn supervisor(&self) -> ActorCell {
+        self.args.supervisor.get_cell()
     }
-}
 
-impl ActorState {
+    fn set_stranded(&mut self, micros: u64) {
+        let before = std::mem::replace(&mut self.stranded_micros, micros);
+        self.args.shard.stranded.change(self.args.cell.key, before, micros);
+    }
+
     fn send(&self, request: ActorRequest) {
         let request = Box::new(ActorRequest { epoch: self.args.holder.cell_epoch, ..request });
         // An error means that the supervisor ended; its actors end with it.
@@ -219,21 +270,24 @@ impl ActorState {
             return self.send(ActorRequest { idle: true, ..ActorRequest::default() });
         };
         self.install_granted(campaign);
-        let traffic = self.args.cell.traffic.drain();
+        let reports = self.args.cell.take_reports();
+        let monotonic_ms = self.args.clock.monotonic_ms();
+        let runs_out = self.args.cell.runs_out(now_ms, monotonic_ms);
+        let reported = reports.iter().map(|report| report.seen.opportunities).sum();
+        let traffic = self.sharing.learn(self.args.cell.observe(monotonic_ms, reported), &reports);
         if traffic.opportunities > 0 {
+            self.unsaved += traffic.opportunities;
             shard.add_opportunities(traffic.opportunities);
             self.last_traffic_ms = now_ms;
         }
-        self.takes_per_tick += TAKES_WEIGHT * (traffic.takes as f64 - self.takes_per_tick);
         self.step(now_ms, campaign, traffic);
-        if self.args.cell.refresh(self.args.clock.monotonic_ms()) {
-            self.args.metrics.cells_suspended.inc();
-        }
+        self.answer();
         // The book counts from shard time if this node's clock is behind it.
-        let request = self.request(now_ms, now_ms.max(book.shard_time_ms()), campaign, traffic.opportunities > 0);
+        let book_now_ms = now_ms.max(book.shard_time_ms());
+        let request = self.request((now_ms, book_now_ms), campaign, runs_out, traffic.opportunities > 0);
         self.closed_until_ms = book.shard_time_ms();
         #[cfg(andante_mutants)]
-        if let Some(grant) = &request.grant
+        if let Some(grant) = request.grants.first().filter(|grant| grant.holder == Some(self.args.holder))
             && mutant!(GrantBeforeApplied)
         {
             self.newest_installed = grant.number;
@@ -243,8 +297,14 @@ impl ActorState {
         if self.ticks.is_multiple_of(FORGET_EVERY_TICKS) {
             self.args.cell.forget_lapsed(now_ms);
         }
-        self.waiting |= request.grant.is_some();
+        self.waiting |= !request.grants.is_empty();
         self.send(request);
+    }
+
+    fn answer(&self) {
+        if self.args.cell.answer(self.args.clock.monotonic_ms()) {
+            self.args.metrics.cells_suspended.inc();
+        }
     }
 
     fn entry_done(&mut self) {
@@ -253,11 +313,6 @@ impl ActorState {
         let book = shard.book();
         if let Some(campaign) = book.campaign(self.args.cell.key) {
             self.install_granted(campaign);
-        }
-        drop(book);
-        // Without further traffic, the allowance's end wakes the actor, which then gives back unissued tokens.
-        if let Some(block) = self.args.cell.block() {
-            self.send(ActorRequest { wake_ms: Some(block.issue_until_ms + 1), ..ActorRequest::default() });
         }
     }
 
@@ -295,7 +350,8 @@ impl ActorState {
             // The cell can't know why it has no token.
             lost[LostReason::NothingFree] = std::mem::take(&mut lost[LostReason::NoAllowance]);
         }
-        let weights = self.pacer.step(&StepInput {
+        let own = self.args.cell.block().as_deref().map(current);
+        let input = StepInput {
             now_ms,
             lost,
             billed: after.billed.saturating_sub(before.billed),
@@ -303,9 +359,11 @@ impl ActorState {
                 + if after.expired > before.expired { self.expired(campaign) } else { 0 },
             settled_micros: campaign.ledger.settled_micros(),
             open_micros: campaign.ledger.open_micros(),
-            holds: holds(campaign, self.args.cell.block().as_deref().map(current)),
+            holds: holds(campaign, own.into_iter().chain(self.sharing.currents())),
             ..traffic
-        });
+        };
+        // The silence before a flight says nothing of its traffic.
+        let weights = if now_ms < campaign.spec.start_ms { self.pacer.weights() } else { self.pacer.step(&input) };
         let cell = &self.args.cell;
         cell.publish_weights(weights);
         if now_ms >= cell.status().at_ms + STATUS_EVERY_MS {
@@ -316,46 +374,59 @@ impl ActorState {
                 explanation: self.pacer.explanation(now_ms),
                 at_ms: now_ms,
             });
+            self.set_stranded(self.pacer.stranded_micros());
         }
         self.ticks += 1;
     }
 
-    /// Tokens that were handed out and expired by a closing since the last step. Counts only allowances of this start
-    /// of the node: their unissued tokens were given back before the closing. Allowances of a lost process close with
-    /// all their tokens, issued or not.
+    /// Tokens that were handed out and expired by a closing since the last step. Counts only allowances of processes that
+    /// still run: their unissued tokens were given back before the closing. Allowances of a lost process close with all
+    /// their tokens, issued or not.
     fn expired(&self, campaign: &CampaignState) -> u64 {
         let Holder { node_id, boot_id, .. } = self.args.holder;
-        let own = |holder: &Holder| holder.node_id == node_id && holder.boot_id == boot_id;
+        let own =
+            |holder: &Holder| (holder.node_id, holder.boot_id) == (node_id, boot_id) || self.sharing.knows(holder);
         let closed = campaign.closed.values().filter(|a| a.closed_ms > self.closed_until_ms && own(&a.holder));
         closed.map(|allowance| u64::from(allowance.outstanding())).sum()
     }
 
-    fn request(&mut self, now_ms: u64, book_now_ms: u64, campaign: &CampaignState, has_traffic: bool) -> ActorRequest {
+    fn request(
+        &mut self,
+        (now_ms, book_now_ms): (u64, u64),
+        campaign: &CampaignState,
+        runs_out: bool,
+        has_traffic: bool,
+    ) -> ActorRequest {
         let cell = &self.args.cell;
         if cell.block().is_some_and(|block| now_ms > block.issue_until_ms || block.is_sealed()) {
             cell.seal();
         }
         let block = cell.block();
-        let low = block.as_ref().is_none_or(|block| {
-            let time_left_ms = block.issue_until_ms.saturating_sub(now_ms) as f64;
-            let tick_ms = self.args.settings.tick_ms as f64;
-            block.left() == 0
-                || f64::from(block.left()) <= TICKS_AHEAD * self.takes_per_tick
-                || time_left_ms <= TICKS_AHEAD * tick_ms
-        });
         let expected_until_ms = self.last_traffic_ms + self.expected_ms();
         let idle_at_ms = expected_until_ms.max(self.last_traffic_ms + IDLE_MS);
-        let wanted = has_traffic || block.is_none() && now_ms < expected_until_ms;
-        let grant = (low && wanted && !self.waiting)
+        let start_ms = campaign.spec.start_ms;
+        let begins_soon = book_now_ms < start_ms && campaign.is_eligible_within(book_now_ms, AHEAD_MS);
+        let wanted = has_traffic || block.is_none() && (begins_soon || now_ms < expected_until_ms);
+        let from_ms = if begins_soon { start_ms } else { book_now_ms };
+        let tokens_max = if has_traffic || begins_soon { u32::MAX } else { EXPECTED_TOKENS };
+        let life_max_ms = self.args.settings.allowance_life_max_ms;
+        let own = ((runs_out || block.is_none()) && wanted && !self.waiting)
             .then(|| {
-                grant(&self.pacer, self.args.holder, campaign, book_now_ms, self.args.settings.allowance_life_max_ms)
+                let share = self.sharing.own_share();
+                grant(&self.pacer, self.args.holder, share, campaign, from_ms, life_max_ms)
             })
             .flatten()
-            .map(|grant| proto::Grant { n: if has_traffic { grant.n } else { grant.n.min(EXPECTED_TOKENS) }, ..grant });
-        let due = has_traffic && now_ms >= self.last_checkpoint_ms + CHECKPOINT_EVERY_MS;
+            .map(|grant| proto::Grant { n: grant.n.min(tokens_max), ..grant });
+        let mut grants = Vec::from_iter(own);
+        if !self.waiting {
+            grants.extend(self.sharing.grants(&self.pacer, campaign, own.as_ref(), book_now_ms, life_max_ms));
+        }
+        let worth = if campaign.control.is_some() { CHECKPOINT_OPPORTUNITIES } else { FIRST_CHECKPOINT_OPPORTUNITIES };
+        let pause_ms = if self.unsaved >= worth { CHECKPOINT_EVERY_MS } else { CHECKPOINT_MAX_MS };
+        let due = has_traffic && now_ms >= self.last_checkpoint_ms + pause_ms;
         ActorRequest {
-            grant,
-            shrinks: shrinks(cell),
+            grants,
+            shrinks: cell.take_shrinks(),
             wake_ms: Some(block.as_ref().map_or(idle_at_ms, |block| block.issue_until_ms + 1)),
             idle: now_ms >= idle_at_ms && block.is_none(),
             checkpoint: due.then(|| self.checkpoint(now_ms)),
@@ -370,7 +441,7 @@ impl ActorState {
     }
 
     fn checkpoint(&mut self, now_ms: u64) -> proto::Checkpoint {
-        self.last_checkpoint_ms = now_ms;
+        (self.last_checkpoint_ms, self.unsaved) = (now_ms, 0);
         proto::Checkpoint {
             campaign: self.args.cell.key,
             incarnation: self.args.cell.incarnation,
@@ -378,11 +449,11 @@ impl ActorState {
         }
     }
 
-    fn retire(&mut self) {
+    pub(super) fn retire(&mut self) {
         self.guard.life = Some(Life::Dormant);
         // The supervisor collects unissued tokens when the actor has ended.
         self.args.cell.end(self.guard.epoch, Life::Dormant);
-        let checkpoint = Some(self.checkpoint(self.args.clock.now_ms()));
+        let checkpoint = (self.unsaved > 0).then(|| self.checkpoint(self.args.clock.now_ms()));
         self.send(ActorRequest { checkpoint, last: true, ..ActorRequest::default() });
     }
 }
@@ -390,16 +461,4 @@ impl ActorState {
 /// The allowance in a cell, as its holder counts it.
 fn current(block: &Block) -> Current {
     Current { number: block.number, issued: block.n - block.left() }
-}
-
-/// The shrinks that give back the unissued tokens of a cell's sealed allowances.
-pub fn shrinks(cell: &Cell) -> Vec<proto::Shrink> {
-    let shrink = |block: Arc<Block>| proto::Shrink {
-        campaign: cell.key,
-        incarnation: cell.incarnation,
-        number: block.number,
-        issued: block.seal(),
-        holder: Some(block.holder),
-    };
-    cell.drain_leftovers().into_iter().map(shrink).collect()
 }

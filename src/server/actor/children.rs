@@ -1,15 +1,16 @@
-//! The actors of a shard's campaigns: starts, ticks, restarts and quarantines them.
+//! The actors of a shard's campaigns: starts, ticks, parks, restarts and quarantines them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
 };
 
 use ractor::{Actor, ActorCell, ActorId, ActorRef};
 
 use super::{
-    campaign::{CampaignActor, CampaignArgs, CampaignMessage, shrinks},
+    campaign::{ActorState, CampaignActor, CampaignArgs, CampaignMessage, Start},
     cell::Life,
+    child::Child,
     supervision::{AfterFailure, Failures},
     supervisor::{ShardArgs, ShardMessage},
     takeover::{InterimHolder, InterimHolders},
@@ -17,26 +18,15 @@ use super::{
 use andante_campaign::{
     allowance::Allowance,
     book::CampaignState,
+    key_hash::KeyState,
+    pace::BUSY_MAX_MS,
     proto::{self, Holder},
 };
 
-/// Actors started per tick: a burst of first scores is spread over ticks.
-const STARTS_PER_TICK: usize = 1_000;
-
-struct Child {
-    actor: ActorRef<CampaignMessage>,
-    epoch: u64,
-    /// It received [`CampaignMessage::Retire`].
-    retiring: bool,
-}
-
-impl Child {
-    fn retire(&mut self) {
-        self.retiring = true;
-        // An error means that it has ended: `Children::ended` handles that.
-        drop(self.actor.send_message(CampaignMessage::Retire));
-    }
-}
+/// Actors started per tick: a burst of first scores is spread over ticks, and each of them stays short.
+const STARTS_PER_TICK: usize = 200;
+/// An actor counts as busy while its ticks are less far apart.
+const PARK_AFTER_MS: u64 = 2 * BUSY_MAX_MS;
 
 /// An actor ended.
 pub(super) struct Ended {
@@ -49,8 +39,13 @@ pub(super) struct Ended {
 /// The actors of one shard.
 pub(super) struct Children {
     args: ShardArgs,
-    children: BTreeMap<u64, Child>,
+    children: HashMap<u64, Child, KeyState>,
+    /// The campaigns of the actors' tasks.
     keys: HashMap<ActorId, u64>,
+    /// When busy actors may be parked, monotonic time.
+    parkings: BTreeSet<(u64, u64)>,
+    /// Campaigns that wait for an actor. Those that are asked for now go first.
+    backlog: BTreeSet<u64>,
     failures: HashMap<u64, Failures>,
     /// Failed actors are not restarted before this moment, even if there is traffic.
     restart_at: HashMap<u64, u64>,
@@ -58,7 +53,7 @@ pub(super) struct Children {
     quarantined: HashMap<u64, (u32, u64)>,
     /// When actors are ticked without traffic.
     wakes: BTreeSet<(u64, u64)>,
-    wake_of: HashMap<u64, u64>,
+    wake_of: HashMap<u64, u64, KeyState>,
     /// Ticked actors whose request has not arrived yet.
     pending_requests: BTreeSet<u64>,
     /// Cells that hand out before their actors are started.
@@ -69,7 +64,9 @@ impl Drop for Children {
     /// The actors end with their supervisor, which then receives no events.
     fn drop(&mut self) {
         self.args.metrics.actors_alive.dec_by(self.children.len() as i64);
+        self.args.metrics.actor_tasks.dec_by(self.keys.len() as i64);
         self.args.metrics.actors_quarantined.dec_by(self.quarantined.len() as i64);
+        self.quarantined.keys().for_each(|key| self.args.shard.side.set_quarantined(*key, false));
     }
 }
 
@@ -77,13 +74,15 @@ impl Children {
     pub(super) fn new(args: ShardArgs) -> Self {
         Self {
             args,
-            children: BTreeMap::new(),
+            children: HashMap::default(),
             keys: HashMap::new(),
+            parkings: BTreeSet::new(),
+            backlog: BTreeSet::new(),
             failures: HashMap::new(),
             restart_at: HashMap::new(),
             quarantined: HashMap::new(),
             wakes: BTreeSet::new(),
-            wake_of: HashMap::new(),
+            wake_of: HashMap::default(),
             pending_requests: BTreeSet::new(),
             interim_holders: InterimHolders::default(),
         }
@@ -111,21 +110,16 @@ impl Children {
 
     /// When the next tick is due even without traffic.
     pub(super) fn due_ms(&self) -> u64 {
-        if !self.interim_holders.is_empty() {
+        if !(self.interim_holders.is_empty() && self.backlog.is_empty() && self.parkings.is_empty()) {
             return 0;
         }
-        self.wakes.first().map_or(u64::MAX, |(at, _)| *at)
+        self.wakes.first().map_or(u64::MAX, |(at, _)| *at).min(self.args.shard.upcoming.due_ms())
     }
 
-    /// Ticks the actors of campaigns that saw traffic or are due; starts those that have none, if `starting`.
+    /// Ticks the actors of campaigns that are due; starts those that have none, if `starting`.
     pub(super) async fn tick(&mut self, myself: &ActorRef<ShardMessage>, now_ms: u64, starting: bool) {
-        let mut due: BTreeSet<u64> = BTreeSet::new();
-        for key in self.args.shard.drain_touched() {
-            if let Some(cell) = self.args.shard.cell(key) {
-                cell.untouch();
-            }
-            due.insert(key);
-        }
+        let monotonic_ms = self.args.clock.monotonic_ms();
+        let mut due = self.due_by_traffic(now_ms, monotonic_ms);
         while let Some(&(at, key)) = self.wakes.first() {
             if at > now_ms {
                 break;
@@ -136,11 +130,20 @@ impl Children {
         }
         let mut starts = 0;
         self.pending_requests.clear();
-        for key in due {
-            if let Some(child) = self.children.get(&key) {
+        self.backlog.extend(self.args.shard.upcoming.take(now_ms));
+        let mut due = due.into_iter();
+        while let Some(key) = due.next().or_else(|| (starts < STARTS_PER_TICK).then(|| self.backlog.pop_first())?) {
+            if let Some(child) = self.children.get_mut(&key) {
                 if child.retiring {
-                    self.interim_holders.refresh(key, self.args.clock.monotonic_ms());
-                } else if child.actor.send_message(CampaignMessage::Tick).is_ok() {
+                    continue;
+                }
+                if child.cell.ask(monotonic_ms) {
+                    if !child.is_busy && monotonic_ms < child.ticked_ms + PARK_AFTER_MS {
+                        child.is_busy = true;
+                        self.parkings.insert((monotonic_ms + PARK_AFTER_MS, key));
+                    }
+                    child.ticked_ms = monotonic_ms;
+                    self.send(key, CampaignMessage::Tick);
                     self.pending_requests.insert(key);
                 }
             } else if starting && !self.interim_holders.is_requested(key) {
@@ -150,8 +153,7 @@ impl Children {
                 } else if starts < STARTS_PER_TICK {
                     starts += usize::from(self.start(myself, key).await);
                 } else {
-                    self.wake_at(key, now_ms);
-                    self.interim_holders.refresh(key, self.args.clock.monotonic_ms());
+                    self.backlog.insert(key);
                 }
             }
         }
@@ -168,6 +170,53 @@ impl Children {
             }
         }
         self.interim_holders.postpone(postponed);
+        self.park_idle(monotonic_ms);
+    }
+
+    fn send(&mut self, key: u64, message: CampaignMessage) {
+        let Some(child) = self.children.get_mut(&key) else { return };
+        if let Some(task) = child.send(message) {
+            self.task_started(key, task);
+        }
+    }
+
+    fn task_started(&mut self, key: u64, task: ActorId) {
+        self.keys.insert(task, key);
+        self.args.metrics.actor_tasks.inc();
+    }
+
+    /// An actor has nothing more to do for now.
+    pub(super) fn park(&mut self, key: u64) {
+        self.children.get_mut(&key).into_iter().for_each(Child::park);
+    }
+
+    fn park_idle(&mut self, monotonic_ms: u64) {
+        while let Some((_, key)) = self.parkings.first().copied().filter(|(at_ms, _)| *at_ms <= monotonic_ms) {
+            self.parkings.pop_first();
+            let Some(child) = self.children.get_mut(&key) else { continue };
+            let idle_ms = child.ticked_ms + PARK_AFTER_MS;
+            if idle_ms <= monotonic_ms {
+                child.is_busy = false;
+                child.park();
+            } else {
+                self.parkings.insert((idle_ms, key));
+            }
+        }
+    }
+
+    /// The campaigns that saw traffic and have something to do.
+    fn due_by_traffic(&self, now_ms: u64, monotonic_ms: u64) -> BTreeSet<u64> {
+        let mut due = BTreeSet::new();
+        for (key, turn) in self.args.shard.side.take_turns(monotonic_ms) {
+            let Some(cell) = self.args.shard.cell(key) else { continue };
+            match self.children.get(&key).filter(|child| !child.retiring) {
+                Some(_) if !cell.take_turn(turn, now_ms, monotonic_ms) => continue,
+                Some(_) => {}
+                None => cell.end_turn(),
+            }
+            due.insert(key);
+        }
+        due
     }
 
     /// Starts a campaign's actor unless the campaign is quarantined or removed. The actor's first request arrives like
@@ -175,6 +224,7 @@ impl Children {
     async fn start(&mut self, myself: &ActorRef<ShardMessage>, key: u64) -> bool {
         let shard = self.args.shard.clone();
         let interim = self.interim_holders.take(key);
+        self.backlog.remove(&key);
         let Some(cell) = shard.cell(key) else {
             self.forget(key);
             return false;
@@ -198,13 +248,14 @@ impl Children {
             metrics: self.args.metrics.clone(),
             supervisor: myself.clone(),
         };
-        match Actor::spawn_linked(None, CampaignActor, args, myself.get_cell()).await {
+        match Actor::spawn_linked(None, CampaignActor, Start::New(args), myself.get_cell()).await {
             Ok((actor, _)) => {
                 if let Some(interim) = interim {
                     interim.hand_over();
                 }
-                self.keys.insert(actor.get_id(), key);
-                self.children.insert(key, Child { actor, epoch, retiring: false });
+                let monotonic_ms = self.args.clock.monotonic_ms();
+                self.task_started(key, actor.get_id());
+                self.children.insert(key, Child::new(actor, cell, epoch, monotonic_ms));
                 self.pending_requests.insert(key);
                 self.args.metrics.actors_alive.inc();
                 true
@@ -240,11 +291,9 @@ impl Children {
         self.pending_requests.remove(&key);
     }
 
-    /// Stops an actor after its last request.
-    pub(super) fn stop(&self, key: u64) {
-        if let Some(child) = self.children.get(&key) {
-            child.actor.stop(None);
-        }
+    /// Stops an actor after its last request. A parked one ends at once.
+    pub(super) fn stop(&mut self, key: u64) -> Option<Ended> {
+        if self.children.get(&key)?.stop() { None } else { self.ended(key, None) }
     }
 
     /// Asks an actor to end.
@@ -259,14 +308,21 @@ impl Children {
         self.children.values_mut().filter(|child| !child.retiring).for_each(Child::retire);
     }
 
-    /// Another node leads: seals all cells, ends all actors, forgets all failures. Returns the shrinks that give back
-    /// unissued tokens.
-    pub(super) fn depose(&mut self) -> Vec<proto::Shrink> {
+    /// Another node leads: ends all actors, forgets all failures. Their cells go on with the tokens that they have, if they
+    /// `stay` beside the new owners; else returns the shrinks that give these back.
+    pub(super) fn depose(&mut self, stay: bool) -> Vec<proto::Shrink> {
+        let shard = self.args.shard.clone();
+        if stay {
+            self.interim_holders.outlive(|| shard.next_epoch());
+        }
         let mut given_up = self.interim_holders.give_up();
         for (key, child) in &mut self.children {
-            if let Some(cell) = self.args.shard.cell(*key) {
+            if let Some(cell) = shard.cell(*key) {
+                if stay && !child.retiring {
+                    cell.outlive_actor(shard.next_epoch());
+                }
                 cell.end(child.epoch, Life::Dormant);
-                given_up.extend(shrinks(&cell));
+                given_up.extend(cell.take_shrinks());
             }
             if !child.retiring {
                 child.retire();
@@ -280,26 +336,38 @@ impl Children {
             }
         }
         self.pending_requests.clear();
+        self.backlog.clear();
+        self.parkings.clear();
         self.wakes.clear();
         self.wake_of.clear();
         given_up
     }
 
     /// Notifies actors that the entry with their grants was applied or failed.
-    pub(super) fn entry_done(&self, keys: &[u64]) {
+    pub(super) fn entry_done(&mut self, keys: &[u64]) {
         for key in keys {
-            if let Some(child) = self.children.get(key) {
-                drop(child.actor.send_message(CampaignMessage::EntryDone));
+            self.send(*key, CampaignMessage::EntryDone);
+            self.park(*key);
+        }
+    }
+
+    /// Actors got these grants. Without further traffic, the ends of their allowances wake them: they give back what was not
+    /// handed out.
+    pub(super) fn wake_at_ends(&mut self, grants: &[proto::Grant]) {
+        let node = self.node();
+        for grant in grants {
+            let Some(child) = self.children.get(&grant.campaign).filter(|child| !child.retiring) else { continue };
+            if grant.holder == Some(Holder { cell_epoch: child.epoch, ..node }) {
+                let ends_ms = grant.issue_until_ms.min(child.cell.view().settings.end_ms);
+                self.wake_at(grant.campaign, ends_ms + 1);
             }
         }
     }
 
     /// Makes an actor panic; returns its holder, if it was running.
-    pub(super) fn crash(&self, key: u64) -> Option<Holder> {
-        let child = self.children.get(&key)?;
-        // An error means that it has ended already.
-        let _ = child.actor.send_message(CampaignMessage::Panic);
-        Some(Holder { cell_epoch: child.epoch, ..self.node() })
+    pub(super) fn crash(&mut self, key: u64) -> Option<Holder> {
+        self.send(key, CampaignMessage::Panic);
+        Some(Holder { cell_epoch: self.children.get(&key)?.epoch, ..self.node() })
     }
 
     /// Shard time was set: drops all plans made in the old time, and restarts all holders. Returns the shrinks that
@@ -313,9 +381,23 @@ impl Children {
         self.interim_holders.give_up()
     }
 
-    /// An actor ended; `None` if it is not one of these.
-    pub(super) fn ended(&mut self, actor: &ActorCell, reason: Option<String>) -> Option<Ended> {
-        let key = self.keys.remove(&actor.get_id())?;
+    /// A task has stopped, and left this `state`. `None`: its actor is parked, or is not one of these.
+    pub(super) fn stopped(
+        &mut self,
+        task: &ActorCell,
+        state: Option<Box<ActorState>>,
+        reason: Option<String>,
+    ) -> Option<Ended> {
+        let key = self.keys.remove(&task.get_id())?;
+        self.args.metrics.actor_tasks.dec();
+        let child = self.children.get_mut(&key)?;
+        let Some(waiting) = state.and_then(|state| child.parked(state)) else { return self.ended(key, reason) };
+        waiting.into_iter().for_each(|message| self.send(key, message));
+        self.park(key);
+        None
+    }
+
+    fn ended(&mut self, key: u64, reason: Option<String>) -> Option<Ended> {
         let child = self.children.remove(&key)?;
         self.pending_requests.remove(&key);
         self.unwake(key);
@@ -323,7 +405,7 @@ impl Children {
         let Some(cell) = self.args.shard.cell(key) else { return Some(Ended { key, shrinks: Vec::new() }) };
         // The actor's own guard may not have run yet.
         cell.end(child.epoch, if child.retiring { Life::Dormant } else { Life::Failed });
-        let mut shrinks = shrinks(&cell);
+        let mut shrinks = cell.take_shrinks();
         shrinks.extend(self.never_installed(key, child.epoch));
         if !child.retiring {
             let reason = reason.unwrap_or_else(|| "killed".into());
@@ -366,6 +448,7 @@ impl Children {
             AfterFailure::Quarantine => {
                 cell.set_life(Life::Quarantined);
                 self.quarantined.insert(key, version);
+                self.args.shard.side.set_quarantined(key, true);
                 self.args.metrics.actors_quarantined.inc();
                 tracing::error!(shard = %self.args.shard.id, campaign = %cell.view().settings.name, "campaign quarantined: its actor failed too often; pause and resume the campaign to restart it");
             }
@@ -373,6 +456,9 @@ impl Children {
     }
 
     pub(super) fn wake_at(&mut self, key: u64, at_ms: u64) {
+        if self.wake_of.get(&key) == Some(&at_ms) {
+            return;
+        }
         self.unwake(key);
         self.wake_of.insert(key, at_ms);
         self.wakes.insert((at_ms, key));
@@ -394,6 +480,7 @@ impl Children {
         self.failures.remove(&key);
         self.restart_at.remove(&key);
         if self.quarantined.remove(&key).is_some() {
+            self.args.shard.side.set_quarantined(key, false);
             self.args.metrics.actors_quarantined.dec();
         }
     }

@@ -4,7 +4,8 @@
 //! - [`supervisor`]: one per shard. Its `children` are the campaigns' actors: started, restarted, quarantined. Its
 //!   `tick_proposer` makes one log entry per tick.
 //! - [`campaign`]: one actor per active campaign; installs its allowances in its cell.
-//! - [`cell`], [`block`], [`traffic`]: what the score path reads and writes, without messages.
+//! - [`cell`], [`block`], [`traffic`]: what the score path reads and writes, without messages; on every node, wherever the
+//!   campaign's actor is. [`side`]: what the cells of a shard have in common on one node.
 //! - [`role`], `takeover`: what a shard does on this node when its leader changes.
 //! - [`shard`]: the book and the cells of a shard, and the book as the cluster's machine.
 //! - [`proposer`]: batches outcomes into log entries. Settling needs no actor.
@@ -13,17 +14,21 @@
 pub mod block;
 pub mod campaign;
 pub mod cell;
+mod child;
 mod children;
 pub mod clock;
 pub mod node;
 pub mod proposer;
 pub mod role;
 pub mod shard;
+pub mod side;
+pub mod stranded;
 pub mod supervision;
 pub mod supervisor;
 mod takeover;
 mod tick_proposer;
 pub mod traffic;
+mod upcoming;
 
 pub use cell::{Bid, Cell, Life, ScoreQuery, TakeRefused, Taken, track_key};
 pub use clock::NodeClock;

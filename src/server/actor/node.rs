@@ -136,10 +136,10 @@ impl NodeState {
             }
         }
         self.metrics.clock_trusted.set(self.clock.trusted().into());
-        let now_ms = self.clock.now_ms();
+        let (now_ms, monotonic_ms) = (self.clock.now_ms(), self.clock.monotonic_ms());
         for position in 0..self.shards.len() {
             match &self.supervisors[position] {
-                Some(supervisor) if needs_tick(&self.shards[position].shard, now_ms) => {
+                Some(supervisor) if needs_tick(&self.shards[position].shard, now_ms, monotonic_ms) => {
                     drop(supervisor.send_message(ShardMessage::Tick));
                 }
                 Some(_) => {}
@@ -169,8 +169,8 @@ impl NodeState {
 }
 
 /// Followers need no ticks: only the log changes their cells.
-fn needs_tick(shard: &Shard, now_ms: u64) -> bool {
-    shard.scores() && (shard.has_touched() || shard.is_due_dirty() || now_ms >= shard.next_due_ms())
+fn needs_tick(shard: &Shard, now_ms: u64, monotonic_ms: u64) -> bool {
+    shard.scores() && (shard.side.has_turns(monotonic_ms) || shard.is_due_dirty() || now_ms >= shard.next_due_ms())
 }
 
 /// Sends ticks until the node's supervisor ends. Missed ticks are skipped.

@@ -38,6 +38,8 @@ const ENTRIES_IN_FLIGHT: usize = 1;
 const STUCK_AFTER: Duration = Duration::from_millis(200);
 /// Entries in flight when some are stuck.
 const STUCK_ENTRIES: usize = 4;
+/// An entry waits for callers that were just answered, for as long as the one before took, and no longer than this.
+const GATHER_MAX: Duration = Duration::from_millis(5);
 /// Timeout of one try: long enough for an election, short enough for a second try.
 const TRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between tries whose results are unknown.
@@ -114,6 +116,28 @@ struct Target {
     metrics: Arc<Metrics>,
 }
 
+/// When the next entry is due. Callers that just got an answer often report again at once. If the next entry does not wait
+/// for them, they miss it, and two halves of the callers take turns, each with entries of its own.
+struct Gathering {
+    /// Jobs that are expected: those that were just answered, and those that waited meanwhile.
+    jobs: usize,
+    /// An entry does not wait for longer.
+    until: Instant,
+}
+
+impl Gathering {
+    /// An entry with so many jobs was answered, while `waiting` others came.
+    fn after(answered: usize, waiting: usize, took: Duration) -> Self {
+        // A single caller, or callers that come and go, have nobody to wait for.
+        let jobs = if answered > 1 { answered + waiting } else { 1 };
+        Self { jobs, until: Instant::now() + took.min(GATHER_MAX) }
+    }
+
+    fn is_over(&self, waiting: usize) -> bool {
+        waiting >= self.jobs || Instant::now() >= self.until
+    }
+}
+
 async fn run(target: Target, mut queue: mpsc::Receiver<Job>) {
     let mut in_flight = FuturesUnordered::new();
     let mut jobs = Vec::new();
@@ -121,44 +145,64 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Job>) {
     // When the entries in flight count as stuck.
     let mut stuck_at = Instant::now();
     let mut in_flight_max = ENTRIES_IN_FLIGHT;
-    while open || !in_flight.is_empty() {
-        tokio::select! {
-            count = queue.recv_many(&mut jobs, BATCH_JOBS), if open && in_flight.len() < in_flight_max => {
-                open = count > 0;
-                let now = Instant::now();
-                stuck_at = now + STUCK_AFTER;
-                let mut batch = Vec::new();
-                let mut size = 0;
-                for job in jobs.drain(..) {
-                    if job.deadline <= now {
-                        drop(job.reply.send(SettleResult::NotApplied("its deadline passed while it waited".into())));
-                        continue;
-                    }
-                    if size + job.outcomes.len() > BATCH_OUTCOMES && !batch.is_empty() {
-                        in_flight.push(propose(&target, std::mem::take(&mut batch)));
-                        size = 0;
-                    }
-                    size += job.outcomes.len();
-                    batch.push(job);
-                }
-                if !batch.is_empty() {
-                    in_flight.push(propose(&target, batch));
-                }
+    let mut gathering = Gathering { jobs: 1, until: Instant::now() };
+    while open || !in_flight.is_empty() || !jobs.is_empty() {
+        let has_room = in_flight.len() < in_flight_max;
+        if has_room && !jobs.is_empty() && (gathering.is_over(jobs.len()) || !open) {
+            stuck_at = Instant::now() + STUCK_AFTER;
+            for batch in batches(&mut jobs) {
+                in_flight.push(propose(&target, batch));
             }
-            Some(()) = in_flight.next(), if !in_flight.is_empty() => {
+            continue;
+        }
+        let free = BATCH_JOBS - jobs.len();
+        tokio::select! {
+            count = queue.recv_many(&mut jobs, free), if open && free > 0 => {
+                open = count > 0;
+            }
+            Some((answered, took)) = in_flight.next(), if !in_flight.is_empty() => {
+                gathering = Gathering::after(answered, jobs.len(), took);
                 if in_flight.is_empty() {
                     in_flight_max = ENTRIES_IN_FLIGHT;
                 }
             }
-            () = sleep_until(stuck_at), if open && in_flight.len() >= in_flight_max && in_flight_max < STUCK_ENTRIES => {
+            () = sleep_until(gathering.until), if has_room && !jobs.is_empty() => {}
+            () = sleep_until(stuck_at), if open && !has_room && in_flight_max < STUCK_ENTRIES => {
                 in_flight_max = in_flight.len() + 1;
             }
         }
     }
 }
 
-/// Proposes a batch until its result is known or all its jobs are past their deadlines.
-async fn propose(target: &Target, mut jobs: Vec<Job>) {
+/// Jobs for one entry each. Those whose deadline has passed are answered.
+fn batches(jobs: &mut Vec<Job>) -> Vec<Vec<Job>> {
+    let now = Instant::now();
+    let (mut batches, mut size) = (vec![Vec::new()], 0);
+    for job in jobs.drain(..) {
+        if job.deadline <= now {
+            drop(job.reply.send(SettleResult::NotApplied("its deadline passed while it waited".into())));
+            continue;
+        }
+        if size > 0 && size + job.outcomes.len() > BATCH_OUTCOMES {
+            batches.push(Vec::new());
+            size = 0;
+        }
+        size += job.outcomes.len();
+        batches.last_mut().expect("there is one").push(job);
+    }
+    batches.retain(|batch| !batch.is_empty());
+    batches
+}
+
+/// Proposes a batch until its result is known or all its jobs are past their deadlines. Returns how many jobs that were, and
+/// how long it took.
+async fn propose(target: &Target, jobs: Vec<Job>) -> (usize, Duration) {
+    let (count, begun) = (jobs.len(), Instant::now());
+    settle_all(target, jobs).await;
+    (count, begun.elapsed())
+}
+
+async fn settle_all(target: &Target, mut jobs: Vec<Job>) {
     let Target { host, shard, clock, metrics } = target;
     let shard = *shard;
     let mut retried = false;
@@ -219,5 +263,23 @@ fn reply_each(shard: ShardId, jobs: Vec<Job>, reply: &Bytes, retried: bool) {
     for job in jobs {
         let statuses = statuses.by_ref().take(job.outcomes.len()).collect();
         drop(job.reply.send(SettleResult::Applied { statuses, retried }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_waits_for_callers_that_were_just_answered_but_not_for_long() {
+        let took = Duration::from_millis(3);
+        assert!(Gathering::after(1, 0, took).is_over(1), "a single caller has nobody to wait for");
+        let gathering = Gathering::after(4, 2, took);
+        assert!(!gathering.is_over(5) && gathering.is_over(6));
+        tokio::time::advance(took).await;
+        assert!(gathering.is_over(1), "some did not come again");
+        let gathering = Gathering::after(4, 0, Duration::from_secs(1));
+        tokio::time::advance(GATHER_MAX).await;
+        assert!(gathering.is_over(1), "however long the entry before took");
     }
 }

@@ -7,12 +7,12 @@ use andante_cluster::host::Leadership;
 #[repr(u8)]
 pub enum Role {
     /// Another node leads, or none is known to lead and this node was not the last leader: its cells follow the log and
-    /// hand out nothing.
+    /// hand out what the leader grants them.
     Following = 0,
     /// This node leads: it scores, proposes and closes.
     Leading = 1,
     /// This node was the last leader, lost its quorum, and knows of no newer leader. Its cells hand out the allowances
-    /// that they have, whose money is set aside, so that a newer leader does no harm; nothing is proposed.
+    /// that they have, for as long as those of any node that hears no leader; nothing is proposed.
     Isolated = 2,
 }
 
@@ -26,7 +26,7 @@ impl Role {
         }
     }
 
-    /// Whether cells hand out tokens.
+    /// Whether the campaigns' actors are on this node.
     pub fn scores(self) -> bool {
         self != Self::Following
     }

@@ -1,7 +1,7 @@
 //! What a shard's machine, actors and readers share: the book, the cells, what is due.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{
         Arc,
@@ -18,8 +18,11 @@ use prost::Message;
 use tokio::sync::watch;
 
 use super::{
-    cell::{Cell, TouchList},
+    cell::{Cell, Life},
     role::Role,
+    side::ShardSide,
+    stranded::Stranded,
+    upcoming::Upcoming,
 };
 use crate::weeks::MarketWeeks;
 use andante_campaign::{
@@ -28,6 +31,9 @@ use andante_campaign::{
     pacing::{self, Pacer},
     proto,
 };
+
+/// Cells whose stale weights are updated at one tick.
+const WEIGHTS_PER_TICK: usize = 500;
 
 /// Follows the cells of all shards: the router's catalog.
 pub trait CellObserver: Send + Sync + 'static {
@@ -89,7 +95,8 @@ pub struct Shard {
     pub id: ShardId,
     book: RwLock<Book>,
     cells: papaya::HashMap<u64, Arc<Cell>, KeyState>,
-    touch_list: Arc<TouchList>,
+    /// What its cells have in common on this node.
+    pub side: Arc<ShardSide>,
     /// The book changed: what is due next must be computed again.
     due_dirty: AtomicBool,
     /// When the supervisor needs its next tick even without traffic; node time.
@@ -104,10 +111,14 @@ pub struct Shard {
     opportunities: AtomicU64,
     /// Writes applied by the local replica.
     writes: AtomicU64,
+    /// What its campaigns' actors on this node expect not to be billed.
+    pub stranded: Stranded,
+    pub(super) upcoming: Upcoming,
+    /// Campaigns that got checkpoints from another node: their cells may have older weights.
+    checkpointed: Mutex<BTreeSet<u64>>,
     /// This node's role; a copy of `roles` for the score path.
     role: AtomicU8,
     roles: watch::Sender<Role>,
-    tick_ms: u64,
     /// What campaigns expect of their traffic at first.
     weeks: Arc<MarketWeeks>,
     observer: Arc<dyn CellObserver>,
@@ -128,7 +139,7 @@ impl Shard {
             id,
             book: RwLock::default(),
             cells: papaya::HashMap::default(),
-            touch_list: Arc::default(),
+            side: ShardSide::new(id, tick_ms),
             due_dirty: AtomicBool::new(true),
             next_due_ms: AtomicU64::new(0),
             time_ahead: AtomicBool::new(false),
@@ -136,9 +147,11 @@ impl Shard {
             epoch: AtomicU64::new(0),
             opportunities: AtomicU64::new(0),
             writes: AtomicU64::new(0),
+            stranded: Stranded::default(),
+            upcoming: Upcoming::default(),
+            checkpointed: Mutex::default(),
             role: AtomicU8::new(Role::Following as u8),
             roles: watch::Sender::new(Role::Following),
-            tick_ms,
             weeks,
             observer,
             #[cfg(andante_mutants)]
@@ -175,14 +188,27 @@ impl Shard {
         self.cells.pin().values().cloned().collect()
     }
 
-    /// Takes the keys of cells that saw traffic since the last call.
-    pub fn drain_touched(&self) -> Vec<u64> {
-        std::mem::take(&mut *self.touch_list.lock())
+    /// Number of cells.
+    pub fn cell_count(&self) -> usize {
+        self.cells.len()
     }
 
-    /// Whether cells saw traffic.
-    pub fn has_touched(&self) -> bool {
-        !self.touch_list.lock().is_empty()
+    /// Gives some cells without a holder the weights of their checkpoints: a new leader does so for some milliseconds at
+    /// each tick.
+    pub(super) fn update_stale_weights(&self) {
+        for key in std::iter::from_fn(|| self.checkpointed.lock().pop_first()).take(WEIGHTS_PER_TICK) {
+            // With the book, so that no change of settings comes in between.
+            let book = self.book();
+            if let Some(cell) = self.cell(key).filter(|cell| cell.life() != Life::Live)
+                && let Some(campaign) = book.stored(key)
+            {
+                cell.publish_weights(self.pacer(&campaign.state()).weights());
+            }
+        }
+    }
+
+    pub(super) fn has_stale_weights(&self) -> bool {
+        !self.checkpointed.lock().is_empty()
     }
 
     /// Whether the book changed since the last call, so that what is due must be computed again.
@@ -195,7 +221,7 @@ impl Shard {
         self.due_dirty.load(Ordering::Acquire)
     }
 
-    /// What is due changed, though not by the log: it must be computed again.
+    /// What is due changed: it must be computed again.
     pub(crate) fn mark_due_dirty(&self) {
         self.due_dirty.store(true, Ordering::Release);
     }
@@ -240,12 +266,13 @@ impl Shard {
         self.opportunities.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Commands applied by the local replica since this node started; each outcome in a command counts as one.
+    /// Commands applied by the local replica since this node started; each outcome and new campaign in a command counts as
+    /// one.
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Whether its cells hand out tokens on this node.
+    /// Whether its campaigns have their owners on this node, or had them last.
     pub fn scores(&self) -> bool {
         self.role().scores()
     }
@@ -255,7 +282,13 @@ impl Shard {
         self.roles.subscribe()
     }
 
-    pub(super) fn set_role(&self, role: Role) {
+    /// Sets the role from this moment of monotonic time on.
+    pub(super) fn set_role(&self, role: Role, monotonic_ms: u64) {
+        match role {
+            Role::Leading => self.side.lead(),
+            Role::Isolated => self.side.isolate(monotonic_ms),
+            Role::Following => self.side.follow(monotonic_ms),
+        }
         self.role.store(role as u8, Ordering::Release);
         self.roles.send_replace(role);
     }
@@ -289,23 +322,30 @@ impl Shard {
         self.mark_due_dirty();
     }
 
-    fn publish(&self, campaign: &CampaignState) {
-        if let Some(cell) = self.cell(campaign.key)
-            && cell.incarnation == campaign.incarnation
-        {
-            cell.publish_settings(campaign);
-            self.observer.published(&cell);
-            if !cell.view().settings.active && cell.block().is_some() {
-                // Unissued tokens are given back at the next tick, not only at closing.
-                cell.seal();
-                cell.touch();
+    fn publish(&self, campaign: &CampaignState, shard_time_ms: u64) {
+        let (key, start_ms) = (campaign.key, campaign.spec.start_ms);
+        let weights = || self.pacer(campaign).weights();
+        let cell = match self.cell(key) {
+            Some(cell) if cell.incarnation == campaign.incarnation => {
+                self.upcoming.remove(cell.view().settings.start_ms, key);
+                cell.publish_settings(campaign);
+                if cell.life() != Life::Live {
+                    cell.publish_weights(weights());
+                }
+                cell
             }
-            return;
+            earlier => {
+                if earlier.is_some() {
+                    self.remove(key);
+                }
+                let cell = Arc::new(Cell::new(self.side.clone(), campaign, weights()));
+                self.cells.pin().insert(key, cell.clone());
+                cell
+            }
+        };
+        if campaign.state == proto::State::Active && start_ms > campaign.updated_ms.max(shard_time_ms) {
+            self.upcoming.add(start_ms, key);
         }
-        self.remove(campaign.key);
-        let weights = self.pacer(campaign).weights();
-        let cell = Arc::new(Cell::new(self.id, campaign, weights, self.tick_ms, self.touch_list.clone()));
-        self.cells.pin().insert(campaign.key, cell.clone());
         self.observer.published(&cell);
     }
 
@@ -323,6 +363,8 @@ impl Shard {
         let removed = self.cells.pin().remove(&key).cloned();
         if let Some(cell) = removed {
             cell.seal();
+            self.upcoming.remove(cell.view().settings.start_ms, key);
+            self.checkpointed.lock().remove(&key);
             self.observer.removed(&cell);
         }
     }
@@ -352,6 +394,7 @@ impl Machine for BookMachine {
                 let command = shard.at_own_time(command);
                 let writes = match &command.kind {
                     Some(proto::command::Kind::Settle(settle)) => settle.outcomes.len() as u64,
+                    Some(proto::command::Kind::CreateMany(many)) => many.campaigns.len() as u64,
                     _ => 1,
                 };
                 shard.writes.fetch_add(writes.max(1), Ordering::Relaxed);
@@ -363,7 +406,7 @@ impl Machine for BookMachine {
                     match effect {
                         Effect::Changed { key, .. } => {
                             if let Some(campaign) = book.campaign(*key) {
-                                shard.publish(campaign);
+                                shard.publish(campaign, book.shard_time_ms());
                             }
                         }
                         Effect::Removed { key, .. } => shard.remove(*key),
@@ -394,6 +437,12 @@ impl Machine for BookMachine {
                 if let Some(observer) = &self.observer {
                     observer.applied(shard.id, index, &command, &reply, &book);
                 }
+                book.pack();
+                if let Some(proto::command::Kind::Tick(tick)) = &command.kind
+                    && !shard.scores()
+                {
+                    shard.checkpointed.lock().extend(tick.checkpoints.iter().map(|checkpoint| checkpoint.campaign));
+                }
                 reply
             }
             Err(error) => proto::Reply {
@@ -402,13 +451,17 @@ impl Machine for BookMachine {
                 ..Default::default()
             },
         };
-        shard.due_dirty.store(true, Ordering::Release);
+        shard.mark_due_dirty();
         shard.observer.applied(shard.id, index);
         reply.encode_to_vec().into()
     }
 
     fn take_changes(&mut self) -> Vec<RecordChange> {
         self.shard.book.write().take_changes()
+    }
+
+    fn cut_changes(&mut self) -> Box<dyn FnOnce() -> Vec<RecordChange> + Send + Sync> {
+        Box::new(self.shard.book.write().cut_changes())
     }
 
     fn snapshot(&self) -> Box<dyn Iterator<Item = Record> + Send> {
@@ -426,24 +479,27 @@ impl Machine for BookMachine {
         if records.peek().is_none() && !shard.cells.is_empty() {
             shard.observer.leaving(shard.id);
         }
-        // Scores go on with the former book until the new one is complete.
-        let restored = Book::restore(&mut records).map_err(|error| MachineError(error.to_string()))?;
-        let mut book = shard.book.write();
+        // Readers go on with the former book until the new one is complete: the lock is taken for the swap alone.
+        let mut book = Book::restore(&mut records).map_err(|error| MachineError(error.to_string()))?;
         #[cfg(andante_mutants)]
-        let restored = if !book.is_empty() && mutant!(SnapshotMerged) { restored.merged_with(&book) } else { restored };
-        *book = restored;
+        if !shard.book().is_empty() && mutant!(SnapshotMerged) {
+            book = book.merged_with(&shard.book());
+        }
         for cell in shard.cells() {
             if book.campaign(cell.key).is_none() {
                 shard.remove(cell.key);
             }
         }
-        for campaign in book.campaigns() {
-            shard.publish(campaign);
+        shard.cells.pin().reserve(book.len().saturating_sub(shard.cells.len()));
+        for campaign in book.unpacked() {
+            shard.publish(campaign, book.shard_time_ms());
         }
         if let Some(observer) = &self.observer {
             observer.restored(shard.id, &book);
         }
-        shard.due_dirty.store(true, Ordering::Release);
+        book.pack();
+        std::mem::swap(&mut *shard.book.write(), &mut book);
+        shard.mark_due_dirty();
         shard.observer.restored(shard.id);
         Ok(())
     }

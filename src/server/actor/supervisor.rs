@@ -6,8 +6,8 @@
 //! | this node becomes leader | a session begins; active campaigns' cells get allowances, then actors ([`takeover`]) |
 //! | this node becomes leader again, in a new term | the same; running actors stay and keep their allowances |
 //! | this node gets its quorum back, in the same term | it proposes again |
-//! | no leader is known | cells hand out the allowances they have, nothing is proposed |
-//! | another node leads | cells are sealed at once, actors end, unissued tokens are given back through the leader |
+//! | no leader is known | cells hand out the allowances they have for some seconds, nothing is proposed |
+//! | another node leads | actors end; cells hand out the allowances they have, as holders beside the new owners |
 
 use std::sync::Arc;
 
@@ -16,15 +16,16 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent
 use tokio::{sync::watch, task::JoinHandle, time::Duration};
 
 use super::{
-    campaign::{ActorRequest, shrinks},
+    campaign::ActorRequest,
     children::{Children, Ended},
     clock::NodeClock,
     role::Role,
     shard::Shard,
-    takeover::{self, StaleWeights},
+    takeover,
     tick_proposer::{EntryOutcome, EntryResult, TickProposer},
 };
 use crate::{
+    feature,
     metrics::Metrics,
     settings::{Settings, SettingsInForce},
 };
@@ -96,7 +97,6 @@ pub struct ShardState {
     proposer: TickProposer,
     /// The latest term in which this node was leader.
     term: u64,
-    stale_weights: StaleWeights,
     /// No more actors are started.
     draining: bool,
     drained: Option<RpcReplyPort<()>>,
@@ -132,15 +132,14 @@ impl Actor for ShardSupervisor {
         let mut proposer = TickProposer::new(&args);
         // Unissued tokens of an earlier supervisor's cells.
         for cell in args.shard.cells() {
-            proposer.add_shrinks(shrinks(&cell));
+            proposer.add_shrinks(cell.take_shrinks());
         }
         // An earlier supervisor may have set another role: nothing is handed out until this one learns that it leads.
-        args.shard.set_role(Role::Following);
+        args.shard.set_role(Role::Following, args.clock.monotonic_ms());
         Ok(ShardState {
             children: Children::new(args.clone()),
             proposer,
             term: 0,
-            stale_weights: StaleWeights::default(),
             draining: false,
             drained: None,
             follower: follow(args.leadership.clone(), myself),
@@ -176,19 +175,18 @@ impl Actor for ShardSupervisor {
         state: &mut ShardState,
     ) -> Result<(), ActorProcessingErr> {
         let ended = match event {
-            SupervisionEvent::ActorFailed(actor, error) => state.children.ended(&actor, Some(error.to_string())),
+            SupervisionEvent::ActorFailed(actor, error) => {
+                state.children.stopped(&actor, None, Some(error.to_string()))
+            }
             SupervisionEvent::ActorTerminated(actor, last, reason) => {
-                // Dropping the actor's state seals the cell, which must happen before unissued tokens are collected.
-                drop(last);
-                state.children.ended(&actor, reason)
+                state.children.stopped(&actor, last.and_then(|mut last| last.take().ok()), reason)
             }
             _ => None,
         };
-        if let Some(Ended { key, shrinks }) = ended {
-            state.proposer.drop_grant(key);
-            state.proposer.add_shrinks(shrinks);
+        if let Some(ended) = ended {
+            state.ended(ended);
+            state.maybe_propose(&myself);
         }
-        state.maybe_propose(&myself);
         state.publish_due();
         Ok(())
     }
@@ -198,14 +196,16 @@ impl ShardState {
     async fn tick(&mut self, myself: &ActorRef<ShardMessage>) {
         let now_ms = self.args.clock.now_ms();
         self.args.metrics.ticks.inc();
+        if self.args.shard.side.see_takes(self.args.clock.monotonic_ms()) {
+            self.args.metrics.cells_suspended.inc();
+        }
         if self.args.shard.take_time_set() {
             let shrinks = self.children.start_anew();
             self.proposer.add_shrinks(shrinks);
         }
         let starting = !self.draining && self.args.shard.role().scores();
         self.children.tick(myself, now_ms, starting).await;
-        let children = &self.children;
-        self.stale_weights.update_some(&self.args.shard, |key| children.has_holder(key));
+        self.args.shard.update_stale_weights();
         self.proposer.maybe_close(myself, now_ms);
         self.maybe_propose(myself);
     }
@@ -218,14 +218,15 @@ impl ShardState {
                 self.proposer.add_checkpoint(key, checkpoint);
             }
             if request.last {
-                self.children.stop(key);
+                self.children.stop(key).into_iter().for_each(|ended| self.ended(ended));
             } else if self.children.stays(key, request.epoch) {
                 if request.idle {
                     self.children.retire(key);
                 } else {
-                    if let Some(grant) = request.grant {
-                        self.proposer.add_grant(key, grant);
+                    if request.grants.is_empty() {
+                        self.children.park(key);
                     }
+                    self.proposer.add_grants(key, request.grants);
                     if let Some(at) = request.wake_ms {
                         self.children.wake_at(key, at);
                     }
@@ -238,10 +239,19 @@ impl ShardState {
         }
     }
 
+    fn ended(&mut self, Ended { key, shrinks }: Ended) {
+        self.proposer.drop_grant(key);
+        self.proposer.add_shrinks(shrinks);
+    }
+
     fn entry_done(&mut self, myself: &ActorRef<ShardMessage>, result: EntryResult) {
         let EntryResult { session, outcome, grants, interim_grants, shrinks } = result;
-        let keys: Vec<u64> = grants.iter().map(|grant| grant.campaign).collect();
+        let mut keys: Vec<u64> = grants.iter().map(|grant| grant.campaign).collect();
+        keys.dedup();
         self.children.entry_done(&keys);
+        if outcome == EntryOutcome::Applied {
+            self.children.wake_at_ends(&grants);
+        }
         let current = self.proposer.entry_done(myself, session, outcome, shrinks);
         let unused = if current && outcome == EntryOutcome::Applied && !self.draining {
             self.children.interim_holders.granted(&self.args.shard, interim_grants)
@@ -252,7 +262,8 @@ impl ShardState {
         // Grants that were surely not applied need no shrink.
         if matches!(outcome, EntryOutcome::Applied | EntryOutcome::Unknown) {
             self.proposer.add_shrinks(takeover::give_back(unused));
-            let never_installed = |grant: &Grant| takeover::never_installed(&self.args.shard, grant);
+            let node = self.children.node();
+            let never_installed = |grant: &Grant| takeover::never_installed(&self.args.shard, node, grant);
             let unused = grants.into_iter().filter(never_installed).collect();
             self.proposer.add_shrinks(takeover::give_back(unused));
         }
@@ -262,6 +273,7 @@ impl ShardState {
     fn leadership_changed(&mut self, myself: &ActorRef<ShardMessage>, leadership: &Leadership) {
         let before = self.args.shard.role();
         let role = before.after(leadership);
+        let now_ms = self.args.clock.monotonic_ms();
         match (role, leadership) {
             (Role::Leading, Leadership::Leader { term }) if *term != self.term || before == Role::Following => {
                 self.term = *term;
@@ -270,24 +282,24 @@ impl ShardState {
             // In the same term, so that no other node was leader meanwhile.
             (Role::Leading, _) if before == Role::Isolated => {
                 tracing::info!(shard = %self.args.shard.id, term = self.term, "the quorum is back");
-                self.args.shard.set_role(role);
+                self.args.shard.set_role(role, now_ms);
                 self.proposer.resume();
             }
             (Role::Isolated, _) if before != Role::Isolated => {
                 tracing::info!(
                     shard = %self.args.shard.id,
                     term = self.term,
-                    "the quorum is lost: cells hand out the allowances they have, nothing is proposed"
+                    "the quorum is lost: cells hand out what they have for some seconds, nothing is proposed"
                 );
-                self.args.shard.set_role(role);
+                self.args.shard.set_role(role, now_ms);
                 self.proposer.isolate();
             }
             (Role::Following, _) if before != Role::Following => {
                 tracing::info!(shard = %self.args.shard.id, term = self.term, ?leadership, "stepped down: actors end");
-                self.args.shard.set_role(role);
+                self.args.shard.set_role(role, now_ms);
                 self.proposer.follow();
-                self.stale_weights = StaleWeights::default();
-                let shrinks = self.children.depose();
+                let stay = !self.draining && feature::level(&self.args.host.directory().borrow()) >= feature::HOLDERS;
+                let shrinks = self.children.depose(stay);
                 self.proposer.add_shrinks(shrinks);
             }
             _ => {}
@@ -315,11 +327,9 @@ impl ShardState {
             self.proposer.add_interim_grants(grants);
             // Proposed first, because tokens wait for this entry.
             self.proposer.maybe_propose(myself);
-            self.stale_weights =
-                StaleWeights::of(&shard, |key| children.has_holder(key) || children.interim_holders.is_requested(key));
         }
         tracing::info!(shard = %shard.id, term = self.term, requested, "became leader");
-        shard.set_role(Role::Leading);
+        shard.set_role(Role::Leading, self.args.clock.monotonic_ms());
     }
 
     fn maybe_propose(&mut self, myself: &ActorRef<ShardMessage>) {
@@ -333,6 +343,11 @@ impl ShardState {
         myself.send_after(DRAIN_TIMEOUT, || ShardMessage::GiveUp);
         let shrinks = self.children.interim_holders.give_up();
         self.proposer.add_shrinks(shrinks);
+        // Also what it holds for owners on other nodes.
+        for cell in self.args.shard.cells() {
+            cell.end_holder();
+            self.proposer.add_shrinks(cell.take_shrinks());
+        }
         self.children.retire_all();
         self.maybe_propose(myself);
     }
@@ -353,7 +368,7 @@ impl ShardState {
 
     /// Publishes when this shard's next tick is due even without traffic.
     fn publish_due(&self) {
-        let stale = if self.stale_weights.is_empty() { u64::MAX } else { 0 };
+        let stale = if self.args.shard.has_stale_weights() { 0 } else { u64::MAX };
         self.args.shard.set_next_due(stale.min(self.children.due_ms()).min(self.proposer.due_ms()));
     }
 }

@@ -4,7 +4,7 @@
 //! applied, the cells hand out at once, and their actors are started at a bounded rate.
 //!
 //! No actor, no placement: until a campaign's actor takes its cell over, the shard's supervisor is the cell's *interim
-//! holder*. It refreshes the cell at every tick, so the cell suspends itself if the supervisor hangs; a guard seals the
+//! holder*. All cells suspend themselves if their supervisor hangs; a guard seals the
 //! cell when the supervisor ends. The campaign's actor inherits holder and allowance and continues the same counter in
 //! the same cell. The supervisor holds at most [`GRANTS_MAX`] cells, for as many ticks as starting their actors takes.
 
@@ -15,7 +15,7 @@ use std::{
 
 use super::{
     block::Block,
-    campaign::{SealGuard, shrinks},
+    campaign::SealGuard,
     cell::{Cell, Life},
     shard::Shard,
 };
@@ -119,13 +119,6 @@ impl InterimHolders {
         }
     }
 
-    /// Refreshes this campaign's cell, if the supervisor holds it.
-    pub(super) fn refresh(&self, key: u64, monotonic_ms: u64) {
-        if let Some(holder) = self.holders.get(&key) {
-            holder.guard.cell.refresh(monotonic_ms);
-        }
-    }
-
     /// The campaign whose actor is to be started next.
     pub(super) fn next(&mut self) -> Option<u64> {
         while let Some(key) = self.queue.pop_front() {
@@ -151,6 +144,14 @@ impl InterimHolders {
         self.holders.remove(&key)
     }
 
+    /// Another node leads: the cells go on with the allowances that they have, as holders with epochs of their own.
+    pub(super) fn outlive(&mut self, next_epoch: impl Fn() -> u64) {
+        for mut holder in std::mem::take(&mut self.holders).into_values() {
+            holder.guard.life = None;
+            holder.guard.cell.outlive_actor(next_epoch());
+        }
+    }
+
     /// Seals all cells; returns the shrinks that give back their unissued tokens.
     pub(super) fn give_up(&mut self) -> Vec<proto::Shrink> {
         self.requested.clear();
@@ -160,7 +161,7 @@ impl InterimHolders {
             holder.guard.life = Some(Life::Dormant);
             let cell = holder.guard.cell.clone();
             drop(holder);
-            given_up.extend(shrinks(&cell));
+            given_up.extend(cell.take_shrinks());
         }
         given_up
     }
@@ -182,9 +183,13 @@ pub(super) fn give_back(grants: Vec<proto::Grant>) -> Vec<proto::Shrink> {
     grants.into_iter().map(shrink).collect()
 }
 
-/// Whether the actor that requested this allowance ended before it could install it: no token was or will be handed
-/// out.
-pub(super) fn never_installed(shard: &Shard, grant: &proto::Grant) -> bool {
+/// Whether the actor of this `node` that requested this allowance for itself ended before it could install it: no token was
+/// or will be handed out.
+pub(super) fn never_installed(shard: &Shard, node: Holder, grant: &proto::Grant) -> bool {
+    let own = |holder: Holder| (holder.node_id, holder.boot_id) == (node.node_id, node.boot_id);
+    if !grant.holder.is_some_and(own) {
+        return false;
+    }
     let cell = shard.cell(grant.campaign).filter(|cell| cell.incarnation == grant.incarnation);
     cell.is_some_and(|cell| cell.never_installed(epoch(grant), grant.number))
 }
@@ -209,14 +214,14 @@ pub(super) fn grants(
             now_ms,
             settled_micros: campaign.ledger.settled_micros(),
             open_micros: campaign.ledger.open_micros(),
-            holds: holds(campaign, None),
+            holds: holds(campaign, std::iter::empty()),
             ..StepInput::default()
         });
         if let Some(cell) = shard.cell(campaign.key) {
             cell.publish_weights(weights);
         }
         let holder = Holder { cell_epoch: shard.next_epoch(), ..node };
-        grants.extend(grant(&pacer, holder, campaign, now_ms, life_max_ms));
+        grants.extend(grant(&pacer, holder, 1.0, campaign, now_ms, life_max_ms));
     }
     grants
 }
@@ -224,7 +229,7 @@ pub(super) fn grants(
 /// Campaigns whose allowances were handed out recently, most recently granted first.
 fn active(book: &Book, now_ms: u64) -> Vec<&CampaignState> {
     let mut active: Vec<(u64, &CampaignState)> = Vec::new();
-    for campaign in book.campaigns().filter(|campaign| campaign.is_eligible(now_ms)) {
+    for campaign in book.unpacked().filter(|campaign| campaign.is_eligible(now_ms)) {
         let latest = [campaign.open.last_key_value(), campaign.closed.last_key_value()];
         let latest = latest.into_iter().flatten().map(|(_, allowance)| allowance).max_by_key(|a| a.number);
         if let Some(latest) = latest.filter(|allowance| allowance.issue_until_ms + ACTIVE_MS > now_ms) {
@@ -233,38 +238,4 @@ fn active(book: &Book, now_ms: u64) -> Vec<&CampaignState> {
     }
     active.sort_by_key(|(granted_ms, campaign)| (std::cmp::Reverse(*granted_ms), campaign.key));
     active.into_iter().map(|(_, campaign)| campaign).collect()
-}
-
-/// Cells whose weights are older than their campaigns' checkpoints: followers don't score, so they don't update
-/// weights. A new leader updates some cells per tick, so that a large shard does not block its book. A campaign that is
-/// placed earlier starts its actor, which publishes newer weights.
-#[derive(Default)]
-pub(super) struct StaleWeights(Vec<Arc<Cell>>);
-
-/// Cells updated per tick; takes some milliseconds.
-const CELLS_PER_TICK: usize = 1_000;
-
-impl StaleWeights {
-    /// All cells without a holder.
-    pub(super) fn of(shard: &Shard, has_holder: impl Fn(u64) -> bool) -> Self {
-        Self(shard.cells().into_iter().filter(|cell| !has_holder(cell.key)).collect())
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Updates some of them.
-    pub(super) fn update_some(&mut self, shard: &Shard, has_holder: impl Fn(u64) -> bool) {
-        if self.is_empty() {
-            return;
-        }
-        let from = self.0.len().saturating_sub(CELLS_PER_TICK);
-        let book = shard.book();
-        for cell in self.0.drain(from..).filter(|cell| !has_holder(cell.key)) {
-            if let Some(campaign) = book.campaign(cell.key).filter(|c| c.incarnation == cell.incarnation) {
-                cell.publish_weights(shard.pacer(campaign).weights());
-            }
-        }
-    }
 }

@@ -26,6 +26,7 @@ use super::{
     role::Role,
     shard::Shard,
     supervisor::{ShardArgs, ShardMessage},
+    upcoming::AHEAD_MS,
 };
 use crate::{
     feature,
@@ -93,7 +94,8 @@ pub(super) struct TickProposer {
     session: u64,
     /// The node stops: nothing is given back any more.
     given_up: bool,
-    grants: BTreeMap<u64, proto::Grant>,
+    /// Those of a campaign have consecutive numbers.
+    grants: BTreeMap<u64, Vec<proto::Grant>>,
     interim_grants: BTreeMap<u64, proto::Grant>,
     shrinks: BTreeMap<(u64, u32, u32), proto::Shrink>,
     checkpoints: BTreeMap<u64, proto::Checkpoint>,
@@ -184,9 +186,9 @@ impl TickProposer {
         self.interim_grants.extend(grants.into_iter().map(|grant| (grant.campaign, grant)));
     }
 
-    pub(super) fn add_grant(&mut self, key: u64, grant: proto::Grant) {
-        if self.role.scores() {
-            self.grants.insert(key, grant);
+    pub(super) fn add_grants(&mut self, key: u64, grants: Vec<proto::Grant>) {
+        if self.role.scores() && !grants.is_empty() {
+            self.grants.insert(key, grants);
         }
     }
 
@@ -231,17 +233,20 @@ impl TickProposer {
         }
         let mut grants = take_first(&mut self.grants, grants_per_entry);
         let interim_grants = take_first(&mut self.interim_grants, grants_per_entry);
-        let requested: Vec<_> = grants.values().copied().collect();
+        let requested: Vec<_> = grants.values().flatten().copied().collect();
         self.in_flight = Some(grants.keys().copied().collect());
         self.unanswered += 1;
-        grants.extend(interim_grants.iter().map(|(key, grant)| (*key, *grant)));
+        grants.extend(interim_grants.iter().map(|(key, grant)| (*key, vec![*grant])));
         let shrinks: Vec<_> = take_first(&mut self.shrinks, SHRINKS_PER_ENTRY).into_values().collect();
+        let level = feature::level(&self.host.directory().borrow());
+        let checkpoints = take_first(&mut self.checkpoints, CHECKPOINTS_PER_ENTRY).into_values();
         let tick = proto::Tick {
             now_ms: self.clock.now_ms(),
             shrinks: shrinks.clone(),
-            grants: grants.into_values().collect(),
-            checkpoints: take_first(&mut self.checkpoints, CHECKPOINTS_PER_ENTRY).into_values().collect(),
-            freezes_terms: feature::level(&self.host.directory().borrow()) >= feature::FROZEN_TERMS,
+            grants: grants.into_values().flatten().collect(),
+            checkpoints: feature::checkpoints(level, checkpoints),
+            freezes_terms: level >= feature::FROZEN_TERMS,
+            ahead_ms: if level >= feature::GRANTS_AHEAD { AHEAD_MS } else { 0 },
         };
         let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());
         let (supervisor, session, leading) = (supervisor.clone(), self.session, self.role == Role::Leading);

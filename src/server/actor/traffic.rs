@@ -32,19 +32,37 @@ fn add_f64(bits: &AtomicU64, x: f64) {
 }
 
 impl Traffic {
-    /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for placements.
-    pub fn opportunity(&self, value: f64, price_micros: u64) {
+    /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for placements. Returns
+    /// how many there are since the last tick.
+    pub fn opportunity(&self, value: f64, price_micros: u64) -> u64 {
         let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
         let ratio = (value / price_micros.max(1) as f64) as f32;
         self.ratios[before as usize % SAMPLES].store(ratio.to_bits(), Ordering::Relaxed);
         add_f64(&self.value_sum_bits, value);
         self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
+        before + 1
     }
 
-    /// Counts a token that was taken.
-    pub fn taken(&self, price_micros: u64) {
-        self.takes.fetch_add(1, Ordering::Relaxed);
+    /// Brings the counters into the processor's cache.
+    pub(super) fn preload(&self) {
+        let lost = self.lost[LostReason::NoSlot as usize].load(Ordering::Relaxed);
+        std::hint::black_box((self.opportunities(), lost, self.ratios[0].load(Ordering::Relaxed)));
+    }
+
+    /// Opportunities since the last tick.
+    pub fn opportunities(&self) -> u64 {
+        self.opportunities.load(Ordering::Relaxed)
+    }
+
+    /// Counts a token that was taken. Returns how many there are since the last tick.
+    pub fn taken(&self, price_micros: u64) -> u64 {
         self.taken_micros.fetch_add(price_micros, Ordering::Relaxed);
+        self.takes.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Tokens taken since the last tick.
+    pub fn takes(&self) -> u64 {
+        self.takes.load(Ordering::Relaxed)
     }
 
     /// Counts a lost placement.

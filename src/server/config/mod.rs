@@ -163,7 +163,7 @@ impl Default for Config {
             drain_ms: 10_000,
             log_format: LogFormat::Text,
             // Most warnings of openraft are about ordinary elections.
-            log_filter: "info,openraft=error".to_owned(),
+            log_filter: "info,openraft=error,ractor=warn".to_owned(),
             otlp_endpoint: None,
             settings: Settings::default(),
         }

@@ -19,8 +19,13 @@ use andante_campaign::{
 };
 use andante_files::value::money_text;
 
-/// Campaigns imported at once: enough to share the log's syncs, few enough to leave capacity for other callers.
-const IN_FLIGHT: usize = 64;
+/// Records handled together: the new campaigns of a shard are one write, and one confirmation serves all reads of it.
+const TOGETHER: usize = 512;
+/// Such parts at once: one is written while the next one is read.
+const PARTS: usize = 3;
+/// Campaigns of a part that are changed or tried again at once: enough to share the log's syncs, few enough to leave capacity
+/// for other callers.
+const IN_FLIGHT: usize = 20;
 /// Failures and changes that the answer lists; the others are only counted.
 const LISTED_MAX: usize = 100;
 /// Campaigns of one check.
@@ -89,27 +94,122 @@ async fn answer(
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
     let mut response = v1::ImportCampaignsResponse::default();
     let mut records = HashMap::new();
-    let mut results = requests
+    let mut parts = requests
         .enumerate()
         .map(|(index, request)| {
+            let request = request?;
             // In the order of the stream, so that it is always the first record of a campaign that counts.
-            let earlier = request.as_ref().map_or(Earlier::Nothing, |request| remember(&mut records, request));
-            async move {
-                let request = request?;
-                let result = import(api, &request, earlier, writes, deadline).await;
-                Ok::<_, Status>((index, request.spec.unwrap_or_default().name, result))
-            }
+            let earlier = remember(&mut records, &request);
+            Ok::<_, Status>(Record { index: index as u64, request, earlier })
         })
-        .buffer_unordered(IN_FLIGHT);
-    while let Some(result) = results.next().await {
+        .ready_chunks(TOGETHER)
+        .map(|part| import_part(api, part, writes, deadline))
+        .buffer_unordered(PARTS);
+    while let Some((imported, ended)) = parts.next().await {
+        imported.into_iter().for_each(|(index, name, result)| count(&mut response, index, name, result));
         // The caller ended the stream early or sent an invalid message. Campaigns imported so far stay; repeating is
         // safe.
-        let (index, name, result) = result.map_err(|status| ApiError::invalid("stream", status.message()))?;
-        count(&mut response, index as u64, name, result);
+        ended.map_err(|status| ApiError::invalid("stream", status.message()))?;
     }
     response.failures.sort_by_key(|failure| failure.index);
     response.changes.sort_by_key(|change| change.index);
     Ok(response)
+}
+
+/// A record of an import.
+struct Record {
+    /// Its position in the stream.
+    index: u64,
+    request: v1::ImportCampaignsRequest,
+    earlier: Earlier,
+}
+
+impl Record {
+    fn name(&self) -> &str {
+        self.request.spec.as_ref().map(|spec| spec.name.as_str()).unwrap_or_default()
+    }
+}
+
+/// Imports some records: the new campaigns together, each of the others by itself. Also returns how the stream ended, if it
+/// did.
+async fn import_part(
+    api: &Api,
+    part: Vec<Result<Record, Status>>,
+    writes: bool,
+    deadline: Instant,
+) -> (Vec<(u64, String, Imported)>, Result<(), Status>) {
+    let mut ended = Ok(());
+    let records = part.into_iter().map_while(|record| record.map_err(|status| ended = Err(status)).ok());
+    let records: Vec<Record> = records.collect();
+    let names: Vec<&str> = records.iter().map(Record::name).collect();
+    let there = api.node.router().campaigns(&names, deadline.min(Instant::now() + try_for(api))).await;
+    let mut created = if writes { create(api, &records, &there, deadline).await } else { HashMap::new() };
+    let imported = stream::iter(records.into_iter().zip(there).enumerate()).map(|(position, (record, there))| {
+        let created = created.remove(&position);
+        async move {
+            let result = match created {
+                Some(imported) => imported,
+                None => import(api, &record, there.ok(), writes, deadline).await,
+            };
+            (record.index, record.request.spec.unwrap_or_default().name, result)
+        }
+    });
+    (imported.buffer_unordered(IN_FLIGHT).collect().await, ended)
+}
+
+/// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody else
+/// created meanwhile have none.
+async fn create(
+    api: &Api,
+    records: &[Record],
+    there: &[Result<Option<CampaignView>, ReadError>],
+    deadline: Instant,
+) -> HashMap<usize, Imported> {
+    let now_ms = api.node.agreed_ms();
+    let (mut positions, mut campaigns) = (Vec::new(), Vec::new());
+    for (position, (record, there)) in records.iter().zip(there).enumerate() {
+        if record.earlier == Earlier::Nothing
+            && matches!(there, Ok(None))
+            && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| new_spec(wire, now_ms))
+        {
+            positions.push(position);
+            campaigns.push((api.node.new_request_id(), spec));
+        }
+    }
+    let mut results = HashMap::new();
+    for tries in 1.. {
+        let until = deadline.min(Instant::now() + try_for(api));
+        let created = api.node.router().create_many(&campaigns, until).await;
+        let may_repeat = tries < TRIES && Instant::now() < deadline;
+        let mut wait_ms = 0;
+        let mut again = (Vec::new(), Vec::new());
+        for ((position, campaign), created) in positions.into_iter().zip(campaigns).zip(created) {
+            match created {
+                Ok(()) => drop(results.insert(position, Imported::Created)),
+                Err(WriteError::Refused { refusal: proto::Refusal::AlreadyExists, .. }) => {}
+                Err(error) => match wait_to_write_ms(&error) {
+                    Some(this_ms) if may_repeat => {
+                        wait_ms = wait_ms.max(this_ms);
+                        again.0.push(position);
+                        // With the same id: its outcome may be unknown.
+                        again.1.push(campaign);
+                    }
+                    _ => drop(results.insert(position, failed(error.into()))),
+                },
+            }
+        }
+        (positions, campaigns) = again;
+        if positions.is_empty() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(wait_ms).min(WAIT_MAX)).await;
+    }
+    results
+}
+
+/// The time that one try of a read or write may take.
+fn try_for(api: &Api) -> Duration {
+    Duration::from_millis(api.node.settings().report_deadline_ms)
 }
 
 /// Remembers a record by the hash of its campaign's name; returns what an earlier one says.
@@ -149,20 +249,21 @@ fn count(response: &mut v1::ImportCampaignsResponse, index: u64, name: String, r
     }
 }
 
+/// Imports a campaign by itself. `there`: it was read already.
 async fn import(
     api: &Api,
-    request: &v1::ImportCampaignsRequest,
-    earlier: Earlier,
+    Record { request, earlier, .. }: &Record,
+    mut there: Option<Option<CampaignView>>,
     writes: bool,
     deadline: Instant,
 ) -> Imported {
-    if earlier == Earlier::Other {
+    if *earlier == Earlier::Other {
         return Imported::Failed("an earlier record of this import is about the same campaign, and differs".into());
     }
     for _ in 0..TRIES {
-        match try_import(api, request, writes, deadline).await {
+        match try_import(api, request, there.take(), writes, deadline).await {
             // The earlier record would have done it.
-            Ok(Some(Imported::Created | Imported::Updated(_))) if earlier == Earlier::Same && !writes => {
+            Ok(Some(Imported::Created | Imported::Updated(_))) if *earlier == Earlier::Same && !writes => {
                 return Imported::Unchanged;
             }
             Ok(Some(imported)) => return imported,
@@ -177,13 +278,14 @@ async fn import(
 async fn try_import(
     api: &Api,
     request: &v1::ImportCampaignsRequest,
+    there: Option<Option<CampaignView>>,
     writes: bool,
     deadline: Instant,
 ) -> Result<Option<Imported>, ApiError> {
     use proto::Refusal::{AlreadyExists, NotFound, StaleRevision};
     let router = api.node.router();
     let now_ms = api.node.agreed_ms();
-    let try_for = Duration::from_millis(api.node.settings().report_deadline_ms);
+    let try_for = try_for(api);
     let unset = v1::CampaignSpec::default();
     let wire = request.spec.as_ref().unwrap_or(&unset);
     // The same id in all tries: a write whose outcome is unknown can be repeated.
@@ -191,7 +293,11 @@ async fn try_import(
 
     // Existing campaigns come first: their flight may be over, which the checks of new settings refuse.
     let read = |until| router.campaign(&wire.name, until);
-    let Some(there) = repeat(read, |error| Some(wait_to_read_ms(error)), try_for, deadline).await? else {
+    let there = match there {
+        Some(there) => there,
+        None => repeat(read, |error| Some(wait_to_read_ms(error)), try_for, deadline).await?,
+    };
+    let Some(there) = there else {
         let spec = new_spec(wire, now_ms)?;
         if !writes {
             return Ok(Some(Imported::Created));

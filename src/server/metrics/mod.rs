@@ -120,6 +120,8 @@ metrics! {
 
     pub actors_alive: Gauge = "running", "actors",
         "Campaigns with a running actor";
+    pub actor_tasks: Gauge = "busy", "actors",
+        "Actors that had something to do lately; the others are parked, and take less memory";
     pub actors_quarantined: Gauge = "quarantined", "actors",
         "Campaigns that hand out no tokens because their actor failed too often";
     pub actor_restarts: Counter = "actor", "restarts",
@@ -127,7 +129,7 @@ metrics! {
     pub cells: Gauge = "published", "cells",
         "Campaigns published to the score path";
     pub cells_suspended: Counter = "cell", "suspensions",
-        "Times a cell stopped handing out tokens because its actor did not refresh it in time";
+        "Times cells stopped handing out tokens because their actor or its supervisor did not answer in time";
 
     pub log_batches: Counter = "log", "batches",
         "Batches written to the log, one sync each";
@@ -161,7 +163,7 @@ metrics! {
     pub disk_full: Gauge = "disk_full", "bool",
         "1 if the disk has only the space that ends what is under way and frees some";
     pub records_waiting: Gauge = "records_waiting", "seconds",
-        "For how long changes have been waiting to be written to the state store, which takes a few seconds at most";
+        "For how long the state store has had changes to write without finishing those of a shard";
     pub refused_copies: Gauge = "refused", "copies",
         "Copies of nodes that this node has refused: two processes had the identity of one node";
     pub backup_age: Gauge = "backup_age", "seconds",

@@ -23,12 +23,21 @@ pub enum PeerCall {
     Vitals,
     /// The campaigns of a shard, for a backup.
     Backup,
+    /// Allowances and weights for this node's cells.
+    Exchange,
 }
 
 impl PeerCall {
     /// All calls, in the order of their numbers.
-    pub const ALL: [PeerCall; 6] =
-        [PeerCall::Score, PeerCall::Take, PeerCall::Read, PeerCall::Watch, PeerCall::Vitals, PeerCall::Backup];
+    pub const ALL: [PeerCall; 7] = [
+        PeerCall::Score,
+        PeerCall::Take,
+        PeerCall::Read,
+        PeerCall::Watch,
+        PeerCall::Vitals,
+        PeerCall::Backup,
+        PeerCall::Exchange,
+    ];
 
     /// Its name.
     pub fn name(self) -> &'static str {
@@ -39,6 +48,7 @@ impl PeerCall {
             PeerCall::Watch => "watch",
             PeerCall::Vitals => "vitals",
             PeerCall::Backup => "backup",
+            PeerCall::Exchange => "exchange",
         }
     }
 
@@ -51,6 +61,7 @@ impl PeerCall {
             PeerCall::Watch => "andante.peer.v1.RouterService/WatchCatalog",
             PeerCall::Vitals => "andante.peer.v1.RouterService/ReadVitals",
             PeerCall::Backup => "andante.peer.v1.RouterService/BackUpShard",
+            PeerCall::Exchange => "andante.peer.v1.RouterService/Exchange",
         }
     }
 }

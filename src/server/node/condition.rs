@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use andante_cluster::{NodeId, host::Host};
+use andante_cluster::{NodeId, env::Clock, host::Host};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -16,12 +16,25 @@ use super::records::{
 use crate::status::Condition;
 
 /// The condition of this node, as the sampler saw it last. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(super) struct OwnCondition(Arc<Mutex<Condition>>);
+#[derive(Clone)]
+pub(super) struct OwnCondition {
+    sampled: Arc<Mutex<Condition>>,
+    clock: Arc<dyn Clock>,
+}
 
 impl OwnCondition {
+    /// All is well until the first sample.
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { sampled: Arc::default(), clock }
+    }
+
+    /// Sets all but the CPU time, which is read when somebody asks.
     pub(super) fn set(&self, condition: Condition) {
-        *self.0.lock() = condition;
+        *self.sampled.lock() = condition;
+    }
+
+    fn now(&self) -> Condition {
+        Condition { cpu_micros: self.clock.cpu_micros(), ..self.sampled.lock().clone() }
     }
 
     /// Tells it to other nodes.
@@ -34,7 +47,7 @@ impl OwnCondition {
         let nodes: Vec<NodeId> = host.directory().borrow().nodes.keys().copied().collect();
         let asked = nodes.into_iter().map(|node| async move {
             if node == host.identity().node_id {
-                return Some((node, self.0.lock().clone()));
+                return Some((node, self.now()));
             }
             let mut client = ConditionServiceClient::new(host.peer(node)?);
             let mut request = Request::new(ReadConditionRequest {});
@@ -52,7 +65,7 @@ impl ConditionService for OwnCondition {
         &self,
         _request: Request<ReadConditionRequest>,
     ) -> Result<Response<ReadConditionResponse>, Status> {
-        Ok(Response::new(self.0.lock().clone().into()))
+        Ok(Response::new(self.now().into()))
     }
 }
 
@@ -66,8 +79,18 @@ impl From<Condition> for ReadConditionResponse {
             refused_copies,
             restoring,
             disk_full,
+            cpu_micros,
         } = condition;
-        Self { client_port, clock_untrusted, sync_micros, records_wait_ms, refused_copies, restoring, disk_full }
+        Self {
+            client_port,
+            clock_untrusted,
+            sync_micros,
+            records_wait_ms,
+            refused_copies,
+            restoring,
+            disk_full,
+            cpu_micros,
+        }
     }
 }
 
@@ -81,7 +104,17 @@ impl From<ReadConditionResponse> for Condition {
             refused_copies,
             restoring,
             disk_full,
+            cpu_micros,
         } = answer;
-        Self { client_port, clock_untrusted, sync_micros, records_wait_ms, refused_copies, restoring, disk_full }
+        Self {
+            client_port,
+            clock_untrusted,
+            sync_micros,
+            records_wait_ms,
+            refused_copies,
+            restoring,
+            disk_full,
+            cpu_micros,
+        }
     }
 }

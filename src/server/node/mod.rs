@@ -34,6 +34,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use ractor::{Actor, ActorRef};
 use tokio::{
+    runtime::Handle,
     task::{JoinHandle, JoinSet},
     time::{Duration, Instant, sleep, timeout_at},
 };
@@ -96,6 +97,8 @@ pub struct NodeConfig {
     pub client_port: u16,
     /// Observes the commands that are applied.
     pub observer: Option<Arc<dyn BookObserver>>,
+    /// The runtime of the campaigns' actors; `None`: the caller's. With one of their own, requests don't wait for them.
+    pub actors: Option<Handle>,
 }
 
 impl NodeConfig {
@@ -111,6 +114,7 @@ impl NodeConfig {
             take_over: false,
             client_port: 0,
             observer: None,
+            actors: None,
         }
     }
 
@@ -232,7 +236,7 @@ impl Node {
                 Box::new(table.machine(id)) as Box<dyn andante_cluster::Machine>
             })
         };
-        let condition = OwnCondition::default();
+        let condition = OwnCondition::new(env.clock.clone());
         let services = router::routes(slot.clone()).add_service(condition.service());
         let host = Arc::new(Host::start(env.clone(), host_config, factory, services).await?);
         // Before actors ask for them.
@@ -266,7 +270,12 @@ impl Node {
             cluster_settings: cluster_settings.clone(),
             metrics: metrics.clone(),
         });
-        let (supervisor, _) = Actor::spawn(None, NodeSupervisor, args.collect()).await?;
+        let spawned = Actor::spawn(None, NodeSupervisor, args.collect());
+        let (supervisor, _) = match &config.actors {
+            // What an actor spawns runs where it runs.
+            Some(actors) => actors.spawn(spawned).await??,
+            None => spawned.await?,
+        };
         let ticker = start_ticker(supervisor.clone(), settings.tick_ms, metrics.clone());
 
         let router = Router::new(RouterParts {
@@ -597,7 +606,8 @@ impl Node {
                 );
             }
         });
-        if self.unless_cut_off(join_all(drained)).await.is_none() {
+        let drained = async { tokio::join!(join_all(drained), self.router.give_back()) };
+        if self.unless_cut_off(drained).await.is_none() {
             tracing::warn!("most nodes are out of reach: unused money returns when its allowances close");
         }
     }

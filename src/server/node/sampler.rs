@@ -1,9 +1,8 @@
 //! Looks at all parts of the node once a second: for its metrics, and for what it says of its own condition.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{cmp::Reverse, sync::Arc};
 
 use andante_cluster::{
-    ShardId,
     directory::{Directory, OperationState},
     host::{Host, Leadership},
     storage::LogStats,
@@ -15,7 +14,7 @@ use tokio::{
 
 use super::{backups::furthest_behind, condition::OwnCondition, status::replication_factor};
 use crate::{
-    actor::{Life, NodeClock, Role},
+    actor::{NodeClock, Role},
     metrics::{Metrics, ShardMoney, TOP_STRANDED},
     router::Router,
     status::{self, Condition, Reports},
@@ -56,18 +55,14 @@ async fn sample(sampled: &Sampled) {
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = LogStats::default();
-    let (mut syncs, mut waits) = (SyncTimes::default(), RecordWaits::default());
+    let mut syncs = SyncTimes::default();
     loop {
         times.tick().await;
         let now = host.log_stats();
         log(metrics, &before, &now);
         let sync_micros = syncs.average(now.syncs - before.syncs, now.sync_micros - before.sync_micros);
         before = now;
-        let replicas = router.shards().filter(|shard| host.has_replica(shard.id)).map(|shard| {
-            let status = host.status(shard.id);
-            (shard.id, status.applied, status.durable)
-        });
-        let records_wait = waits.longest(replicas, Instant::now());
+        let records_wait = host.saving_for();
         let refused_copies = host.refused_copies();
         metrics.records_waiting.set(records_wait.as_secs() as i64);
         metrics.refused_copies.set(refused_copies.len() as i64);
@@ -79,6 +74,7 @@ async fn sample(sampled: &Sampled) {
             refused_copies,
             restoring: router.shards().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
             disk_full: host.disk_full(),
+            cpu_micros: 0,
         });
         metrics.transport.follow(&host.peer_stats());
         metrics.disk_low.set(host.disk_low().into());
@@ -121,28 +117,6 @@ impl SyncTimes {
     }
 }
 
-/// Since when shards have had changes that are not in the state store, and how far it was then.
-#[derive(Default)]
-struct RecordWaits(BTreeMap<ShardId, (Option<u64>, Instant)>);
-
-impl RecordWaits {
-    /// The longest wait of a shard whose durable records don't get on. Replicas: shard, last index applied, last index
-    /// whose effects are durable.
-    fn longest(
-        &mut self,
-        replicas: impl Iterator<Item = (ShardId, Option<u64>, Option<u64>)>,
-        now: Instant,
-    ) -> Duration {
-        let waiting = replicas.filter(|(_, applied, durable)| durable < applied);
-        let waits = waiting.map(|(shard, _, durable)| match self.0.get(&shard) {
-            Some((earlier, since)) if *earlier == durable => (shard, (durable, *since)),
-            _ => (shard, (durable, now)),
-        });
-        self.0 = waits.collect();
-        self.0.values().map(|(_, since)| now.duration_since(*since)).max().unwrap_or_default()
-    }
-}
-
 fn backups(directory: &Directory, now_ms: u64, metrics: &Metrics) {
     let (age_ms, every_ms) = furthest_behind(directory, now_ms);
     metrics.backup_age.set((age_ms / 1_000) as i64);
@@ -182,36 +156,34 @@ fn lag(router: &Router, metrics: &Metrics) {
     }
 }
 
-/// Reads all campaigns of a shard under its read lock, which takes about 10 ns each.
+/// Books and actors keep the sums: it costs the same with any number of campaigns.
 fn money(router: &Router, metrics: &Metrics) {
+    let shown = |micros: u128| u64::try_from(micros).unwrap_or(u64::MAX);
     let mut stranded = Vec::new();
-    let mut cells = 0;
     for shard in router.shards() {
-        let mut money = ShardMoney::default();
-        for cell in shard.cells() {
-            cells += 1;
-            if cell.life() == Life::Live {
-                let micros = cell.status().stranded_micros;
-                money.stranded_micros += micros;
-                stranded.push((micros, cell));
-            }
-        }
-        for campaign in shard.book().campaigns() {
-            money.settled_micros = money.settled_micros.saturating_add(campaign.ledger.settled_micros());
-            money.open_micros = money.open_micros.saturating_add(campaign.ledger.open_micros());
-        }
+        let totals = shard.book().totals();
+        let money = ShardMoney {
+            settled_micros: shown(totals.settled_micros),
+            open_micros: shown(totals.open_micros),
+            stranded_micros: shown(shard.stranded.total_micros()),
+        };
         metrics.set_shard_money(shard.id.0, money);
+        stranded.extend(shard.stranded.most(TOP_STRANDED).into_iter().map(|(micros, key)| (micros, key, shard)));
     }
-    metrics.cells.set(cells);
-    stranded.sort_by_key(|(micros, _)| std::cmp::Reverse(*micros));
-    let name = |(micros, cell): &(u64, Arc<crate::actor::Cell>)| (cell.view().settings.name.to_string(), *micros);
-    let top: Vec<_> = stranded.iter().take(TOP_STRANDED).filter(|(micros, _)| *micros > 0).map(name).collect();
-    metrics.set_campaign_stranded(&top);
+    stranded.sort_unstable_by_key(|(micros, key, _)| (Reverse(*micros), *key));
+    let named = stranded
+        .into_iter()
+        .filter_map(|(micros, key, shard)| Some((shard.cell(key)?.view().settings.name.to_string(), micros)));
+    metrics.set_campaign_stranded(&named.take(TOP_STRANDED).collect::<Vec<_>>());
+    metrics.cells.set(router.shards().map(|shard| shard.cell_count() as i64).sum());
 }
 
 #[cfg(test)]
 mod tests {
-    use andante_cluster::directory::{Cordon, NodeInfo, Operation, Replicas};
+    use andante_cluster::{
+        ShardId,
+        directory::{Cordon, NodeInfo, Operation, Replicas},
+    };
 
     use super::*;
 
@@ -224,25 +196,6 @@ mod tests {
         let idle: Vec<u64> = (0..20).map(|_| times.average(0, 0)).collect();
         assert_eq!(idle.last(), Some(&0), "{idle:?}");
         assert!(times.average(1_000, 1_000_000) < 2_000, "many quick ones");
-    }
-
-    #[test]
-    fn records_wait_while_the_store_does_not_get_on() {
-        let mut waits = RecordWaits::default();
-        let begin = Instant::now();
-        let seconds = Duration::from_secs;
-        for (at, applied, durable, expected) in [
-            (0, Some(5), Some(5), 0),
-            (1, Some(9), Some(5), 0),
-            (4, Some(20), Some(5), 3),
-            (5, Some(21), Some(9), 0),
-            (7, Some(22), Some(9), 2),
-            (8, Some(22), Some(22), 0),
-            (9, Some(1), None, 0),
-        ] {
-            let replicas = [(ShardId(0), applied, durable), (ShardId(1), Some(3), Some(3))];
-            assert_eq!(waits.longest(replicas.into_iter(), begin + seconds(at)), seconds(expected), "at {at} s");
-        }
     }
 
     #[test]

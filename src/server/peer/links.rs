@@ -31,6 +31,8 @@ const SCORES_IN_FLIGHT: usize = 256;
 const TAKES_IN_FLIGHT: usize = 256;
 const READS_IN_FLIGHT: usize = 64;
 const VITALS_IN_FLIGHT: usize = 4;
+/// One at a time, and one more when the node stops.
+const EXCHANGES_IN_FLIGHT: usize = 2;
 /// Counts until the first message; the called node limits how many shards it reads at once.
 const BACKUPS_IN_FLIGHT: usize = 16;
 /// Shards that a node follows on one other node.
@@ -47,6 +49,7 @@ fn in_flight_max(call: PeerCall) -> usize {
         PeerCall::Read => queue_capacity(READS_IN_FLIGHT),
         PeerCall::Watch => WATCHES_IN_FLIGHT,
         PeerCall::Vitals => VITALS_IN_FLIGHT,
+        PeerCall::Exchange => EXCHANGES_IN_FLIGHT,
         PeerCall::Backup => BACKUPS_IN_FLIGHT,
     }
 }
@@ -240,6 +243,22 @@ impl Links {
         .await
     }
 
+    /// Tells the owners of campaigns on a node what this node's cells saw, and asks what they decided.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn exchange(
+        &self,
+        node: NodeId,
+        request: v1::ExchangeRequest,
+        deadline: Instant,
+    ) -> Result<v1::ExchangeResponse, CallError> {
+        self.call(node, PeerCall::Exchange, deadline, async move |_, mut client, timeout| {
+            client.exchange(timed(request, timeout)).await
+        })
+        .await
+    }
+
     /// A node's clock, catalog lag and cluster incarnation.
     ///
     /// # Errors
@@ -365,6 +384,9 @@ mod tests {
             _: Request<v1::BackUpShardRequest>,
         ) -> Result<Response<Self::BackUpShardStream>, Status> {
             Err(Status::unavailable("not here"))
+        }
+        async fn exchange(&self, _: Request<v1::ExchangeRequest>) -> Result<Response<v1::ExchangeResponse>, Status> {
+            Err(Status::unimplemented("of an older build"))
         }
         async fn read_vitals(
             &self,

@@ -1,6 +1,6 @@
 //! Backup and restore of whole shards.
 
-use std::{sync::Arc, vec};
+use std::vec;
 
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
 use andante_machine::mutant;
@@ -20,7 +20,7 @@ use super::{
 use crate::peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary};
 use andante_campaign::{
     backup::LedgersDigest,
-    book::{CampaignState, ShardBackup},
+    book::{ShardBackup, StoredCampaign},
     proto::{Restore, command::Kind, restore::Step},
 };
 
@@ -151,7 +151,7 @@ impl Router {
 
 /// A shard's campaigns while they are being sent.
 struct Reading {
-    campaigns: vec::IntoIter<Arc<CampaignState>>,
+    campaigns: vec::IntoIter<StoredCampaign>,
     summary: ShardSummary,
     digest: LedgersDigest,
     _permit: OwnedSemaphorePermit,
@@ -174,9 +174,9 @@ impl Reading {
     fn next_part(&mut self) -> Vec<Vec<u8>> {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while bytes < PART_BYTES
-            && let Some(state) = self.campaigns.next()
+            && let Some(stored) = self.campaigns.next()
         {
-            let campaign = state.to_backup().encode_to_vec();
+            let campaign = stored.state().to_backup().encode_to_vec();
             self.digest = self.digest + LedgersDigest::of(&campaign);
             bytes += campaign.len();
             part.push(campaign);

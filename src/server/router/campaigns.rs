@@ -1,10 +1,11 @@
 //! Writes of campaigns, at their shard's leader.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use andante_cluster::{ShardId, host::ProposeError};
 use andante_machine::mutant;
 use bytes::Bytes;
+use futures::{StreamExt as _, future::join_all, stream};
 use prost::Message;
 use tokio::time::Instant;
 
@@ -19,6 +20,10 @@ use andante_campaign::{
     version::Version,
 };
 
+/// Campaigns created one by one at the same time.
+const WRITES_AT_ONCE: usize = 64;
+/// Campaigns created by one command have no more bytes than this, unless it is one: larger commands would hold up others.
+const COMMAND_BYTES: usize = 256 << 10;
 /// Clients may retry after this time: there may be a leader again, or a shorter queue.
 const RETRY_AFTER_MS: u64 = 200;
 
@@ -34,7 +39,7 @@ impl Router {
         deadline: Instant,
     ) -> Result<CampaignView, WriteError> {
         let asked = request.into();
-        if let Err(full) = self.admit_new_campaign() {
+        if let Err(full) = self.admit_new_campaigns(1) {
             // The campaign may exist because this request created it: a retry must succeed.
             match self.campaign(&spec.name, deadline).await {
                 Ok(Some(_)) => {}
@@ -45,6 +50,66 @@ impl Router {
         let create = proto::Create { request_id: asked.id.into(), spec: Some(spec), now_ms: self.clock.now_ms() };
         let reply = self.write_for_owner(shard, asked, Kind::Create(create), deadline).await?;
         reply.campaign.map(|campaign| self.view(campaign)).ok_or(WriteError::Gone)
+    }
+
+    /// Creates campaigns from normalised, valid settings, those of a shard together. Each is created or refused by itself,
+    /// and idempotent by its request's id. In the order of `campaigns`.
+    pub async fn create_many(
+        &self,
+        campaigns: &[(String, proto::Spec)],
+        deadline: Instant,
+    ) -> Vec<Result<(), WriteError>> {
+        if self.feature_level() < feature::CREATE_MANY || self.admit_new_campaigns(campaigns.len()).is_err() {
+            let create = |(id, spec): &(String, proto::Spec)| {
+                let (id, spec) = (id.clone(), spec.clone());
+                async move { self.create(&id, spec, deadline).await.map(drop) }
+            };
+            return stream::iter(campaigns.iter().map(create)).buffered(WRITES_AT_ONCE).collect().await;
+        }
+        let now_ms = self.clock.now_ms();
+        let mut commands: Vec<(ShardId, usize, Vec<usize>)> = Vec::new();
+        let mut latest: BTreeMap<ShardId, usize> = BTreeMap::new();
+        for (position, (_, spec)) in campaigns.iter().enumerate() {
+            let (shard, bytes) = (self.shard_of(&spec.name), spec.encoded_len());
+            match latest.get(&shard).map(|at| &mut commands[*at]) {
+                Some((_, sum, positions)) if *sum + bytes <= COMMAND_BYTES => {
+                    *sum += bytes;
+                    positions.push(position);
+                }
+                _ => {
+                    latest.insert(shard, commands.len());
+                    commands.push((shard, bytes, vec![position]));
+                }
+            }
+        }
+        let mut results = vec![Ok(()); campaigns.len()];
+        let written = commands.into_iter().map(|(shard, _, positions)| async move {
+            let create = |position: &usize| {
+                let (id, spec) = campaigns[*position].clone();
+                proto::Create { request_id: id, spec: Some(spec), now_ms }
+            };
+            let many = proto::CreateMany { campaigns: positions.iter().map(create).collect() };
+            // Retried while the result is unknown: each of them has an id.
+            let written = self.write(shard, Kind::CreateMany(many), "create", deadline).await;
+            (positions, written)
+        });
+        for (positions, written) in join_all(written).await {
+            match written {
+                Ok(reply) => {
+                    for refused in reply.not_created {
+                        results[positions[refused.position as usize]] = Err(match refused.refusal() {
+                            Refusal::Unspecified => WriteError::Gone,
+                            refusal => {
+                                let detail = refused.detail;
+                                WriteError::Refused { refusal, detail, lowest_budget_micros: 0, campaign: None }
+                            }
+                        });
+                    }
+                }
+                Err(error) => positions.into_iter().for_each(|position| results[position] = Err(error.clone())),
+            }
+        }
+        results
     }
 
     /// Replaces a campaign's settings, from the version that is `expected`. Returns it as it is then, and whether this
@@ -140,13 +205,13 @@ impl Router {
     }
 
     /// Refuses new campaigns when memory or disk is short. Writes that free either are never refused.
-    fn admit_new_campaign(&self) -> Result<(), WriteError> {
+    fn admit_new_campaigns(&self, count: usize) -> Result<(), WriteError> {
         if self.host.disk_low() {
             let reason = "the node's disk is nearly full; end or delete campaigns, or add space".into();
             return Err(WriteError::Full { reason });
         }
         let max = self.settings.max_campaigns;
-        if self.catalog.campaigns() as u64 >= max {
+        if (self.catalog.campaigns() + count) as u64 > max {
             let reason = format!("the node has {max} campaigns, as many as settings.max_campaigns allows");
             return Err(WriteError::Full { reason });
         }

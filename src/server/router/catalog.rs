@@ -12,19 +12,38 @@ use std::{
 };
 
 use andante_cluster::{ShardId, directory::MAX_SHARDS, env::queue_capacity};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 
-use super::shards::{SET_WORDS, ShardSet};
+use super::{
+    listing,
+    shards::{SET_WORDS, ShardSet},
+};
 use crate::{
-    actor::{Cell, CellObserver},
+    actor::{Cell, CellObserver, cell::CellSettings, side::ShardSide},
     peer::v1::{ListedCampaign, WatchCatalogResponse},
 };
 use andante_campaign::key_hash::KeyState;
 
 /// The campaigns of one track, in the order of their keys.
-pub(super) type TrackEntries = Arc<[Entry]>;
+#[derive(Clone)]
+pub(super) enum TrackEntries {
+    /// As most tracks have: it needs no list.
+    One(Entry),
+    Several(Arc<[Entry]>),
+}
 
+impl AsRef<[Entry]> for TrackEntries {
+    fn as_ref(&self) -> &[Entry] {
+        match self {
+            Self::One(entry) => std::slice::from_ref(entry),
+            Self::Several(entries) => entries,
+        }
+    }
+}
+
+/// Parts of the index that may change at the same time: shards are restored at once.
+const PARTS: usize = 64;
 /// Changes that wait for a slow follower. With more it must start again with a snapshot.
 const CHANGES_WAITING: usize = 256;
 /// Campaigns in one part of a snapshot: about a megabyte if each has the maximum number of tracks.
@@ -32,63 +51,33 @@ const PART_CAMPAIGNS: usize = 256;
 
 /// A campaign in the index.
 #[derive(Clone)]
-pub(super) enum Entry {
-    /// Its shard has a local replica.
-    Local(Arc<Cell>),
-    /// Its shard has replicas on other nodes only.
-    Remote(Arc<RemoteCampaign>),
-}
-
-/// A campaign of a shard without a local replica.
-#[derive(Debug)]
-pub(super) struct RemoteCampaign {
-    /// Its shard.
-    pub(super) shard: ShardId,
-    /// Its key.
-    pub(super) key: u64,
-    /// Its name.
-    pub(super) name: String,
+pub(super) struct Entry {
+    /// Its cell on this node.
+    pub(super) cell: Arc<Cell>,
 }
 
 impl Entry {
     /// The campaign's key.
     pub(super) fn key(&self) -> u64 {
-        match self {
-            Entry::Local(cell) => cell.key,
-            Entry::Remote(remote) => remote.key,
-        }
+        self.cell.key
     }
 
     /// Its shard.
     pub(super) fn shard(&self) -> ShardId {
-        match self {
-            Entry::Local(cell) => cell.shard,
-            Entry::Remote(remote) => remote.shard,
-        }
+        self.cell.side.id
     }
 
     /// Its name.
     pub(super) fn name(&self) -> String {
-        match self {
-            Entry::Local(cell) => cell.view().settings.name.to_string(),
-            Entry::Remote(remote) => remote.name.clone(),
-        }
-    }
-
-    fn is_same(&self, other: &Entry) -> bool {
-        match (self, other) {
-            (Entry::Local(a), Entry::Local(b)) => Arc::ptr_eq(a, b),
-            (Entry::Remote(a), Entry::Remote(b)) => Arc::ptr_eq(a, b),
-            _ => false,
-        }
+        self.cell.view().settings.name.to_string()
     }
 }
 
 /// The index.
 pub struct Catalog {
     by_track: papaya::HashMap<u64, TrackEntries, KeyState>,
-    /// Held while `by_track` changes; taken after a shard's own lock.
-    changing: Mutex<()>,
+    /// Each held while some of the tracks change; taken after a shard's own lock.
+    changing: [Mutex<()>; PARTS],
     shards: Box<[PerShard]>,
     /// Shards whose campaigns may be missing.
     stale: [AtomicU64; SET_WORDS],
@@ -119,15 +108,21 @@ struct List {
     change: WatchCatalogResponse,
 }
 
+#[derive(Clone)]
 struct Listed {
     entry: Entry,
-    /// Sorted.
-    tracks: Box<[u64]>,
+    /// Its shard has a local replica, which feeds the cell; else a replica on another node does.
+    is_local: bool,
+    /// Those whose tracks are in the index.
+    settings: Arc<CellSettings>,
 }
+
+/// The parts of a snapshot; each is made when it is sent.
+pub(super) type Parts = Box<dyn Iterator<Item = WatchCatalogResponse> + Send>;
 
 /// The campaigns of a shard, and all later changes.
 pub(super) struct Watched {
-    pub(super) snapshot: Vec<WatchCatalogResponse>,
+    pub(super) snapshot: Parts,
     pub(super) changes: mpsc::Receiver<WatchCatalogResponse>,
 }
 
@@ -135,7 +130,7 @@ impl Default for Catalog {
     fn default() -> Self {
         Self {
             by_track: papaya::HashMap::default(),
-            changing: Mutex::default(),
+            changing: [const { Mutex::new(()) }; PARTS],
             shards: (0..MAX_SHARDS).map(|_| PerShard::default()).collect(),
             stale: Default::default(),
             campaigns: AtomicUsize::new(0),
@@ -181,7 +176,7 @@ impl Catalog {
 
     /// The local replica is in sync: others may follow it, and the campaigns listed by a remote replica are dropped.
     pub(super) fn set_local_in_sync(&self, shard: ShardId) {
-        self.replace_remote(shard, Vec::new());
+        self.remove_remote(shard, |_| false);
         self.shards[shard.0 as usize].local_in_sync.store(true, Ordering::Release);
         self.set_in_sync(shard);
     }
@@ -211,7 +206,7 @@ impl Catalog {
     /// Whether a local replica lists campaigns of a shard.
     pub(super) fn lists_local(&self, shard: ShardId) -> bool {
         let list = self.shards[shard.0 as usize].list.lock();
-        list.campaigns.values().any(|listed| matches!(listed.entry, Entry::Local(_)))
+        list.campaigns.values().any(|listed| listed.is_local)
     }
 
     /// Resolves when a local replica that was not in sync is removed, or was removed since the last call. The campaigns
@@ -235,91 +230,98 @@ impl Catalog {
         let mut list = per_shard.list.lock();
         // The list is at least as new as this index.
         let index = per_shard.index.load(Ordering::Acquire);
-        let local = list.campaigns.values().filter(|listed| matches!(listed.entry, Entry::Local(_)));
-        let local: Vec<ListedCampaign> = local
-            .map(|listed| ListedCampaign {
-                key: listed.entry.key(),
-                name: listed.entry.name(),
-                tracks: listed.tracks.to_vec(),
-            })
-            .collect();
-        let part = |listed: &[ListedCampaign]| WatchCatalogResponse {
-            index,
-            snapshot: true,
-            listed: listed.to_vec(),
-            ..Default::default()
-        };
-        let mut snapshot: Vec<_> = local.chunks(PART_CAMPAIGNS).map(part).collect();
-        snapshot.push(WatchCatalogResponse { complete: true, ..part(&[]) });
+        let local = list.campaigns.values().filter(|listed| listed.is_local);
+        let mut local = local.cloned().collect::<Vec<_>>().into_iter();
+        let empty = move || WatchCatalogResponse { index, snapshot: true, ..Default::default() };
+        let parts = std::iter::from_fn(move || {
+            let part = local.by_ref().take(PART_CAMPAIGNS);
+            let listed: Vec<_> = part.map(|listed| listing::listed(&listed.entry.cell, &listed.settings)).collect();
+            (!listed.is_empty()).then(|| WatchCatalogResponse { listed, ..empty() })
+        });
+        let snapshot = Box::new(parts.chain([WatchCatalogResponse { complete: true, ..empty() }]));
         let (changes, waiting) = mpsc::channel(queue_capacity(CHANGES_WAITING));
         list.watchers.push(changes);
         Watched { snapshot, changes: waiting }
     }
 
+    /// A campaign's cell on this node.
+    pub(super) fn cell(&self, shard: ShardId, campaign: u64) -> Option<Arc<Cell>> {
+        let list = self.shards[shard.0 as usize].list.lock();
+        list.campaigns.get(&campaign).map(|listed| listed.entry.cell.clone())
+    }
+
     /// Replaces a shard's campaigns by the snapshot of a remote replica. Those listed by a local replica stay.
-    pub(super) fn replace_remote(&self, shard: ShardId, snapshot: Vec<ListedCampaign>) {
-        let mut list = self.shards[shard.0 as usize].list.lock();
-        let mut gone: HashMap<u64, (), KeyState> = list
-            .campaigns
-            .iter()
-            .filter(|(_, listed)| matches!(listed.entry, Entry::Remote(_)))
-            .map(|(key, _)| (*key, ()))
-            .collect();
+    pub(super) async fn replace_remote(&self, side: &Arc<ShardSide>, snapshot: Vec<ListedCampaign>) {
+        let keys: HashMap<u64, (), KeyState> = snapshot.iter().map(|campaign| (campaign.key, ())).collect();
         for campaign in snapshot {
-            gone.remove(&campaign.key);
-            self.put_remote(&mut list, shard, campaign);
+            self.put_remote(&mut self.shards[side.id.0 as usize].list.lock(), side, campaign);
+            // A large shard takes seconds: scores and heartbeats get their turns.
+            tokio::task::coop::consume_budget().await;
         }
-        for key in gone.into_keys() {
-            self.remove_remote(&mut list, key);
-        }
+        self.remove_remote(side.id, |key| keys.contains_key(&key));
     }
 
     /// Applies a change from a remote replica.
-    pub(super) fn change_remote(&self, shard: ShardId, change: WatchCatalogResponse) {
+    pub(super) fn change_remote(&self, side: &Arc<ShardSide>, change: WatchCatalogResponse) {
         if change.listed.is_empty() && change.removed.is_empty() {
             return;
         }
-        let mut list = self.shards[shard.0 as usize].list.lock();
+        let mut list = self.shards[side.id.0 as usize].list.lock();
         for campaign in change.listed {
-            self.put_remote(&mut list, shard, campaign);
+            self.put_remote(&mut list, side, campaign);
         }
         for key in change.removed {
-            self.remove_remote(&mut list, key);
+            if list.campaigns.get(&key).is_some_and(|listed| !listed.is_local) {
+                self.take_out(&mut list, key);
+            }
         }
     }
 
     /// Sets its position in the log of a shard that it follows on another node, and the log's last index.
     pub(super) fn set_index(&self, shard: ShardId, index: u64, last_index: u64) {
         let per_shard = &self.shards[shard.0 as usize];
-        per_shard.index.store(index, Ordering::Relaxed);
+        per_shard.index.store(index, Ordering::Release);
         per_shard.last_index.store(last_index.max(index), Ordering::Relaxed);
     }
 
-    fn put_remote(&self, list: &mut List, shard: ShardId, campaign: ListedCampaign) {
-        let ListedCampaign { key, name, mut tracks } = campaign;
-        if matches!(list.campaigns.get(&key), Some(Listed { entry: Entry::Local(_), .. })) {
-            return;
-        }
-        tracks.sort_unstable();
-        self.put(list, Entry::Remote(Arc::new(RemoteCampaign { shard, key, name })), &tracks);
+    /// Its position in the log of a shard that it follows on another node.
+    pub(super) fn index(&self, shard: ShardId) -> u64 {
+        self.shards[shard.0 as usize].index.load(Ordering::Acquire)
     }
 
-    fn remove_remote(&self, list: &mut List, key: u64) {
-        if matches!(list.campaigns.get(&key), Some(Listed { entry: Entry::Remote(_), .. })) {
-            self.take_out(list, key);
-        }
+    fn put_remote(&self, list: &mut List, side: &Arc<ShardSide>, campaign: ListedCampaign) {
+        let (key, incarnation) = (campaign.key, campaign.incarnation);
+        let view = listing::view(campaign);
+        let cell = match list.campaigns.get(&key) {
+            Some(Listed { is_local: true, .. }) => return,
+            Some(Listed { entry: Entry { cell }, .. }) if cell.incarnation == incarnation => {
+                cell.set_settings(view.settings);
+                cell.clone()
+            }
+            _ => Arc::new(Cell::listed(side.clone(), (key, incarnation), view)),
+        };
+        self.put(list, Entry { cell }, false);
     }
 
-    fn put(&self, list: &mut List, entry: Entry, tracks: &[u64]) {
-        let before = list.campaigns.insert(entry.key(), Listed { entry: entry.clone(), tracks: tracks.into() });
-        let _changing = self.changing.lock();
+    /// Takes out the campaigns that a remote replica listed, but for those to keep.
+    fn remove_remote(&self, shard: ShardId, keep: impl Fn(u64) -> bool) {
+        let mut list = self.shards[shard.0 as usize].list.lock();
+        let remote = list.campaigns.iter().filter(|(key, listed)| !listed.is_local && !keep(**key));
+        let gone: Vec<u64> = remote.map(|(key, _)| *key).collect();
+        gone.into_iter().for_each(|key| self.take_out(&mut list, key));
+    }
+
+    fn put(&self, list: &mut List, entry: Entry, is_local: bool) {
+        let settings = entry.cell.view().settings.clone();
+        let listed = Listed { entry: entry.clone(), is_local, settings: settings.clone() };
+        let (before, tracks) = (list.campaigns.insert(entry.key(), listed), &settings.tracks);
         let mut kept: &[u64] = &[];
         if let Some(before) = &before {
-            for track in before.tracks.iter().filter(|track| tracks.binary_search(track).is_err()) {
+            for track in before.settings.tracks.iter().filter(|track| tracks.binary_search(track).is_err()) {
                 self.unlist(*track, &entry);
             }
-            if before.entry.is_same(&entry) {
-                kept = &before.tracks;
+            if Arc::ptr_eq(&before.entry.cell, &entry.cell) {
+                kept = &before.settings.tracks;
             }
         } else {
             self.campaigns.fetch_add(1, Ordering::Relaxed);
@@ -331,30 +333,37 @@ impl Catalog {
 
     fn take_out(&self, list: &mut List, key: u64) {
         if let Some(before) = list.campaigns.remove(&key) {
-            let _changing = self.changing.lock();
-            before.tracks.iter().for_each(|track| self.unlist(*track, &before.entry));
+            before.settings.tracks.iter().for_each(|track| self.unlist(*track, &before.entry));
             self.campaigns.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
+    /// Nobody else changes the campaigns of this track meanwhile.
+    fn changing(&self, track: u64) -> MutexGuard<'_, ()> {
+        self.changing[track as usize % PARTS].lock()
+    }
+
     fn list(&self, track: u64, entry: &Entry) {
+        let _changing = self.changing(track);
         let map = self.by_track.pin();
-        let others = map.get(&track).map(|entries| &entries[..]).unwrap_or_default();
+        let Err(taken) = map.try_insert(track, TrackEntries::One(entry.clone())) else { return };
+        let others = taken.current.as_ref();
         let mut entries: Vec<_> = others.iter().filter(|other| other.key() != entry.key()).cloned().collect();
         entries.push(entry.clone());
         // Of equal offers the lower key wins, whatever the order of arrival was.
         entries.sort_unstable_by_key(Entry::key);
-        map.insert(track, entries.into());
+        map.insert(track, TrackEntries::Several(entries.into()));
     }
 
     fn unlist(&self, track: u64, entry: &Entry) {
+        let _changing = self.changing(track);
         let map = self.by_track.pin();
         let Some(entries) = map.get(&track) else { return };
-        let entries: Vec<_> = entries.iter().filter(|other| other.key() != entry.key()).cloned().collect();
+        let entries: Vec<_> = entries.as_ref().iter().filter(|other| other.key() != entry.key()).cloned().collect();
         if entries.is_empty() {
             map.remove(&track);
         } else {
-            map.insert(track, entries.into());
+            map.insert(track, TrackEntries::Several(entries.into()));
         }
     }
 }
@@ -373,14 +382,17 @@ impl CatalogRef<'_> {
 
 impl CellObserver for Catalog {
     fn published(&self, cell: &Arc<Cell>) {
-        let view = cell.view();
-        let tracks = &view.settings.tracks;
-        let per_shard = &self.shards[cell.shard.0 as usize];
+        let per_shard = &self.shards[cell.side.id.0 as usize];
         let mut list = per_shard.list.lock();
-        self.put(&mut list, Entry::Local(cell.clone()), tracks);
+        if let Some(Listed { entry: Entry { cell: before }, is_local: false, .. }) = list.campaigns.get(&cell.key)
+            && before.incarnation == cell.incarnation
+            && !Arc::ptr_eq(before, cell)
+        {
+            before.hand_over_to(cell);
+        }
+        self.put(&mut list, Entry { cell: cell.clone() }, true);
         if !list.watchers.is_empty() {
-            let listed =
-                ListedCampaign { key: cell.key, name: view.settings.name.to_string(), tracks: tracks.to_vec() };
+            let listed = listing::listed(cell, &cell.view().settings);
             list.change.removed.retain(|key| *key != cell.key);
             list.change.listed.push(listed);
             per_shard.changed.store(true, Ordering::Release);
@@ -388,10 +400,10 @@ impl CellObserver for Catalog {
     }
 
     fn removed(&self, cell: &Arc<Cell>) {
-        let per_shard = &self.shards[cell.shard.0 as usize];
+        let per_shard = &self.shards[cell.side.id.0 as usize];
         let mut list = per_shard.list.lock();
-        if !matches!(list.campaigns.get(&cell.key), Some(Listed { entry: Entry::Local(listed), .. }) if Arc::ptr_eq(listed, cell))
-        {
+        let listed = list.campaigns.get(&cell.key);
+        if !listed.is_some_and(|listed| listed.is_local && Arc::ptr_eq(&listed.entry.cell, cell)) {
             return;
         }
         self.take_out(&mut list, cell.key);
@@ -416,16 +428,7 @@ impl CellObserver for Catalog {
     /// Its campaigns stay listed, as remote ones, until the snapshot of another replica replaces them.
     fn leaving(&self, shard: ShardId) {
         let per_shard = &self.shards[shard.0 as usize];
-        let mut list = per_shard.list.lock();
-        let local = list.campaigns.values().filter_map(|Listed { entry, tracks }| match entry {
-            Entry::Local(cell) => Some((cell.clone(), tracks.clone())),
-            Entry::Remote(_) => None,
-        });
-        for (cell, tracks) in local.collect::<Vec<_>>() {
-            let name = cell.view().settings.name.to_string();
-            self.put(&mut list, Entry::Remote(Arc::new(RemoteCampaign { shard, key: cell.key, name })), &tracks);
-        }
-        drop(list);
+        per_shard.list.lock().campaigns.values_mut().for_each(|listed| listed.is_local = false);
         if !per_shard.local_in_sync.load(Ordering::Acquire) {
             per_shard.emptied.notify_one();
         }
@@ -454,37 +457,41 @@ mod tests {
     const SHARD: ShardId = ShardId(7);
 
     fn listed(key: u64, tracks: &[u64]) -> ListedCampaign {
-        ListedCampaign { key, name: format!("c{key}"), tracks: tracks.to_vec() }
+        ListedCampaign { key, name: format!("c{key}"), tracks: tracks.to_vec(), ..Default::default() }
+    }
+
+    fn side(shard: ShardId) -> Arc<ShardSide> {
+        ShardSide::new(shard, 100)
     }
 
     fn names(catalog: &Catalog, track: u64) -> Vec<String> {
-        catalog.pin().entries(track).map_or(Vec::new(), |entries| entries.iter().map(Entry::name).collect())
+        catalog.pin().entries(track).map_or(Vec::new(), |entries| entries.as_ref().iter().map(Entry::name).collect())
     }
 
-    #[test]
-    fn a_snapshot_of_a_shard_replaces_its_campaigns() {
+    #[tokio::test]
+    async fn a_snapshot_of_a_shard_replaces_its_campaigns() {
         let catalog = Catalog::default();
-        catalog.replace_remote(SHARD, vec![listed(2, &[10, 11]), listed(1, &[10])]);
-        catalog.replace_remote(ShardId(8), vec![listed(3, &[10])]);
+        catalog.replace_remote(&side(SHARD), vec![listed(2, &[10, 11]), listed(1, &[10])]).await;
+        catalog.replace_remote(&side(ShardId(8)), vec![listed(3, &[10])]).await;
         assert_eq!(names(&catalog, 10), ["c1", "c2", "c3"]);
-        catalog.replace_remote(SHARD, vec![listed(2, &[12])]);
+        catalog.replace_remote(&side(SHARD), vec![listed(2, &[12])]).await;
         assert_eq!((names(&catalog, 10), names(&catalog, 11)), (vec!["c3".into()], vec![]));
         assert_eq!(names(&catalog, 12), ["c2"]);
         assert_eq!((catalog.campaigns(), catalog.tracks()), (2, 2));
     }
 
-    #[test]
-    fn changes_add_move_and_remove() {
+    #[tokio::test]
+    async fn changes_add_move_and_remove() {
         let catalog = Catalog::default();
-        catalog.replace_remote(SHARD, vec![listed(1, &[10])]);
+        catalog.replace_remote(&side(SHARD), vec![listed(1, &[10])]).await;
         let change = WatchCatalogResponse {
             listed: vec![listed(1, &[11]), listed(2, &[10, 11])],
             removed: vec![9],
             ..Default::default()
         };
-        catalog.change_remote(SHARD, change);
+        catalog.change_remote(&side(SHARD), change);
         assert_eq!((names(&catalog, 10), names(&catalog, 11)), (vec!["c2".into()], vec!["c1".into(), "c2".into()]));
-        catalog.change_remote(SHARD, WatchCatalogResponse { removed: vec![1, 2], ..Default::default() });
+        catalog.change_remote(&side(SHARD), WatchCatalogResponse { removed: vec![1, 2], ..Default::default() });
         assert_eq!((catalog.campaigns(), catalog.tracks()), (0, 0));
     }
 
@@ -528,7 +535,7 @@ mod tests {
 
         machine.restore(&mut std::iter::empty()).expect("nothing can be wrong with nothing");
         assert!(is_listed() && catalog.is_in_sync(SHARD) && !catalog.is_local_in_sync(SHARD));
-        assert!(matches!(catalog.pin().entries(track_key("track")).expect("listed")[0], Entry::Remote(_)));
+        assert!(!catalog.lists_local(SHARD));
 
         assert!(catalog.emptied(SHARD).now_or_never().is_none());
 

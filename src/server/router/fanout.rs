@@ -1,7 +1,9 @@
-//! The part of a score request that other nodes answer: one call per node for offers, in parallel, under the deadline;
-//! then calls for the winners' tokens, round by round.
+//! The part of a score request that other nodes answer: tokens for winners whose campaigns have none here, one call per
+//! node, round by round, under the deadline.
 //!
-//! No token is given back or taken twice: a token whose reply is lost stays on hold until it expires.
+//! Before that, nodes are asked for offers whose shards this node can't score: those of a cluster that still has nodes of
+//! feature level 2, and those without a known leader. No token is given back or taken twice: a token whose reply is lost
+//! stays on hold until it expires.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -16,7 +18,8 @@ use tokio::time::{Duration, Instant};
 use super::{
     Router,
     catalog::{Entry, TrackEntries},
-    score::{Lookup, PartialScore, ShardCoverage, offer, placement},
+    place::{Placing, placement},
+    score::{Found, Lookup, PartialScore, ShardCoverage, offer},
     shards::{Route, ShardSet},
 };
 use crate::{
@@ -24,11 +27,7 @@ use crate::{
     peer::{CallError, v1 as peer},
 };
 use andante_api::v1::{self, MissingReason};
-use andante_campaign::{
-    explain::LostReason,
-    key_hash::KeyState,
-    merge::{Offer, Selection},
-};
+use andante_campaign::{explain::LostReason, key_hash::KeyState, merge::Offer};
 
 /// The time left divided by this is reserved for merging.
 const RESERVE_PART: u32 = 8;
@@ -80,17 +79,25 @@ impl Router {
         part: PartialScore,
         deadline: Instant,
     ) -> v1::ScoreResponse {
-        let PartialScore { query, lookup, offers, coverage } = part;
-        let (routes, retried) = (BTreeMap::new(), ShardSet::default());
+        let PartialScore { query, lookup, coverage, found } = part;
+        let (offers, routes, retried) = Default::default();
         let mut fan_out = FanOut { router: self, request, query, lookup: &lookup, offers, coverage, routes, retried };
         let now = Instant::now();
         let left = deadline.saturating_duration_since(now);
         let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
-        let for_takes = if query.placing { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
-        let offers_until = until - for_takes;
-        fan_out.collect_offers(offers_until).await;
-        let scores = lookup.scores(request, &fan_out.offers);
-        let placements = if query.placing { fan_out.place(until).await } else { Vec::new() };
+        let (scores, placing) = match found {
+            Found::Winners(scores, placing) => (scores, placing),
+            Found::Offers(offers) => {
+                let for_takes =
+                    if query.placing { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
+                fan_out.offers = offers;
+                fan_out.collect_offers(until - for_takes).await;
+                let scores = lookup.scores(request, &fan_out.offers);
+                let offers = if query.placing { std::mem::take(&mut fan_out.offers) } else { Vec::new() };
+                (scores, Placing::new(self, request, offers))
+            }
+        };
+        let placements = fan_out.place(placing, until).await;
         self.response(scores, placements, &fan_out.coverage)
     }
 }
@@ -101,7 +108,7 @@ impl<'a> FanOut<'a> {
         let mut next = NodeShards::new();
         let remote = *self.coverage.remote();
         for shard in remote.iter() {
-            self.request_shard(shard, self.router.route(shard), &mut next);
+            self.request_shard(shard, self.router.route(shard, self.query.monotonic_ms), &mut next);
         }
         let mut calls = FuturesUnordered::new();
         loop {
@@ -200,7 +207,7 @@ impl<'a> FanOut<'a> {
         next: &mut NodeShards,
     ) {
         let me = self.router.me;
-        let route = next_route(self.router.route(shard), called, leader, me);
+        let route = next_route(self.router.route(shard, self.router.clock.monotonic_ms()), called, leader, me);
         if self.retried.has(shard) || route == Route::NoLeader {
             return self.coverage.set_missing(shard, reason);
         }
@@ -228,10 +235,8 @@ impl<'a> FanOut<'a> {
     fn score_locally(&mut self, shard: ShardId) {
         for (i, candidate) in self.request.candidates.iter().enumerate() {
             for entry in self.lookup.entries(i).iter().filter(|entry| entry.shard() == shard) {
-                if let Some(cell) = self.router.cell(entry)
-                    && let Some(bid) = cell.offer(&self.query, self.lookup.tracks[i], candidate.relevance)
-                {
-                    self.offers.push(offer(&self.query, i, cell.key, bid));
+                if let Some(bid) = entry.cell.offer(&self.query, self.lookup.tracks[i], candidate.relevance) {
+                    self.offers.push(offer(&self.query, i, entry.key(), bid));
                 }
             }
         }
@@ -239,41 +244,46 @@ impl<'a> FanOut<'a> {
 
     /// Takes tokens for the best offers, one per candidate, each round in parallel. A refused take falls to the next
     /// best offer. A node that did not reply is not called again.
-    async fn place(&mut self, until: Instant) -> Vec<v1::Placement> {
-        let offers = std::mem::take(&mut self.offers);
-        let (mut selection, lost) = self.router.selection(self.request, offers);
-        let mut placements = Vec::new();
+    async fn place(&mut self, mut placing: Placing, until: Instant) -> Vec<v1::Placement> {
         let mut unresponsive: BTreeSet<NodeId> = BTreeSet::new();
         loop {
-            let winners = selection.winners();
-            if winners.is_empty() {
+            let is_remote = |entry: &Entry| matches!(self.route(entry), Route::Remote(_));
+            placing.take_here(self.router, self.request, &self.query, self.lookup, is_remote);
+            if !placing.waits_for_owners() {
                 break;
             }
             let mut calls: BTreeMap<NodeId, Vec<Offer>> = BTreeMap::new();
-            for offer in winners {
-                let Some(entry) = self.lookup.entry(&offer) else { continue };
-                match self.route(entry) {
-                    Route::Remote(node) if unresponsive.contains(&node) => selection.refuse(&offer),
-                    Route::Remote(node) => calls.entry(node).or_default().push(offer),
-                    Route::Local => self.place_locally(&offer, &mut selection, &mut placements),
-                    Route::NoLeader => selection.refuse(&offer),
+            for offer in std::mem::take(&mut placing.at_owners) {
+                match self.owner(&offer).filter(|node| !unresponsive.contains(node)) {
+                    Some(node) => calls.entry(node).or_default().push(offer),
+                    None => placing.selection.refuse(&offer),
                 }
             }
             let calls = calls.into_iter().map(|(node, offers)| self.take_remotely(node, offers, until));
             for (node, offers, result) in join_all(calls).await {
                 match result {
-                    Ok(taken) => self.take_tokens(offers, taken, &mut selection, &mut placements),
+                    Ok(taken) => self.take_tokens(offers, taken, &mut placing),
                     Err(error) => {
-                        // Its shards are missing although they have scored: their offers can't be placed.
                         unresponsive.insert(node);
-                        offers.iter().for_each(|offer| selection.refuse(offer));
+                        offers.iter().for_each(|offer| placing.selection.refuse(offer));
+                        // Shards that it has scored are missing: their offers can't be placed.
                         self.set_all_missing(node, missing(error));
                     }
                 }
             }
         }
-        self.report_losses(&selection, lost);
-        placements
+        self.report_losses(&placing);
+        placing.placements
+    }
+
+    /// The node that hands out the tokens for a winner that this node has none for.
+    fn owner(&self, offer: &Offer) -> Option<NodeId> {
+        let entry = self.lookup.entry(offer)?;
+        match self.route(entry) {
+            Route::Remote(node) => Some(node),
+            Route::Local => self.router.owner(&entry.cell),
+            Route::NoLeader => None,
+        }
     }
 
     async fn take_remotely(
@@ -293,60 +303,40 @@ impl<'a> FanOut<'a> {
         (node, offers, result)
     }
 
-    fn place_locally(&self, offer: &Offer, selection: &mut Selection, placements: &mut Vec<v1::Placement>) {
-        let cell = self.lookup.entry(offer).and_then(|entry| self.router.cell(entry));
-        match cell.and_then(|cell| self.router.take_token(&self.query, &cell, self.request.hold_ms)) {
-            Some(token) => placements.push(self.placement(offer, token.bytes.to_vec(), token.expires_ms)),
-            None => selection.refuse(offer),
-        }
-    }
-
-    fn take_tokens(
-        &self,
-        offers: Vec<Offer>,
-        response: peer::TakeResponse,
-        selection: &mut Selection,
-        placements: &mut Vec<v1::Placement>,
-    ) {
+    fn take_tokens(&self, offers: Vec<Offer>, response: peer::TakeResponse, placing: &mut Placing) {
         let mut taken = response.taken.into_iter();
         for offer in offers {
+            let Some(entry) = self.lookup.entry(&offer) else { continue };
             match taken.next() {
                 Some(peer::Taken { token, expires_ms }) if !token.is_empty() => {
-                    placements.push(self.placement(&offer, token, expires_ms));
+                    placing.placements.push(placement(self.request, &offer, entry.name(), token, expires_ms));
                 }
                 _ => {
+                    // Its owner has counted it as lost.
                     self.router.metrics.takes_refused.inc();
-                    selection.refuse(&offer);
+                    placing.selection.refuse(&offer);
                 }
             }
         }
     }
 
-    fn placement(&self, offer: &Offer, token: Vec<u8>, expires_ms: u64) -> v1::Placement {
-        let name = self.lookup.entry(offer).map(Entry::name).unwrap_or_default();
-        placement(self.request, offer, name, token, expires_ms)
-    }
-
     /// Reports to campaigns which of their offers were lost: pacing and explanations need it.
-    fn report_losses(&self, selection: &Selection, lost: LostReason) {
+    fn report_losses(&self, placing: &Placing) {
         let mut remote: BTreeMap<(NodeId, bool), HashMap<u64, u32, KeyState>> = BTreeMap::new();
-        for offer in selection.losers() {
+        for offer in placing.selection.losers() {
             let Some(entry) = self.lookup.entry(offer) else { continue };
-            let is_shared = selection.is_shared(offer);
+            let lost = placing.why_lost(offer);
             match self.route(entry) {
-                Route::Local => {
-                    if let Some(cell) = self.router.cell(entry) {
-                        cell.traffic.lost(if is_shared { LostReason::SharedTrack } else { lost });
-                    }
-                }
+                Route::Local => entry.cell.traffic().lost(lost),
                 Route::Remote(node) => {
+                    let is_shared = lost == LostReason::SharedTrack;
                     *remote.entry((node, is_shared)).or_default().entry(offer.campaign).or_default() += 1
                 }
                 Route::NoLeader => {}
             }
         }
         for ((node, is_shared), campaigns) in remote {
-            let lost = if is_shared { LostReason::SharedTrack } else { lost };
+            let lost = if is_shared { LostReason::SharedTrack } else { placing.lost };
             self.router.links.lost(node, lost, campaigns);
         }
     }

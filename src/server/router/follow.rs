@@ -13,7 +13,7 @@ use tokio::{
     time::{Duration, Instant, sleep, timeout},
 };
 
-use super::{Router, serve::WATCH_HEARTBEAT};
+use super::{Router, exchange, serve::WATCH_HEARTBEAT};
 use crate::peer::v1::{ListedCampaign, WatchCatalogResponse};
 
 /// Timeout of the first sync's ReadIndex, and of a watch's first message.
@@ -43,6 +43,7 @@ pub fn start(router: &Arc<Router>) -> JoinSet<()> {
         tasks.spawn(follow_catalog(router.clone(), shard));
     }
     tasks.spawn(follow_clocks(router.clone()));
+    tasks.spawn(exchange::run(router.clone()));
     tasks
 }
 
@@ -84,7 +85,9 @@ async fn follow_catalog(router: Arc<Router>, shard: ShardId) {
             () = sync_local(&router, shard) => {
                 router.catalog.set_local_in_sync(shard);
                 router.shard_synced();
+                router.set_knows_listeners(shard, true);
                 until_gone(&router, shard).await;
+                router.set_knows_listeners(shard, false);
             }
         }
     }
@@ -158,6 +161,7 @@ fn replica_to_follow(router: &Router, shard: ShardId, attempt: usize) -> Option<
 /// Follows one replica until the watch ends. Returns whether the catalog got in sync.
 async fn follow_replica(router: &Router, shard: ShardId, node: NodeId) -> bool {
     let Ok(mut stream) = router.links.watch(node, shard.0, Instant::now() + TRY_TIMEOUT).await else { return false };
+    let Some(side) = router.shards.get(shard).map(|here| here.side.clone()) else { return false };
     let catalog = &router.catalog;
     let mut follower = Follower::default();
     let mut in_sync = false;
@@ -175,12 +179,12 @@ async fn follow_replica(router: &Router, shard: ShardId, node: NodeId) -> bool {
             Received::Part => continue,
             Received::Snapshot(campaigns) => {
                 router.metrics.catalog_snapshots.inc();
-                catalog.replace_remote(shard, campaigns);
+                catalog.replace_remote(&side, campaigns).await;
                 catalog.set_in_sync(shard);
                 router.shard_synced();
                 in_sync = true;
             }
-            Received::Change(change) => catalog.change_remote(shard, change),
+            Received::Change(change) => catalog.change_remote(&side, change),
             Received::Gap => break,
         }
         catalog.set_index(shard, index, last_index);

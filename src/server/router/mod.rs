@@ -4,7 +4,9 @@
 //! The handlers have validated the requests. Replies name what is missing or unknown.
 //!
 //! - `shards`, `catalog`: each shard's leader, and each track's campaigns; `follow` keeps both current.
-//! - `score`: the part of a score request that this node answers; `fanout`: the part of other nodes.
+//! - `score`, `place`: what this node's cells answer to a score request; `fanout`: what only other nodes can.
+//! - `exchange`: reports of cells to their campaigns' owners, and what these decide; `listeners`: frequency caps on many
+//!   nodes; `listing`: campaigns for nodes without a replica.
 //! - `outcome`, `campaigns`, `reads`: outcomes, writes and reads, at the shard's leader.
 //! - `backup`: backup and restore of whole shards.
 //! - `demand`: requests by market; `sources`: the scales of their relevance.
@@ -14,9 +16,13 @@ mod backup;
 mod campaigns;
 mod catalog;
 mod demand;
+mod exchange;
 mod fanout;
 mod follow;
+mod listeners;
+mod listing;
 mod outcome;
+mod place;
 mod reads;
 mod score;
 mod serve;
@@ -43,9 +49,9 @@ pub use self::{
     serve::{RouterSlot, routes},
     shards::Shards,
 };
-use self::{catalog::Entry, demand::Demand, score::LocalScore, sources::Sources};
+use self::{demand::Demand, exchange::Holdings, listeners::Listeners, score::LocalScore, sources::Sources};
 use crate::{
-    actor::{Cell, NodeClock, Proposer, Shard},
+    actor::{NodeClock, Proposer, Shard},
     metrics::Metrics,
     peer::Links,
     settings::Settings,
@@ -67,6 +73,8 @@ pub struct Router {
     metrics: Arc<Metrics>,
     demand: Demand,
     sources: Sources,
+    holdings: Holdings,
+    listeners: Listeners,
     /// Whether the catalog has been in sync with every shard.
     ready: watch::Sender<bool>,
     proposers: Mutex<Vec<JoinHandle<()>>>,
@@ -199,7 +207,7 @@ impl Router {
     /// A router that knows no leaders and no campaigns of other nodes yet: [`follow`] learns them.
     pub fn new(parts: RouterParts) -> Arc<Self> {
         let RouterParts { host, shards, catalog, keys, clock, source, settings, metrics } = parts;
-        let me = host.identity().node_id;
+        let (me, boot_id) = (host.identity().node_id, host.identity().boot_id);
         let mut proposers = Vec::new();
         let shards = Shards::new(shards.into_iter().map(|shard| {
             let (proposer, task) = Proposer::start(host.clone(), shard.id, clock.clone(), metrics.clone());
@@ -224,6 +232,8 @@ impl Router {
             metrics,
             demand: Demand::default(),
             sources: Sources::default(),
+            holdings: Holdings::default(),
+            listeners: Listeners::new(boot_id),
             ready: watch::Sender::new(false),
             proposers: Mutex::new(proposers),
             backups: Arc::new(Semaphore::new(backup::SHARDS_AT_ONCE)),
@@ -340,13 +350,5 @@ impl Router {
         let status = self.host.status(shard);
         let applied = status.applied.unwrap_or(0);
         Some((applied, status.last_log.unwrap_or(0).max(applied)))
-    }
-
-    /// A campaign's cell on this node.
-    fn cell(&self, entry: &Entry) -> Option<Arc<Cell>> {
-        match entry {
-            Entry::Local(cell) => Some(cell.clone()),
-            Entry::Remote(campaign) => self.shards.get(campaign.shard)?.cell(campaign.key),
-        }
     }
 }

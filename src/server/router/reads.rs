@@ -1,13 +1,21 @@
 //! Linearizable reads of campaigns: at the leader, which also knows their pacing. If it does not answer, at the local
 //! replica, after a ReadIndex.
 
+mod scan;
 mod standing;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use andante_cluster::{NodeId, ShardId, env::Backoff, host::ProposeError};
 use andante_machine::mutant;
-use futures::future::{BoxFuture, join_all};
+use futures::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream,
+};
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
 
@@ -16,7 +24,8 @@ use crate::{
     actor::{Life, Shard},
     peer::{CallError, v1},
 };
-use andante_campaign::{book::CampaignState, proto, token::campaign_key};
+use andante_campaign::{proto, token::campaign_key};
+use scan::Scan;
 
 /// Between two tries: an election takes about a second.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
@@ -24,6 +33,8 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duratio
 const TRY_PART: u32 = 2;
 /// Clients may retry after this time if there was no leader.
 const RETRY_AFTER_MS: u64 = 200;
+/// Campaigns read one by one at the same time.
+const READS_AT_ONCE: usize = 64;
 /// Bytes of the campaigns in one page of a list: gRPC clients refuse answers above 4 MiB by default.
 const PAGE_BYTES: usize = 3 << 20;
 
@@ -110,6 +121,21 @@ impl Router {
     /// See [`ReadError`].
     pub async fn campaign(&self, name: &str, deadline: Instant) -> Result<Option<CampaignView>, ReadError> {
         Ok(self.find(name, deadline).await?.campaign)
+    }
+
+    /// The campaigns of these names, in their order. See [`Router::campaign`].
+    pub async fn campaigns(&self, names: &[&str], deadline: Instant) -> Vec<Result<Option<CampaignView>, ReadError>> {
+        let shards: BTreeSet<ShardId> = names.iter().map(|name| self.shard_of(name)).collect();
+        let here = shards.into_iter().filter(|shard| self.host.has_replica(*shard));
+        // One confirmation serves all of a shard.
+        let confirmed =
+            here.map(|shard| async move { (shard, self.confirmed(shard, part_of(deadline)).await.is_ok()) });
+        let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect();
+        let read = |name: &&str| {
+            let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shard_of(name)) == Some(&true));
+            async move { if is_here { Ok(self.campaign_here(&name)) } else { self.campaign(&name, deadline).await } }
+        };
+        stream::iter(names.iter().map(read)).buffered(READS_AT_ONCE).collect().await
     }
 
     /// The campaign of this name, and the one that was deleted last.
@@ -226,8 +252,7 @@ impl Router {
         let confirmed = join_all(list.shards.iter().map(|shard| self.confirmed(*shard, until))).await;
         let answered: Vec<_> =
             list.shards.iter().zip(confirmed).filter(|(_, confirmed)| confirmed.is_ok()).map(|(s, _)| *s).collect();
-        let views = self.list_here(&List { shards: answered.clone(), ..list });
-        (answered, views)
+        self.list_here(&List { shards: answered, ..list }).await
     }
 
     /// Reads at the leader, or else from the local replica; retries until the deadline.
@@ -307,7 +332,12 @@ impl Router {
                 });
                 pacing.into_iter().map(|pacing| pacing.view).collect()
             }
-            Read::List(list) => self.list_here(&List { shards: confirmed, ..list.clone() }),
+            Read::List(list) => {
+                let (answered, views) = self.list_here(&List { shards: confirmed.clone(), ..list.clone() }).await;
+                let gone = confirmed.into_iter().filter(|shard| !answered.contains(shard));
+                response.silent.extend(gone.map(|shard| self.unanswered(shard, String::new())));
+                views
+            }
         };
         response.campaigns = views.into_iter().map(view_to_wire).collect();
         response
@@ -331,8 +361,8 @@ impl Router {
     pub fn campaign_here(&self, name: &str) -> Option<CampaignView> {
         let key = campaign_key(name);
         let shard = self.shards.get(self.host.shard_of(key))?;
-        let record = shard.book().campaign(key).filter(|c| c.spec.name == name).map(CampaignState::to_proto)?;
-        Some(self.view(record))
+        let campaign = shard.book().stored(key)?.state();
+        (campaign.spec.name == name).then(|| self.view(campaign.to_proto()))
     }
 
     /// The campaign of this name that was deleted last, from the local replica.
@@ -347,8 +377,10 @@ impl Router {
         let shard = self.shards.get(self.host.shard_of(view.campaign.key))?;
         let now_ms = self.clock.now_ms();
         let cell = shard.cell(view.campaign.key)?;
-        let stored = shard.book().campaign(view.campaign.key).map(|campaign| shard.pacer(campaign))?;
+        let stored = shard.pacer(&shard.book().stored(view.campaign.key)?.state());
         let live = (cell.life() == Life::Live).then(|| cell.status());
+        // Who asks again soon gets the latest.
+        cell.hasten();
         let (mu, billable_share) = match &live {
             Some(status) => (status.mu, status.billable_share),
             None => (stored.mu(), stored.billable_share()),
@@ -366,37 +398,23 @@ impl Router {
         })
     }
 
-    fn list_here(&self, list: &List) -> Vec<CampaignView> {
-        let mut records = Vec::new();
-        for shard in list.shards.iter().filter_map(|shard| self.shards.get(*shard)) {
-            let book = shard.book();
-            let matching = book.campaigns_after(Some(&list.after)).filter(|c| list.filter.matches(c));
-            let mut bytes = 0;
-            for campaign in matching.take(list.limit) {
-                // Lists don't show what was asked of a campaign.
-                let record = proto::Campaign { requests: Vec::new(), ..campaign.to_proto() };
-                bytes += record.encoded_len();
-                records.push(record);
-                // The part of all shards ends before the next one.
-                if bytes >= PAGE_BYTES {
-                    break;
-                }
-            }
-        }
-        let name = |record: &proto::Campaign| record.spec.as_ref().map(|spec| spec.name.clone()).unwrap_or_default();
-        records.sort_by_cached_key(name);
-        records.truncate(list.limit);
-        let mut views = Vec::new();
-        let mut bytes = 0;
-        for record in records {
-            let view = self.view(record);
+    /// The shards that answer a part of a list from their local replicas, and their campaigns.
+    async fn list_here(&self, list: &List) -> (Vec<ShardId>, Vec<CampaignView>) {
+        let shards = list.shards.iter().filter_map(|shard| self.shards.get(*shard));
+        let mut scan = Scan::new(shards.map(|shard| &**shard).collect(), &list.after);
+        let (mut views, mut bytes) = (Vec::new(), 0);
+        while views.len() < list.limit
+            && bytes < PAGE_BYTES
+            && let Some(campaign) = scan.next(&list.filter).await
+        {
+            // Lists don't show what was asked of a campaign.
+            let view = self.view(proto::Campaign { requests: Vec::new(), ..campaign.state().to_proto() });
             bytes += bytes_of(&view);
             views.push(view);
-            if bytes >= PAGE_BYTES {
-                break;
-            }
         }
-        views
+        // A replica that was removed meanwhile has seemed to have no more campaigns.
+        let is_whole = list.shards.iter().all(|shard| self.host.has_replica(*shard));
+        if is_whole { (list.shards.clone(), views) } else { Default::default() }
     }
 
     pub(super) fn shard_of(&self, name: &str) -> ShardId {
@@ -406,7 +424,7 @@ impl Router {
     /// Adds to a campaign's record what this node knows beside it.
     pub(super) fn view(&self, campaign: proto::Campaign) -> CampaignView {
         let shard = self.shards.get(self.host.shard_of(campaign.key));
-        let open = |shard: &Arc<Shard>| shard.book().campaign(campaign.key).map_or(0, |c| c.open.len() as u32);
+        let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
         let open_allowances = shard.map_or(0, open);
         let (disk_full, now_ms) = (self.host.disk_full(), self.clock.now_ms());
         let explanation = standing::explain(&campaign, shard.map(|shard| &**shard), disk_full, now_ms).into();
@@ -432,18 +450,6 @@ impl Listed {
         views.truncate(fitting);
         let more = complete_until.is_some() || fitting < found;
         (views, more)
-    }
-}
-
-impl ListFilter {
-    fn matches(&self, campaign: &CampaignState) -> bool {
-        let spec = &campaign.spec;
-        let owner = self.owner.as_ref().is_none_or(|owner| *owner == spec.owner);
-        let state = self.state.is_none_or(|state| state == campaign.state);
-        let label = self.label.as_ref().is_none_or(|(key, value)| {
-            spec.labels.get(key).is_some_and(|have| value.as_ref().is_none_or(|want| want == have))
-        });
-        owner && state && label
     }
 }
 

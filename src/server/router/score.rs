@@ -1,6 +1,6 @@
-//! Scores a request: look up the campaigns, read their cells, merge the offers, take tokens. The part of this node
-//! needs no await and no message, and no lock except a cell's own for an instant. [`super::fanout`] requests the rest
-//! from other nodes.
+//! Scores a request: look up the campaigns, read their cells, merge the offers. It needs no await and no message, and no lock
+//! except a cell's own for an instant. [`super::place`] takes tokens for the winners, and [`super::fanout`] asks other nodes
+//! for what is not here.
 
 use andante_cluster::ShardId;
 use andante_machine::mutant;
@@ -9,31 +9,41 @@ use tokio::time::Instant;
 use super::{
     Router,
     catalog::{Entry, TrackEntries},
+    place::Placing,
     shards::{Route, ShardSet},
 };
-use crate::actor::{Bid, Cell, ScoreQuery, Taken, track_key};
+use crate::actor::{Bid, Cell, ScoreQuery, track_key};
 use andante_api::v1::{self, MissingReason};
 use andante_campaign::{
-    explain::LostReason,
-    guardrails::max_placements,
-    merge::{Offer, Selection, best_per_candidate, chance},
-    token::{TOKEN_BYTES, TokenFields, listener_hash, surface_hash},
+    merge::{Offer, best_per_candidate, chance},
+    token::{listener_hash, surface_hash},
 };
+
+/// The cells of so many campaigns stay in the caches of a processor.
+const CACHED_CAMPAIGNS: usize = 500;
 
 /// The result of scoring on this node.
 pub(super) enum LocalScore {
-    /// The reply: all campaigns are scored here.
+    /// The reply.
     Complete(v1::ScoreResponse),
-    /// Other nodes score some of the campaigns.
+    /// Other nodes must be asked.
     Partial(Box<PartialScore>),
 }
 
-/// The offers of this node, and what is needed to request the others.
+/// What this node knows of a reply, and what is needed to request the rest.
 pub(super) struct PartialScore {
     pub(super) query: ScoreQuery,
     pub(super) lookup: Lookup<TrackEntries>,
-    pub(super) offers: Vec<Offer>,
     pub(super) coverage: ShardCoverage,
+    pub(super) found: Found,
+}
+
+/// How far a request is.
+pub(super) enum Found {
+    /// The offers of this node: others score some of the shards.
+    Offers(Vec<Offer>),
+    /// All scores, and the winners so far: owners on other nodes have the tokens for some.
+    Winners(Vec<v1::CandidateScore>, Placing),
 }
 
 /// The campaigns of a request's candidates: each track is hashed and looked up once.
@@ -126,39 +136,42 @@ impl Router {
         for shard in self.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
             coverage.set_missing(shard, MissingReason::Catalog);
         }
-        let candidates = request.candidates.len();
-        let mut lookup = Lookup { tracks: Vec::with_capacity(candidates), lists: Vec::with_capacity(candidates) };
-        let mut offers = Vec::with_capacity(candidates);
+        let tracks: Vec<u64> = request.candidates.iter().map(|candidate| track_key(&candidate.track_id)).collect();
+        let lookup = Lookup { lists: tracks.iter().map(|track| catalog.entries(*track)).collect(), tracks };
+        if self.catalog.campaigns() > CACHED_CAMPAIGNS {
+            let entries = lookup.lists.iter().flatten().flat_map(|list| list.as_ref());
+            Cell::preload(&entries.map(|entry| &*entry.cell).collect::<Vec<_>>());
+        }
+        let mut offers = Vec::with_capacity(request.candidates.len());
         for (i, candidate) in request.candidates.iter().enumerate() {
-            let track = track_key(&candidate.track_id);
-            let list = catalog.entries(track);
-            for entry in list.iter().flat_map(|entries| entries.iter()) {
+            for entry in lookup.entries(i) {
                 let shard = entry.shard();
-                let route = || if in_time { Ok(self.route(shard)) } else { Err(MissingReason::Deadline) };
+                let route =
+                    || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
                 if coverage.is_local(shard, route)
-                    && let Entry::Local(cell) = entry
-                    && let Some(bid) = cell.offer(&query, track, candidate.relevance)
+                    && let Some(bid) = entry.cell.offer(&query, lookup.tracks[i], candidate.relevance)
                 {
-                    offers.push(offer(&query, i, cell.key, bid));
+                    offers.push(offer(&query, i, entry.key(), bid));
                 }
             }
-            lookup.tracks.push(track);
-            lookup.lists.push(list);
         }
         if !coverage.remote.is_empty() {
-            let lists = lookup.lists.iter().map(|list| list.cloned()).collect();
-            let lookup = Lookup { tracks: lookup.tracks, lists };
-            return LocalScore::Partial(Box::new(PartialScore { query, lookup, offers, coverage }));
+            return partial(query, lookup, coverage, Found::Offers(offers));
         }
         let scores = lookup.scores(request, &offers);
-        let placements = if query.placing { self.place_locally(request, &query, &lookup, offers) } else { Vec::new() };
-        LocalScore::Complete(self.response(scores, placements, &coverage))
+        let mut placing = Placing::new(self, request, if query.placing { offers } else { Vec::new() });
+        placing.take_here(self, request, &query, &lookup, |_| false);
+        if placing.waits_for_owners() {
+            return partial(query, lookup, coverage, Found::Winners(scores, placing));
+        }
+        placing.report_losses(&lookup);
+        LocalScore::Complete(self.response(scores, placing.placements, &coverage))
     }
 
     /// The node that scores a shard. Without a known leader this is the latest one, if it can be reached: its cells
     /// still hand out the tokens of their open allowances.
-    pub(super) fn route(&self, shard: ShardId) -> Route {
-        match self.shards.route(shard, self.me) {
+    pub(super) fn route(&self, shard: ShardId, monotonic_ms: u64) -> Route {
+        match self.shards.route(shard, self.me, monotonic_ms) {
             Route::NoLeader => {
                 let last = self.shards.last_leader(shard).filter(|node| *node != self.me);
                 last.filter(|node| self.host.away(*node).is_none()).map_or(Route::NoLeader, Route::Remote)
@@ -179,76 +192,6 @@ impl Router {
             typical_relevance: 1.0,
             seed: 0,
         }
-    }
-
-    /// Takes tokens for the best offers, one per candidate; a refused take falls to the next best.
-    fn place_locally(
-        &self,
-        request: &v1::ScoreRequest,
-        query: &ScoreQuery,
-        lookup: &Lookup<&TrackEntries>,
-        offers: Vec<Offer>,
-    ) -> Vec<v1::Placement> {
-        let (mut selection, lost) = self.selection(request, offers);
-        let mut placements: Vec<v1::Placement> = Vec::new();
-        loop {
-            let winners = selection.winners();
-            if winners.is_empty() {
-                break;
-            }
-            for offer in winners {
-                // The request has pinned the catalog, so that the entries of all offers still exist.
-                let Some(Entry::Local(cell)) = lookup.entry(&offer) else { continue };
-                match self.take_token(query, cell, request.hold_ms) {
-                    Some(token) => {
-                        placements.push(token.placement(request, &offer, cell.view().settings.name.as_ref()))
-                    }
-                    None => selection.refuse(&offer),
-                }
-            }
-        }
-        for offer in selection.losers() {
-            if let Some(Entry::Local(cell)) = lookup.entry(offer) {
-                cell.traffic.lost(if selection.is_shared(offer) { LostReason::SharedTrack } else { lost });
-            }
-        }
-        placements
-    }
-
-    /// Picks the winners of a request; also returns why the other offers lose.
-    pub(super) fn selection(&self, request: &v1::ScoreRequest, offers: Vec<Offer>) -> (Selection, LostReason) {
-        let candidates = request.candidates.len();
-        let placements_max = max_placements(request.slots, candidates, self.settings.promoted_share);
-        let beyond_share = placements_max < request.slots as usize;
-        let lost = if beyond_share { LostReason::PromotedShare } else { LostReason::NoSlot };
-        (Selection::new(candidates, offers, placements_max), lost)
-    }
-
-    /// Takes one token from a cell of this node; counts a refusal.
-    pub(super) fn take_token(&self, query: &ScoreQuery, cell: &Cell, hold_ms: u64) -> Option<Token> {
-        match cell.take(query) {
-            Ok(taken) => Some(self.mint(query, cell, taken, hold_ms)),
-            Err(_) => {
-                self.metrics.takes_refused.inc();
-                cell.traffic.lost(LostReason::NoAllowance);
-                None
-            }
-        }
-    }
-
-    fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, hold_ms: u64) -> Token {
-        let hold_ms = if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
-        let expires_ms = query.now_ms + hold_ms;
-        let bytes = self.keys.load().mint(&TokenFields {
-            campaign: cell.key,
-            incarnation: cell.incarnation,
-            number: taken.number,
-            sequence: taken.sequence,
-            listener: query.listener,
-            surface: query.surface,
-            expiry_ms: expires_ms,
-        });
-        Token { bytes, expires_ms }
     }
 
     /// Makes the reply, and counts its content.
@@ -285,26 +228,9 @@ pub(super) fn offer(query: &ScoreQuery, candidate: usize, campaign: u64, bid: Bi
     Offer { candidate: candidate as u32, campaign, score, price_micros, chance: chance(query.seed, campaign) }
 }
 
-/// A token, with the time until which it is billable for certain.
-pub(super) struct Token {
-    pub(super) bytes: [u8; TOKEN_BYTES],
-    pub(super) expires_ms: u64,
-}
-
-impl Token {
-    fn placement(&self, request: &v1::ScoreRequest, offer: &Offer, campaign: &str) -> v1::Placement {
-        placement(request, offer, campaign.to_owned(), self.bytes.to_vec(), self.expires_ms)
-    }
-}
-
-/// The placement of a winning offer.
-pub(super) fn placement(
-    request: &v1::ScoreRequest,
-    offer: &Offer,
-    campaign: String,
-    token: Vec<u8>,
-    expires_ms: u64,
-) -> v1::Placement {
-    let track_id = request.candidates[offer.candidate as usize].track_id.clone();
-    v1::Placement { track_id, campaign, score: offer.score, token, expires_ms }
+/// The reply needs other nodes: from now on it owns what it has found in the catalog.
+fn partial(query: ScoreQuery, lookup: Lookup<&TrackEntries>, coverage: ShardCoverage, found: Found) -> LocalScore {
+    let lists = lookup.lists.into_iter().map(|list| list.cloned()).collect();
+    let lookup = Lookup { tracks: lookup.tracks, lists };
+    LocalScore::Partial(Box::new(PartialScore { query, lookup, coverage, found }))
 }

@@ -15,7 +15,7 @@ use tokio::{
 };
 use tonic::{Code, Request, Response, Status, metadata::MetadataMap, service::Routes};
 
-use super::{Router, backup::ShardParts, catalog::Entry, reads::Read, shards::ShardSet};
+use super::{Router, backup::ShardParts, reads::Read, shards::ShardSet};
 use crate::{
     actor::ScoreQuery,
     metrics::PeerCall,
@@ -119,7 +119,7 @@ impl RouterService for Handler {
         let mut ticks = interval(WATCH_HEARTBEAT);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let router = Arc::downgrade(&router);
-        let (snapshot, changes) = (watched.snapshot.into_iter(), watched.changes);
+        let (snapshot, changes) = (watched.snapshot, watched.changes);
         let watch = Watch { router, shard, snapshot, changes, index: 0, ticks };
         let stream = stream::unfold(watch, |mut watch| async move { Some((Ok(watch.next().await?), watch)) });
         Ok(Response::new(Box::pin(stream)))
@@ -135,6 +135,12 @@ impl RouterService for Handler {
             parts.map_err(|error| Status::unavailable(error.to_string()))
         };
         traced(PeerCall::Backup, request.metadata(), answer).await
+    }
+
+    async fn exchange(&self, request: Request<v1::ExchangeRequest>) -> Result<Response<v1::ExchangeResponse>, Status> {
+        let (metadata, _, request) = request.into_parts();
+        let answer = async { Ok::<_, Status>(self.router()?.exchange_for_peer(request)) };
+        traced(PeerCall::Exchange, &metadata, answer).await
     }
 
     async fn read_vitals(
@@ -159,7 +165,7 @@ impl RouterService for Handler {
 struct Watch {
     router: Weak<Router>,
     shard: ShardId,
-    snapshot: std::vec::IntoIter<v1::WatchCatalogResponse>,
+    snapshot: super::catalog::Parts,
     changes: mpsc::Receiver<v1::WatchCatalogResponse>,
     index: u64,
     ticks: Interval,
@@ -202,7 +208,7 @@ impl Router {
         let mut response = v1::ScoreResponse::default();
         let mut served = ShardSet::default();
         for shard in request.shards.iter().copied().map(ShardId) {
-            if self.shards.scores(shard) {
+            if self.shards.scores(shard, self.clock.monotonic_ms()) {
                 served.put(shard);
             } else {
                 response.silent.push(self.unanswered(shard, String::new()));
@@ -218,9 +224,9 @@ impl Router {
         let query = ScoreQuery { typical_relevance, seed: request.seed, ..query };
         let catalog = self.catalog.pin();
         for (i, (track, relevance)) in request.tracks.iter().zip(&request.relevances).enumerate() {
-            let entries = catalog.entries(*track).map_or(&[][..], |entries| &entries[..]);
+            let entries = catalog.entries(*track).map_or(&[][..], AsRef::as_ref);
             for entry in entries.iter().filter(|entry| served.has(entry.shard())) {
-                let Entry::Local(cell) = entry else { continue };
+                let cell = &entry.cell;
                 if let Some(bid) = cell.offer(&query, *track, *relevance) {
                     response.candidates.push(i as u32);
                     response.campaigns.push(cell.key);
@@ -242,9 +248,9 @@ impl Router {
         let counts = request.lost_slots.iter().zip(&request.lost_shares).zip(tracks);
         for (campaign, ((slots, shares), tracks)) in request.lost_campaigns.iter().zip(counts) {
             if let Some(cell) = self.shards.get(self.host.shard_of(*campaign)).and_then(|shard| shard.cell(*campaign)) {
-                cell.traffic.lost_many(LostReason::NoSlot, *slots);
-                cell.traffic.lost_many(LostReason::PromotedShare, *shares);
-                cell.traffic.lost_many(LostReason::SharedTrack, tracks);
+                cell.traffic().lost_many(LostReason::NoSlot, *slots);
+                cell.traffic().lost_many(LostReason::PromotedShare, *shares);
+                cell.traffic().lost_many(LostReason::SharedTrack, tracks);
             }
         }
         Ok(())
@@ -262,7 +268,7 @@ impl Router {
             let shard = self.shards.get(shard).filter(|shard| shard.scores());
             let token = shard
                 .and_then(|shard| shard.cell(*campaign))
-                .and_then(|cell| self.take_token(&query, &cell, request.hold_ms));
+                .and_then(|cell| self.take_token(&query, &cell, request.hold_ms).ok());
             match token {
                 Some(token) => v1::Taken { token: token.bytes.to_vec(), expires_ms: token.expires_ms },
                 None => v1::Taken::default(),

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use andante_cluster::{NodeId, ShardId, directory::MAX_SHARDS, host::Leadership};
@@ -13,7 +13,11 @@ use crate::actor::{Proposer, Shard};
 pub(super) const SET_WORDS: usize = MAX_SHARDS as usize / 64;
 
 /// All shards of the cluster, by id.
-pub struct Shards(Box<[Slot]>);
+pub struct Shards {
+    slots: Box<[Slot]>,
+    /// Every node of the cluster has cells that hand out.
+    has_holders: AtomicBool,
+}
 
 struct Slot {
     shard: Arc<Shard>,
@@ -39,7 +43,7 @@ fn known(node: &AtomicU64) -> Option<NodeId> {
     Some(node.load(Ordering::Acquire)).filter(|node| *node != 0)
 }
 
-/// A local replica that may hand out is preferred to a remote leader: its allowances are set aside for it.
+/// The cells of this node are preferred to a remote leader.
 fn route(scores_locally: bool, leader: Option<NodeId>, me: NodeId) -> Route {
     match leader {
         _ if scores_locally => Route::Local,
@@ -51,19 +55,21 @@ fn route(scores_locally: bool, leader: Option<NodeId>, me: NodeId) -> Route {
 impl Shards {
     /// From all shards in the order of their ids, with the proposers of their outcomes.
     pub(super) fn new(shards: impl IntoIterator<Item = (Arc<Shard>, Proposer)>) -> Self {
-        let slot =
-            |(shard, proposer)| Slot { shard, proposer, leader: AtomicU64::new(0), last_leader: AtomicU64::new(0) };
-        Self(shards.into_iter().map(slot).collect())
+        let slot = |(shard, proposer)| {
+            let [leader, last_leader] = [0; 2].map(AtomicU64::new);
+            Slot { shard, proposer, leader, last_leader }
+        };
+        Self { slots: shards.into_iter().map(slot).collect(), has_holders: AtomicBool::new(false) }
     }
 
     /// Number of shards.
     pub fn count(&self) -> usize {
-        self.0.len()
+        self.slots.len()
     }
 
     /// The shards on this node, empty where it has no replica.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Shard>> {
-        self.0.iter().map(|slot| &slot.shard)
+        self.slots.iter().map(|slot| &slot.shard)
     }
 
     /// A shard on this node; `None` if the id is unknown.
@@ -74,6 +80,11 @@ impl Shards {
     /// The proposer of a shard's outcomes.
     pub(super) fn proposer(&self, shard: ShardId) -> Option<&Proposer> {
         Some(&self.slot(shard)?.proposer)
+    }
+
+    /// Whether every node of the cluster has cells that hand out, by its feature level.
+    pub(super) fn set_has_holders(&self, has_holders: bool) {
+        self.has_holders.store(has_holders, Ordering::Relaxed);
     }
 
     /// Sets the leader.
@@ -100,18 +111,21 @@ impl Shards {
         known(&self.slot(shard)?.last_leader)
     }
 
-    /// Where a shard is scored, by its leader.
-    pub(super) fn route(&self, shard: ShardId, me: NodeId) -> Route {
-        route(self.scores(shard), self.leader(shard), me)
+    /// Where a shard is scored at this moment of monotonic time: on this node, if it leads the shard, or has heard of the
+    /// leader lately.
+    pub(super) fn route(&self, shard: ShardId, me: NodeId, now_ms: u64) -> Route {
+        let follows = |slot: &Slot| slot.shard.side.may_hand_out(now_ms);
+        let follows = || self.has_holders.load(Ordering::Relaxed) && self.slot(shard).is_some_and(follows);
+        route(self.scores(shard, now_ms) || follows(), self.leader(shard), me)
     }
 
-    /// Whether this node's cells of the shard may offer and hand out.
-    pub(super) fn scores(&self, shard: ShardId) -> bool {
-        self.slot(shard).is_some_and(|slot| slot.shard.scores())
+    /// Whether this node has the owners of the shard's campaigns, and has not been without a quorum for long.
+    pub(super) fn scores(&self, shard: ShardId, now_ms: u64) -> bool {
+        self.slot(shard).is_some_and(|slot| slot.shard.scores() && slot.shard.side.may_hand_out(now_ms))
     }
 
     fn slot(&self, shard: ShardId) -> Option<&Slot> {
-        self.0.get(shard.0 as usize)
+        self.slots.get(shard.0 as usize)
     }
 }
 

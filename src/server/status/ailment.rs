@@ -7,8 +7,8 @@ use super::{Condition, Seen};
 /// Average time of a log sync from which on elections may fail while most disks are like that: a vote takes up to three
 /// syncs, and its answer is awaited for some 400 ms.
 const SYNC_MICROS_MAX: u64 = 100_000;
-/// Changes are written to the state store a second after the first of them, or a little later.
-const RECORDS_WAIT_MAX_MS: u64 = 8_000;
+/// The state store writes the changes of a full shard within some seconds.
+const RECORDS_WAIT_MAX_MS: u64 = 25_000;
 
 /// Something that is wrong with a node although it answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

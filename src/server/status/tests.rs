@@ -163,7 +163,7 @@ fn the_verdict_names_what_is_wrong() {
             view.condition(2).sync_micros = 20_000;
             view.condition(3).sync_micros = 150_000;
         }),
-        ("the state store of node 2 hangs", |view| view.condition(2).records_wait_ms = 12_000),
+        ("the state store of node 2 hangs", |view| view.condition(2).records_wait_ms = 32_000),
         ("the clock of node 2 is not trusted", |view| view.condition(2).clock_untrusted = true),
         ("a copy of a node was refused", |view| view.condition(2).refused_copies = vec!["a copy".into()]),
         ("the campaigns are being restored", |view| view.condition(1).restoring = true),
@@ -249,8 +249,8 @@ fn each_trouble_has_its_sentence_and_its_command() {
         ),
         (
             3,
-            |view| view.condition(2).records_wait_ms = 12_000,
-            "the state store of node 2 (n2:1) hangs: changes have been waiting for 12 s; restart the node",
+            |view| view.condition(2).records_wait_ms = 32_000,
+            "the state store of node 2 (n2:1) hangs: changes have been waiting for 32 s; restart the node",
             "",
         ),
         (

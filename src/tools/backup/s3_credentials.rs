@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use andante_files::text;
 use rusty_s3::Credentials;
 use tokio::fs;
 
@@ -24,7 +25,8 @@ impl CredentialSource {
                            --credentials FILE";
             return Credentials::from_env().ok_or_else(|| TargetError::Invalid(missing.to_owned()));
         };
-        let text = fs::read_to_string(file).await.map_err(BackupError::io(file))?;
+        let bytes = fs::read(file).await.map_err(BackupError::io(file))?;
+        let text = text::decode(&bytes).map_err(|why| TargetError::Invalid(format!("{}: {why}", file.display())))?;
         parse(&text).ok_or_else(|| {
             let lacks = "lacks credentials: expected the lines `[default]`, `aws_access_key_id = ...` and \
                          `aws_secret_access_key = ...`";
@@ -72,6 +74,18 @@ mod tests {
         let of_another = profiles.replace("default", "third");
         for text in ["", "aws_access_key_id=key", "aws_access_key_id=key\naws_secret_access_key=", &of_another] {
             assert!(parse(text).is_none(), "{text}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_may_be_saved_by_any_editor() {
+        let text = "aws_access_key_id=key\naws_secret_access_key=secret\n";
+        let utf16: Vec<u8> = [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.into(), format!("\u{feff}{text}").into_bytes(), utf16] {
+            let file = tempfile::NamedTempFile::new().expect("a file");
+            std::fs::write(file.path(), bytes).expect("writes");
+            let source = CredentialSource { file: Some(file.path().to_owned()) };
+            assert_eq!(source.read().await.expect("reads").key(), "key");
         }
     }
 }

@@ -95,7 +95,7 @@ fn write(dir: &Path, shard: ShardId, applied: u64, machine: StoppedBook) -> Resu
     let mut writer = ShardWriter::create(dir, shard.0).map_err(io())?;
     let ShardBackup { campaigns, next_incarnation, .. } = book.back_up();
     for campaign in campaigns {
-        writer.write(&campaign.to_backup().encode_to_vec()).map_err(io())?;
+        writer.write(&campaign.state().to_backup().encode_to_vec()).map_err(io())?;
     }
     let content = writer.content();
     writer.publish().map_err(io())?;

@@ -1,17 +1,14 @@
 //! Plots of the day, as SVG.
 
-use anyhow::anyhow;
 use plotters::prelude::*;
 
-use crate::demo::{load::Sample, profile, verdict::Delivery};
+use crate::{
+    chart::{Axis, BLUE, Curve, GREY, ORANGE, SIZE, failed, latencies},
+    demo::{load::Sample, profile, verdict::Delivery},
+};
 
-/// Size of a plot in pixels.
-const SIZE: (u32, u32) = (900, 320);
 /// Points of the latency curves: half an hour of the day each.
 const BUCKETS: usize = 48;
-const BLUE: RGBColor = RGBColor(31, 119, 180);
-const GREY: RGBColor = RGBColor(120, 120, 120);
-const ORANGE: RGBColor = RGBColor(221, 107, 32);
 
 /// Money billed, over the day.
 #[derive(Debug, Clone, Copy)]
@@ -27,10 +24,6 @@ pub(super) struct Mark {
     /// Share of the day.
     pub(super) at: f64,
     pub(super) what: String,
-}
-
-fn failed(error: impl std::fmt::Display) -> anyhow::Error {
-    anyhow!("the plot could not be drawn: {error}")
 }
 
 /// Spend against plan: the plan follows the day's traffic.
@@ -105,46 +98,11 @@ pub(super) fn latency(samples: &[Sample]) -> anyhow::Result<String> {
         let filled = buckets.iter().enumerate().filter(|(_, bucket)| !bucket.is_empty());
         filled.map(|(i, b)| ((i as f64 + 0.5) / BUCKETS as f64 * 24.0, f64::from(value(b)) / 1e3)).collect()
     };
-    let (p50, p99) = (curve(0.5), curve(0.99));
-    let top = p99.iter().map(|(_, ms)| *ms).fold(1.0, f64::max) * 1.1;
-    let mut svg = String::new();
-    {
-        let area = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
-        area.fill(&WHITE).map_err(failed)?;
-        let mut chart = ChartBuilder::on(&area)
-            .margin(12)
-            .x_label_area_size(36)
-            .y_label_area_size(70)
-            .build_cartesian_2d(0.0..24.0, (0.05..top).log_scale())
-            .map_err(failed)?;
-        chart
-            .configure_mesh()
-            .light_line_style(WHITE)
-            .x_labels(13)
-            .x_label_formatter(&|hour| format!("{hour:.0}"))
-            .y_label_formatter(&|ms| format!("{}", (ms * 100.0).round() / 100.0))
-            .x_desc("hour of the day")
-            .y_desc("score latency (ms)")
-            .draw()
-            .map_err(failed)?;
-        for (curve, colour, label) in [(p50, BLUE, "median"), (p99, ORANGE, "99th percentile")] {
-            let style = colour.stroke_width(2);
-            chart
-                .draw_series(LineSeries::new(curve, style))
-                .map_err(failed)?
-                .label(label)
-                .legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], style));
-        }
-        chart
-            .configure_series_labels()
-            .position(SeriesLabelPosition::UpperRight)
-            .background_style(WHITE.mix(0.85))
-            .border_style(GREY.mix(0.4))
-            .draw()
-            .map_err(failed)?;
-        area.present().map_err(failed)?;
-    }
-    Ok(svg)
+    let curves = vec![
+        Curve { points: curve(0.5), colour: BLUE, name: "median" },
+        Curve { points: curve(0.99), colour: ORANGE, name: "99th percentile" },
+    ];
+    latencies(&Axis { to: 24.0, labels: 13, name: "hour of the day" }, curves)
 }
 
 /// Histogram of the campaigns by their delivery.

@@ -58,6 +58,7 @@ const HEARD: f64 = 0.65;
 /// Salts of chance.
 const FATE: u64 = 0xfa7e;
 const DELAY: u64 = 0xde1a;
+const NODE: u64 = 0x0de;
 
 /// The options of a market.
 #[derive(Clone, Debug)]
@@ -72,13 +73,23 @@ pub struct Options {
     pub known_week: KnownWeek,
     /// From the middle on, callers' relevance is this many times higher.
     pub rescale: f64,
+    /// Nodes to which callers send their requests, by turns; the first one has the campaigns' actors.
+    pub nodes: usize,
     /// Seed of everything.
     pub seed: u64,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Options { campaigns: 240, days: 1, requests: 150_000, known_week: KnownWeek::Learned, rescale: 1.0, seed: 1 }
+        Options {
+            campaigns: 240,
+            days: 1,
+            requests: 150_000,
+            known_week: KnownWeek::Learned,
+            rescale: 1.0,
+            nodes: 1,
+            seed: 1,
+        }
     }
 }
 
@@ -121,7 +132,7 @@ impl<'a> Market<'a> {
         let promoters = world.campaigns.iter().map(|campaign| {
             let create = command::Kind::Create(campaign.create());
             let created = book.apply(&Command { kind: Some(create) }).campaign;
-            Promoter::new(&created.expect("the settings are valid"), known_week.clone())
+            Promoter::new(&created.expect("the settings are valid"), known_week.clone(), options.nodes)
         });
         let promoters = promoters.collect();
         let hours = vec![0; 24 * options.days as usize + 1];
@@ -155,6 +166,7 @@ impl<'a> Market<'a> {
         let relevances = request.candidates.iter().map(|(_, relevance)| *relevance);
         let typical = self.sources.entry(request.surface).or_default().learn(relevances);
         let seed = chance(request.number, self.options.seed);
+        let node = (chance(seed, NODE) % self.options.nodes as u64) as usize;
         let mut offers = Vec::new();
         for (position, (track, relevance)) in request.candidates.iter().enumerate() {
             for at in &self.world.promoted[*track] {
@@ -164,7 +176,7 @@ impl<'a> Market<'a> {
                 }
                 let random = chance(seed ^ *track as u64, promoter.key) as f64 / 2f64.powi(64);
                 let value = scattered(relevance / typical, random);
-                if let Some(score) = promoter.offer(request.now_ms, *relevance, value) {
+                if let Some(score) = promoter.offer(node, request.now_ms, *relevance, value) {
                     let (campaign, price_micros) = (*at as u64, promoter.price_micros);
                     let chance = chance(seed, promoter.key);
                     offers.push(Offer { candidate: position as u32, campaign, score, price_micros, chance });
@@ -180,7 +192,7 @@ impl<'a> Market<'a> {
             }
             for offer in winners {
                 let (track, relevance) = request.candidates[offer.candidate as usize];
-                match self.promoters[offer.campaign as usize].take(request.now_ms, relevance / typical) {
+                match self.promoters[offer.campaign as usize].take(node, request.now_ms, relevance / typical) {
                     Some((number, sequence)) => self.outcome(request, track, offer.campaign as usize, number, sequence),
                     None => selection.refuse(&offer),
                 }
@@ -188,7 +200,7 @@ impl<'a> Market<'a> {
         }
         for offer in selection.losers() {
             let reason = if selection.is_shared(offer) { LostReason::SharedTrack } else { LostReason::NoSlot };
-            self.promoters[offer.campaign as usize].lost(reason);
+            self.promoters[offer.campaign as usize].lost(node, reason);
         }
     }
 
@@ -243,7 +255,9 @@ impl<'a> Market<'a> {
             }));
         }
         let mut tick = Tick { now_ms, freezes_terms: true, ..Tick::default() };
-        let touched = std::mem::take(&mut self.touched);
+        let touched = std::mem::take(&mut self.touched).into_iter();
+        let (touched, later): (Vec<_>, _) = touched.partition(|at| self.promoters[*at].is_due(now_ms));
+        self.touched = later;
         for at in &touched {
             let promoter = &mut self.promoters[*at];
             let campaign = self.book.campaign(promoter.key).expect("campaigns stay");

@@ -15,13 +15,14 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use tonic::service::Routes;
 
 use self::{
     fence::Fence,
     form::{await_membership, form},
     identity::{DataDir, format_of},
-    stores::{OpenStores, Restored, boot, open_stores},
+    stores::{OpenStores, Restored, boot, open_stores, restore_records},
 };
 use super::{
     Host, Tasks,
@@ -44,7 +45,7 @@ use super::{
     table::GroupTable,
 };
 use crate::{
-    GroupId, ShardId,
+    GroupId, Machine, ShardId,
     directory::{Directory, DirectoryMachine},
     env::{Env, Incoming},
     fatal::Fatal,
@@ -234,20 +235,20 @@ async fn restore(
     directory: &tokio::sync::watch::Receiver<Arc<Directory>>,
     fatal: &Fatal,
 ) -> Result<(OpenStores, Vec<Restored>), StartError> {
+    let panicked = || StartError::Io { what: "restoring", source: io::Error::other("a machine panicked") };
     let mut stores = open_stores(env, data, identity.boot_id).await?;
-    let (on_thread, fatal, data, on_thread_identity) = (env.clone(), fatal.clone(), data.clone(), identity.clone());
-    let (factory, directory) = (factory.clone(), directory.clone());
-    let restored = env.blocking.call(move || {
-        let (env, identity) = (on_thread, on_thread_identity);
-        let shards = |stores: &OpenStores| {
-            let here = shards_here(stores, &directory.borrow(), &identity);
-            here.into_iter().map(|shard| (shard.group(), factory(shard))).collect()
-        };
-        let restored = stores.restore(&env, &data, identity.boot_id, Box::new(machine), shards, &fatal)?;
+    let machines = vec![(GroupId::DIRECTORY, Box::new(machine) as Box<dyn Machine>)];
+    let mut restored = restore_records(env, &stores.state, machines).await.ok_or_else(panicked)?;
+    // The directory is known now.
+    let here = shards_here(&stores, &directory.borrow(), identity);
+    let machines = here.into_iter().map(|shard| (shard.group(), factory(shard))).collect();
+    restored.extend(restore_records(env, &stores.state, machines).await.ok_or_else(panicked)?);
+    let (on_thread, fatal, data, boot_id) = (env.clone(), fatal.clone(), data.clone(), identity.boot_id);
+    let checked = env.blocking.call(move || {
+        let restored = stores.check(&on_thread, &data, boot_id, restored, &fatal)?;
         Ok((stores, restored))
     });
-    let panicked = || StartError::Io { what: "restoring", source: io::Error::other("a machine panicked") };
-    let (stores, restored) = restored.await.ok_or_else(panicked)??;
+    let (stores, restored) = checked.await.ok_or_else(panicked)??;
     if identity.formed
         && let Some(lost) = restored.iter().find(|restored| restored.log.is_pristine())
     {
@@ -308,12 +309,17 @@ async fn announce_leaderships(shared: Arc<Shared>) {
     }
 }
 
-/// Builds deferred snapshots, one after the other.
+/// Builds the snapshots of logs with many bytes, and purges these logs up to the snapshot before.
 async fn build_deferred_snapshots(shared: Arc<Shared>) {
     loop {
         let due = shared.stores.permits.next_deferred().await;
         if let Some(group) = shared.groups.get(due) {
-            // It fails only for a group that has stopped.
+            // Both fail only for a group that has stopped.
+            let snapshot = group.raft.metrics().borrow_watched().snapshot;
+            if let Some(last) = snapshot {
+                // openraft keeps thousands of entries before a snapshot, whatever their size.
+                let _ = group.raft.trigger().purge_log(last.index).await;
+            }
             let _ = group.raft.trigger().snapshot().await;
         }
     }

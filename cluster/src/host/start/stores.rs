@@ -1,7 +1,9 @@
 //! Opens the stores of a data directory and restores the machines.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, iter, sync::Arc, time::Duration};
 
+use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::identity::{DataDir, format_of, joining_identity, new_identity};
@@ -93,6 +95,46 @@ pub(super) struct Restored {
     pub(super) log: GroupLog,
 }
 
+/// Machines restored at the same time: each needs a processor, and room for its records.
+const RESTORED_AT_ONCE: usize = 4;
+/// A start that takes longer logs its progress.
+const PROGRESS_AFTER: Duration = Duration::from_secs(1);
+
+/// A group's machine, and its records' position or why it can't be restored from them.
+pub(super) struct RestoredRecords {
+    group: GroupId,
+    machine: Box<dyn Machine>,
+    records: io::Result<Applied>,
+}
+
+/// Restores machines from their durable records, some at once. In the order of `machines`.
+/// `None`: one panicked.
+pub(super) async fn restore_records(
+    env: &Env,
+    state: &Arc<dyn StateStore>,
+    machines: Vec<(GroupId, Box<dyn Machine>)>,
+) -> Option<Vec<RestoredRecords>> {
+    let (begun, groups) = (Instant::now(), machines.len());
+    let waiting = Arc::new(Mutex::new(machines.into_iter().enumerate()));
+    let restored = join_all((0..RESTORED_AT_ONCE).map(|_| {
+        let (waiting, state) = (waiting.clone(), state.clone());
+        env.blocking.call(move || {
+            let next = || waiting.lock().next();
+            let restored = iter::from_fn(next).map(|(position, (group, mut machine))| {
+                let records = recovery::restore_records(group, &mut *machine, &*state);
+                if begun.elapsed() >= PROGRESS_AFTER {
+                    tracing::info!(%group, groups, waiting = waiting.lock().len(), "starting: records are read");
+                }
+                (position, RestoredRecords { group, machine, records })
+            });
+            restored.collect::<Vec<_>>()
+        })
+    }));
+    let mut restored: Vec<_> = restored.await.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
+    restored.sort_by_key(|(position, _)| *position);
+    Some(restored.into_iter().map(|(_, restored)| restored).collect())
+}
+
 impl OpenStores {
     /// Opens the stores; blocking. A state store that is damaged as a whole is put into quarantine.
     fn open(env: &Env, data: &DataDir, boot_id: u64) -> Result<Self, StartError> {
@@ -111,26 +153,18 @@ impl OpenStores {
         Ok(Self { log, state: state.map_err(failed("state store"))?, snapshots, found })
     }
 
-    /// Restores the directory's machine, then those of the shards that `shards` returns (it can read the directory
-    /// then); blocking. Damaged records are put into quarantine, and all groups start from their snapshots and logs
-    /// then.
-    pub(super) fn restore(
+    /// Checks the restored groups against logs and snapshots; blocking. Damaged records are put into quarantine, and all
+    /// groups start from their snapshots and logs then.
+    pub(super) fn check(
         &mut self,
         env: &Env,
         data: &DataDir,
         boot_id: u64,
-        directory: Box<dyn Machine>,
-        shards: impl FnOnce(&Self) -> Vec<(GroupId, Box<dyn Machine>)>,
+        mut restored: Vec<RestoredRecords>,
         fatal: &Fatal,
     ) -> Result<Vec<Restored>, StartError> {
-        let restore = |group, mut machine: Box<dyn Machine>, state: &dyn StateStore| {
-            let records = recovery::restore_records(group, &mut *machine, state);
-            (group, machine, records)
-        };
-        let mut restored = vec![restore(GroupId::DIRECTORY, directory, &*self.state)];
-        restored.extend(shards(self).into_iter().map(|(group, machine)| restore(group, machine, &*self.state)));
         let mut damaged = false;
-        for (group, _, records) in &restored {
+        for RestoredRecords { group, records, .. } in &restored {
             if let Err(e) = records
                 && e.kind() == io::ErrorKind::InvalidData
             {
@@ -143,10 +177,10 @@ impl OpenStores {
             data.quarantine(STATE_DIR, boot_id).map_err(failed("quarantine"))?;
             let reopened = env.stores.open_state(&data.part(STATE_DIR), &*env.blocking);
             self.state = reopened.map_err(failed("state store"))?;
-            for (group, machine, records) in &mut restored {
+            for RestoredRecords { group, machine, records } in &mut restored {
                 // A store without a directory of its own was not moved aside.
                 self.state.remove_group(*group).map_err(failed("state store"))?;
-                *records = machine.restore(&mut std::iter::empty()).map_err(damaged_data).map(|()| {
+                *records = machine.restore(&mut iter::empty()).map_err(damaged_data).map(|()| {
                     drop(machine.take_changes());
                     Applied::default()
                 });
@@ -154,7 +188,7 @@ impl OpenStores {
         }
         restored
             .into_iter()
-            .map(|(group, machine, records)| {
+            .map(|RestoredRecords { group, machine, records }| {
                 let applied = records.map_err(failed("state store"))?;
                 let found = self.found.remove(&group).unwrap_or_default();
                 let log = GroupLog::open(self.log.clone(), group, found, fatal.clone()).map_err(failed("log"))?;

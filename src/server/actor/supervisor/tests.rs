@@ -60,7 +60,7 @@ impl Stage {
         let shard = Shard::new(SHARD, 100, Arc::new(Catalog::default()));
         let machine = shard.clone();
         let factory = Arc::new(move |_| Box::new(BookMachine::new(machine.clone(), None)) as Box<dyn Machine>);
-        let config = HostConfig { shards: Some(1), ..HostConfig::new(dir.path()) };
+        let config = HostConfig { shards: Some(1), feature_level: feature::HOLDERS, ..HostConfig::new(dir.path()) };
         let host = Arc::new(Host::start(env, config, factory, Routes::default()).await.expect("starts"));
         let leads = |now: &Leadership| matches!(now, Leadership::Leader { .. });
         host.leadership(SHARD).wait_for(leads).await.expect("leads");
@@ -87,20 +87,25 @@ impl Stage {
         Reply::decode(applied.reply).expect("decodes")
     }
 
-    /// A campaign; `active`: another node has handed out its tokens until now.
+    /// A campaign; `active`: another node has handed out its tokens until now. With a name that begins with "long" its
+    /// allowances last for minutes.
     async fn campaign(&self, name: &str, active: bool) -> u64 {
+        self.campaign_from(name, active, self.clock.now_ms() - HOUR_MS).await
+    }
+
+    async fn campaign_from(&self, name: &str, active: bool, start_ms: u64) -> u64 {
         let now_ms = self.clock.now_ms();
         let spec = Spec {
             name: name.into(),
             owner: "label".into(),
             tracks: vec!["track".into()],
-            start_ms: now_ms - HOUR_MS,
+            start_ms,
             end_ms: now_ms + HOUR_MS,
             budget_micros: 1_000_000 * PRICE_MICROS,
             price_micros: PRICE_MICROS,
             billable: Kind::Stream.into(),
             min_stream_ms: 30_000,
-            hold_ms: 10_000,
+            hold_ms: if name.starts_with("long") { HOUR_MS } else { 10_000 },
             boost_cap: 1.0,
             expected_billable_share: 0.5,
             ..Default::default()
@@ -129,7 +134,11 @@ impl Stage {
     }
 
     fn take(&self, key: u64) -> Result<Taken, TakeRefused> {
-        let (now_ms, monotonic_ms) = (self.clock.now_ms(), self.clock.monotonic_ms());
+        self.take_at(key, self.clock.now_ms())
+    }
+
+    fn take_at(&self, key: u64, now_ms: u64) -> Result<Taken, TakeRefused> {
+        let monotonic_ms = self.clock.monotonic_ms();
         self.cell(key).take(&ScoreQuery {
             now_ms,
             monotonic_ms,
@@ -159,6 +168,21 @@ impl Stage {
         tokio::time::timeout(Duration::from_secs(30), waited).await.expect(what);
     }
 
+    async fn until_parked(&self, actors: i64) {
+        let are_parked = || {
+            self.tick();
+            (self.metrics.actors_alive.get(), self.metrics.actor_tasks.get()) == (actors, 0)
+        };
+        self.until("actors are parked", are_parked).await;
+    }
+
+    /// Its cells give back what they have left, as if the node stopped.
+    async fn give_back(&self) {
+        let shrink = |cell: Arc<Cell>| cell.report(OTHER, (0, 0), None::<fn() -> u64>).1;
+        let shrinks = self.shard.cells().into_iter().flat_map(shrink).collect();
+        self.apply(command::Kind::Tick(andante_campaign::proto::Tick { shrinks, ..Default::default() })).await;
+    }
+
     async fn lead(&self, term: u64) {
         self.leadership.send_replace(LEADER(term));
         self.until("it leads", || self.shard.role() == Role::Leading).await;
@@ -170,7 +194,7 @@ async fn a_new_leader_hands_out_for_active_campaigns_before_their_actors_start()
     let stage = Stage::start().await;
     let active = [stage.campaign("a1", true).await, stage.campaign("a2", true).await];
     let dormant = stage.campaign("d1", false).await;
-    assert_eq!(stage.take(active[0]), Err(TakeRefused::NotServing), "a follower hands out nothing");
+    assert_eq!(stage.take(active[0]), Err(TakeRefused::AtOwner), "a follower has nothing to hand out");
 
     stage.lead(1).await;
     stage.until("cells hand out", || active.iter().all(|key| stage.cell(*key).block().is_some())).await;
@@ -232,11 +256,11 @@ async fn a_supervisor_that_ends_seals_the_cells_it_holds() {
     stage.until("it hands out", || stage.take(key).is_ok()).await;
     stage.supervisor.kill();
     stage.until("it hands out nothing", || stage.take(key).is_err()).await;
-    assert_eq!(stage.cell(key).drain_leftovers().len(), 1, "for its successor to give back");
+    assert_eq!(stage.cell(key).take_shrinks().len(), 1, "for its successor to give back");
 }
 
 #[tokio::test]
-async fn a_deposed_leader_gives_back_at_once_what_it_did_not_hand_out() {
+async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
     let stage = Stage::start().await;
     let (with_actor, without) = (stage.campaign("a1", true).await, stage.campaign("a2", true).await);
     let others = stage.open_micros(with_actor);
@@ -252,12 +276,15 @@ async fn a_deposed_leader_gives_back_at_once_what_it_did_not_hand_out() {
 
     stage.leadership.send_replace(ANOTHER);
     stage.until("actors end", || stage.metrics.actors_alive.get() == 0).await;
-    for key in [with_actor, without] {
-        let left = others + PRICE_MICROS;
-        stage.until("only what was handed out is set aside", || stage.open_micros(key) == left).await;
-        assert_eq!(stage.take(key), Err(TakeRefused::NotServing));
-    }
     assert!(!stage.shard.scores());
+    for key in [with_actor, without] {
+        assert_eq!(stage.take(key).expect("hands out").sequence, 1, "the same allowance");
+    }
+    stage.give_back().await;
+    for key in [with_actor, without] {
+        assert_eq!(stage.open_micros(key), others + 2 * PRICE_MICROS, "only what was handed out is set aside");
+        assert_eq!(stage.take(key), Err(TakeRefused::AtOwner));
+    }
 }
 
 #[tokio::test]
@@ -316,6 +343,7 @@ async fn leading_again_and_again_leaves_nothing_behind_and_repeats_no_token() {
     stage.leadership.send_replace(ANOTHER);
     stage.until("it follows", || stage.shard.role() == Role::Following).await;
     stage.until("actors end", || stage.metrics.actors_alive.get() == 0).await;
+    stage.give_back().await;
     for key in keys {
         let handed_out = taken.iter().filter(|(campaign, ..)| *campaign == key).count() as u64;
         let left = others + handed_out * PRICE_MICROS;
@@ -396,6 +424,92 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
         stage.leadership.send_replace(ANOTHER);
         stage.until("it follows", || stage.shard.role() == Role::Following).await;
     }
-    stage.until("nothing is set aside", || stage.metrics.actors_alive.get() == 0 && stage.open_micros(key) == 0).await;
+    stage.until("actors end", || stage.metrics.actors_alive.get() == 0).await;
+    stage.give_back().await;
+    stage.until("nothing is set aside", || stage.open_micros(key) == 0).await;
     assert!(stage.shard.book().campaign(key).expect("it is there").next_allowance > 1, "some were granted");
+}
+
+#[tokio::test]
+async fn a_campaign_has_tokens_when_its_flight_begins_and_not_before() {
+    let stage = Stage::start().await;
+    let start_ms = stage.clock.now_ms() + 50_000;
+    let soon = stage.campaign_from("soon", false, start_ms).await;
+    let later = stage.campaign_from("later", false, start_ms + HOUR_MS / 2).await;
+    stage.lead(1).await;
+    stage.tick();
+    stage.until("it has an allowance", || stage.cell(soon).block().is_some()).await;
+    assert_eq!(stage.take_at(soon, start_ms - 1), Err(TakeRefused::NotServing));
+    assert_eq!(stage.take_at(soon, start_ms).expect("hands out").sequence, 0);
+    assert!(!stage.cell(later).was_used());
+}
+
+#[tokio::test]
+async fn a_campaign_that_is_asked_for_now_wakes_before_a_crowd_that_waits() {
+    let stage = Stage::start().await;
+    let mut keys = BTreeSet::new();
+    for number in 0..1_000 {
+        keys.insert(stage.campaign(&format!("c{number}"), false).await);
+    }
+    let last = keys.pop_last().expect("there are some");
+    stage.lead(1).await;
+    keys.iter().for_each(|key| stage.cell(*key).touch());
+    stage.tick();
+    stage.until("some wake", || stage.metrics.actors_alive.get() > 0).await;
+    stage.cell(last).touch();
+    stage.tick();
+    stage.until("it has an actor", || stage.cell(last).life() == crate::actor::Life::Live).await;
+    assert!(stage.metrics.actors_alive.get() < 500);
+    stage.until_parked(1_000).await;
+}
+
+#[tokio::test]
+async fn a_parked_actor_stays_the_holder_and_fails_and_retires_as_any_other() {
+    let stage = Stage::start().await;
+    let (good, bad) = (stage.campaign("long1", true).await, stage.campaign("long2", true).await);
+    let others = stage.open_micros(good);
+    stage.lead(1).await;
+    stage.until_parked(2).await;
+    let first = stage.take(good).expect("hands out");
+    stage.cell(good).touch_now();
+    let has_stepped = || {
+        stage.tick();
+        stage.cell(good).traffic().takes() == 0
+    };
+    stage.until("it steps", has_stepped).await;
+    stage.until_parked(2).await;
+    assert_eq!(stage.take(good), Ok(Taken { sequence: first.sequence + 1, ..first }));
+    assert!(stage.shard.stranded.total_micros() > 0);
+
+    stage.supervisor.call(|reply| ShardMessage::Crash(bad, reply), None).await.expect("crashes");
+    stage.until("it is quarantined", || stage.metrics.actors_quarantined.get() == 1).await;
+    assert!(stage.cell(bad).block().is_none());
+    stage.supervisor.call(ShardMessage::Drain, None).await.expect("drains");
+    assert_eq!((stage.open_micros(good), stage.shard.stranded.total_micros()), (others + 2 * PRICE_MICROS, 0));
+}
+
+#[tokio::test]
+async fn a_supervisor_that_ends_seals_the_cells_of_parked_actors() {
+    let stage = Stage::start().await;
+    let key = stage.campaign("long", true).await;
+    stage.lead(1).await;
+    stage.until_parked(1).await;
+    assert!(stage.cell(key).block().is_some());
+    stage.supervisor.kill();
+    stage.until("it is sealed", || stage.cell(key).block().is_none()).await;
+}
+
+#[tokio::test]
+async fn new_guardrails_hold_at_once_with_and_without_an_actor() {
+    let stage = Stage::start().await;
+    let keys = [stage.campaign("a1", true).await, stage.campaign("d1", false).await];
+    stage.lead(1).await;
+    stage.until("one hands out", || stage.cell(keys[0]).block().is_some()).await;
+    for key in keys {
+        let before = stage.shard.book().campaign(key).expect("it is there").spec.clone();
+        let spec = Some(Spec { boost_cap: 0.25, relevance_floor: 0.5, ..(*before).clone() });
+        stage.apply(command::Kind::Update(andante_campaign::proto::Update { spec, ..Default::default() })).await;
+        let weights = stage.cell(key).view().weights;
+        assert_eq!((weights.boost_cap, weights.relevance_floor), (0.25, 0.5));
+    }
 }

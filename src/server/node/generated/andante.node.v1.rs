@@ -55,6 +55,9 @@ pub struct ReadConditionResponse {
     /// Its disk has hardly any space left: campaigns that it leads deliver nothing.
     #[prost(bool, tag = "7")]
     pub disk_full: bool,
+    /// CPU time that its process has used since its start, at this moment; 0: not known.
+    #[prost(uint64, tag = "8")]
+    pub cpu_micros: u64,
 }
 /// Generated client implementations.
 pub mod condition_service_client {

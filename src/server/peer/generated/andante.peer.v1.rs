@@ -235,8 +235,8 @@ pub struct WatchCatalogResponse {
     #[prost(fixed64, repeated, tag = "7")]
     pub removed: ::prost::alloc::vec::Vec<u64>,
 }
-/// A campaign in the catalog.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+/// A campaign in the catalog. Nodes of feature level 2 send only key, name and tracks.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedCampaign {
     /// Its key.
     #[prost(fixed64, tag = "1")]
@@ -247,6 +247,233 @@ pub struct ListedCampaign {
     /// Hashes of its tracks, sorted.
     #[prost(fixed64, repeated, tag = "3")]
     pub tracks: ::prost::alloc::vec::Vec<u64>,
+    /// Its incarnation, from 1.
+    #[prost(uint32, tag = "4")]
+    pub incarnation: u32,
+    /// Hashes of its surfaces; empty: all.
+    #[prost(uint32, repeated, tag = "5")]
+    pub surfaces: ::prost::alloc::vec::Vec<u32>,
+    /// Its markets, two bytes each; empty: all.
+    #[prost(bytes = "vec", tag = "6")]
+    pub markets: ::prost::alloc::vec::Vec<u8>,
+    /// Start of the flight, UTC milliseconds.
+    #[prost(uint64, tag = "7")]
+    pub start_ms: u64,
+    /// End of the flight, exclusive.
+    #[prost(uint64, tag = "8")]
+    pub end_ms: u64,
+    /// Price of a delivery of the next allowance.
+    #[prost(uint64, tag = "9")]
+    pub price_micros: u64,
+    /// Placements per listener within the window; 0: no limit.
+    #[prost(uint32, tag = "10")]
+    pub frequency_cap: u32,
+    /// Length of the window.
+    #[prost(uint64, tag = "11")]
+    pub frequency_window_ms: u64,
+    /// Whether its state is ACTIVE.
+    #[prost(bool, tag = "12")]
+    pub active: bool,
+    /// What the listing node scores with.
+    #[prost(message, optional, tag = "13")]
+    pub weights: ::core::option::Option<Weights>,
+}
+/// What a campaign's candidates are scored with.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Weights {
+    /// The multiplier: required normalised value per normalised price.
+    #[prost(double, tag = "1")]
+    pub mu: f64,
+    /// Worth of one unit of value.
+    #[prost(double, tag = "2")]
+    pub value_scale: f64,
+    /// Normalised price of one micro.
+    #[prost(double, tag = "3")]
+    pub price_scale: f64,
+    /// Highest score.
+    #[prost(double, tag = "4")]
+    pub boost_cap: f64,
+    /// Candidates with a lower relevance are not promoted.
+    #[prost(double, tag = "5")]
+    pub relevance_floor: f64,
+}
+/// Reports of a node's cells to the owners of their campaigns.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExchangeRequest {
+    /// The calling node.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// The number of its start.
+    #[prost(uint64, tag = "2")]
+    pub boot_id: u64,
+    /// The reports.
+    #[prost(message, repeated, tag = "3")]
+    pub cells: ::prost::alloc::vec::Vec<CellReport>,
+    /// Tokens that the calling node handed out, of campaigns with a frequency cap that have their owners on the called node.
+    #[prost(message, repeated, tag = "4")]
+    pub handed_out: ::prost::alloc::vec::Vec<HandedOut>,
+    /// How far the calling node knows such tokens of others: `position` of the called node's latest answer.
+    #[prost(uint64, tag = "5")]
+    pub position: u64,
+}
+/// A token of a campaign with a frequency cap.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HandedOut {
+    /// The campaign's key.
+    #[prost(fixed64, tag = "1")]
+    pub campaign: u64,
+    /// Its incarnation.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// The allowance.
+    #[prost(uint32, tag = "3")]
+    pub number: u32,
+    /// Sequence number within it.
+    #[prost(uint32, tag = "4")]
+    pub sequence: u32,
+    /// Hash of the listener.
+    #[prost(fixed64, tag = "5")]
+    pub listener: u64,
+    /// When it was handed out, UTC milliseconds.
+    #[prost(uint64, tag = "6")]
+    pub at_ms: u64,
+}
+/// What a cell tells the owner of its campaign.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CellReport {
+    /// The campaign's key.
+    #[prost(fixed64, tag = "1")]
+    pub campaign: u64,
+    /// Its incarnation.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// The cell's epoch: with the calling node this is the holder.
+    #[prost(uint64, tag = "3")]
+    pub cell_epoch: u64,
+    /// The allowance that it hands out; 0: none.
+    #[prost(uint32, tag = "4")]
+    pub number: u32,
+    /// Tokens of it that were handed out.
+    #[prost(uint32, tag = "5")]
+    pub issued: u32,
+    /// Epoch of the newest allowance that the cell ever had, ...
+    #[prost(uint64, tag = "6")]
+    pub newest_epoch: u64,
+    /// ... and its number.
+    #[prost(uint32, tag = "7")]
+    pub newest_number: u32,
+    /// What it saw since its last report; unset: nothing.
+    #[prost(message, optional, tag = "8")]
+    pub seen: ::core::option::Option<Seen>,
+    /// Gives back unissued tokens.
+    #[prost(message, repeated, tag = "9")]
+    pub shrinks: ::prost::alloc::vec::Vec<::andante_campaign::proto::Shrink>,
+    /// Its allowance will soon be used up or over, or it has none.
+    #[prost(bool, tag = "10")]
+    pub runs_out: bool,
+}
+/// Traffic of a campaign on one node.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Seen {
+    /// Candidates on target, at or above the relevance floor, in requests for placements.
+    #[prost(uint64, tag = "1")]
+    pub opportunities: u64,
+    /// Sum of their values.
+    #[prost(double, tag = "2")]
+    pub value_sum: f64,
+    /// Sum of their prices.
+    #[prost(double, tag = "3")]
+    pub price_sum_micros: f64,
+    /// Value per micro of some of them.
+    #[prost(float, repeated, tag = "4")]
+    pub ratios: ::prost::alloc::vec::Vec<f32>,
+    /// Tokens taken.
+    #[prost(uint64, tag = "5")]
+    pub takes: u64,
+    /// Their price.
+    #[prost(uint64, tag = "6")]
+    pub taken_micros: u64,
+    /// Lost placements: no slot was left, ...
+    #[prost(uint64, tag = "7")]
+    pub lost_slots: u64,
+    /// ... another campaign got the track, ...
+    #[prost(uint64, tag = "8")]
+    pub lost_tracks: u64,
+    /// ... the reply had its share of promoted tracks, ...
+    #[prost(uint64, tag = "9")]
+    pub lost_shares: u64,
+    /// ... the listener had reached the frequency cap, ...
+    #[prost(uint64, tag = "10")]
+    pub lost_listeners: u64,
+    /// ... there was no token, ...
+    #[prost(uint64, tag = "11")]
+    pub lost_allowances: u64,
+    /// ... or the relevance was below the floor.
+    #[prost(uint64, tag = "12")]
+    pub lost_relevances: u64,
+}
+/// Decisions of the owners.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExchangeResponse {
+    /// The shards that the called node leads.
+    #[prost(message, repeated, tag = "1")]
+    pub leads: ::prost::alloc::vec::Vec<LedShard>,
+    /// One answer for each report, in order.
+    #[prost(message, repeated, tag = "2")]
+    pub cells: ::prost::alloc::vec::Vec<CellAnswer>,
+    /// Campaigns whose owners on the called node failed too often, so that nobody hands them out.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub quarantined: ::prost::alloc::vec::Vec<u64>,
+    /// Tokens that other nodes handed out since `position`.
+    #[prost(message, repeated, tag = "4")]
+    pub handed_out: ::prost::alloc::vec::Vec<HandedOut>,
+    /// Up to where these are.
+    #[prost(uint64, tag = "5")]
+    pub position: u64,
+}
+/// A shard, told by its leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LedShard {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The leader has applied its log up to here. Who has not, may not know that campaigns were paused or have ended.
+    #[prost(uint64, tag = "2")]
+    pub applied_index: u64,
+}
+/// What the owner of a campaign decided.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CellAnswer {
+    /// Its state.
+    #[prost(enumeration = "Owner", tag = "1")]
+    pub owner: i32,
+    /// What to score with.
+    #[prost(message, optional, tag = "2")]
+    pub weights: ::core::option::Option<Weights>,
+    /// Whether the owner has tokens for a holder that lacks them.
+    #[prost(bool, tag = "3")]
+    pub has_tokens: bool,
+    /// Allowances of exactly this holder that are newer than its newest one.
+    #[prost(message, repeated, tag = "4")]
+    pub granted: ::prost::alloc::vec::Vec<GrantedAllowance>,
+}
+/// An allowance that was applied for a holder.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GrantedAllowance {
+    /// Its number.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// Tokens in it.
+    #[prost(uint32, tag = "2")]
+    pub n: u32,
+    /// Price of each.
+    #[prost(uint64, tag = "3")]
+    pub price_micros: u64,
+    /// Hold time of its tokens.
+    #[prost(uint64, tag = "4")]
+    pub hold_ms: u64,
+    /// Tokens are handed out until this moment.
+    #[prost(uint64, tag = "5")]
+    pub issue_until_ms: u64,
 }
 /// Reads a node's clock, catalog lag and cluster incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -371,6 +598,43 @@ pub struct Settled {
     /// The result of an earlier try is unknown: a DUPLICATE may come from that try.
     #[prost(bool, tag = "2")]
     pub retried: bool,
+}
+/// The state of a campaign's owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Owner {
+    /// It is not on the called node, or the campaign is unknown there.
+    Unspecified = 0,
+    /// It lives, or starts at the next tick.
+    Alive = 1,
+    /// It has failed, and a restart is due.
+    Failed = 2,
+    /// It failed too often and is not restarted.
+    Quarantined = 3,
+}
+impl Owner {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OWNER_UNSPECIFIED",
+            Self::Alive => "OWNER_ALIVE",
+            Self::Failed => "OWNER_FAILED",
+            Self::Quarantined => "OWNER_QUARANTINED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OWNER_UNSPECIFIED" => Some(Self::Unspecified),
+            "OWNER_ALIVE" => Some(Self::Alive),
+            "OWNER_FAILED" => Some(Self::Failed),
+            "OWNER_QUARANTINED" => Some(Self::Quarantined),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod router_service_client {
@@ -576,6 +840,31 @@ pub mod router_service_client {
                 .insert(GrpcMethod::new("andante.peer.v1.RouterService", "BackUpShard"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// What the calling node's cells saw and need, for the owners of their campaigns on the called node.
+        pub async fn exchange(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/Exchange",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.peer.v1.RouterService", "Exchange"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The called node's clock, catalog lag and cluster incarnation, for other nodes to compare with.
         pub async fn read_vitals(
             &mut self,
@@ -660,6 +949,14 @@ pub mod router_service_server {
             request: tonic::Request<super::BackUpShardRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::BackUpShardStream>,
+            tonic::Status,
+        >;
+        /// What the calling node's cells saw and need, for the owners of their campaigns on the called node.
+        async fn exchange(
+            &self,
+            request: tonic::Request<super::ExchangeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeResponse>,
             tonic::Status,
         >;
         /// The called node's clock, catalog lag and cluster incarnation, for other nodes to compare with.
@@ -969,6 +1266,51 @@ pub mod router_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.peer.v1.RouterService/Exchange" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExchangeSvc<T: RouterService>(pub Arc<T>);
+                    impl<
+                        T: RouterService,
+                    > tonic::server::UnaryService<super::ExchangeRequest>
+                    for ExchangeSvc<T> {
+                        type Response = super::ExchangeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExchangeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RouterService>::exchange(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExchangeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -77,6 +77,8 @@ fn explain_running(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Co
     let word = match cell.life() {
         Life::Quarantined => "quarantined: its actor failed too often; pause and resume the campaign to restart it",
         Life::Failed => "its actor failed and is being restarted",
+        // It is not silent, however long ago its last step was.
+        Life::Live if cell.has_news() => last_word(&cell.status(), campaign.updated_ms, 0),
         Life::Live => last_word(&cell.status(), campaign.updated_ms, now_ms),
         Life::Dormant if shard.role() == Role::Leading => LostReason::NoTraffic.text(),
         Life::Dormant => "",

@@ -1,0 +1,162 @@
+//! Frequency caps hold across nodes. No node hands a campaign out to a listener more often than the cap allows. In what the
+//! others handed out it counts all that is a few seconds old, while there are no faults and the shard keeps its leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use andante_api::v1;
+use andante_campaign::{book::Effect, proto};
+use andante_cluster::{NodeId, ShardId};
+
+use super::{Applied, ClientEvent, Found, Oracle, TokenId};
+use crate::{
+    plan::Plan,
+    workloads::campaigns::{self, CAP, CAP_WINDOW_MS},
+    world::{World, client::Stage},
+};
+
+/// Clocks and messages may shift a window's ends by this.
+const SLACK_MS: u64 = 5_000;
+/// By then every node has heard of a token: two calls, at most a second apart, and some ticks.
+const KNOWN_AFTER_MS: u64 = 3_000;
+
+/// A process of a node.
+type Process = (NodeId, u64);
+
+/// A placement that a listener got.
+struct Placed {
+    token: TokenId,
+    holder: Process,
+    called_ms: u64,
+    returned_ms: u64,
+}
+
+/// Counts placements per listener.
+pub(super) struct Caps {
+    shards: u32,
+    /// Clocks may step: windows can't be told.
+    clocks_are_wrong: bool,
+    /// Who hands out each allowance.
+    holders: BTreeMap<(u64, u32, u32), Process>,
+    /// By campaign, incarnation and listener.
+    placed: BTreeMap<(u64, u32, String), Vec<Placed>>,
+    /// Tokens that count no longer: they were released, or their allowances have closed.
+    released: BTreeSet<TokenId>,
+    closed: BTreeSet<(u64, u32, u32)>,
+    /// Since when each process has counted the listeners of a shard without a gap.
+    counts_since_ms: BTreeMap<(Process, ShardId), u64>,
+    /// Since when a process has led each shard.
+    led: BTreeMap<ShardId, (Process, u64)>,
+    /// Since when there have been no faults.
+    calm_since_ms: Option<u64>,
+}
+
+impl Caps {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let clocks_are_wrong = plan.schedule.iter().any(|injection| injection.fault.starts_with("clock-"));
+        let (holders, placed, released, closed) = Default::default();
+        let (counts_since_ms, led, calm_since_ms) = Default::default();
+        let shards = plan.shards;
+        Self { shards, clocks_are_wrong, holders, placed, released, closed, counts_since_ms, led, calm_since_ms }
+    }
+
+    fn placed(
+        &mut self,
+        request: &v1::ScoreRequest,
+        placement: &v1::Placement,
+        called_ms: u64,
+        returned_ms: u64,
+    ) -> Found {
+        let Some(token) = TokenId::read(&placement.token) else { return Ok(()) };
+        let Some(holder) = self.holders.get(&(token.campaign, token.incarnation, token.number)).copied() else {
+            return Ok(());
+        };
+        let shard = ShardId(campaigns::shard_of(&placement.campaign, self.shards));
+        let Some(counts_since_ms) = self.counts_since_ms.get(&(holder, shard)).copied() else { return Ok(()) };
+        let led_since_ms = self.led.get(&shard).map_or(u64::MAX, |(_, since_ms)| *since_ms);
+        let shared_since_ms = self.calm_since_ms.unwrap_or(u64::MAX).max(led_since_ms).max(counts_since_ms);
+        let earlier = self.placed.entry((token.campaign, token.incarnation, request.listener_id.clone())).or_default();
+        let counts = |placed: &&Placed| {
+            let is_known = if placed.holder == holder {
+                placed.called_ms > counts_since_ms && placed.returned_ms < called_ms
+            } else {
+                placed.called_ms > shared_since_ms && placed.returned_ms + KNOWN_AFTER_MS < called_ms
+            };
+            is_known
+                && returned_ms < placed.called_ms + CAP_WINDOW_MS - SLACK_MS
+                && !self.released.contains(&placed.token)
+                && !self.closed.contains(&(placed.token.campaign, placed.token.incarnation, placed.token.number))
+        };
+        let count = earlier.iter().filter(counts).count();
+        earlier.push(Placed { token, holder, called_ms, returned_ms });
+        if count >= CAP as usize {
+            return Err(format!(
+                "{} got {} more than {CAP} times within {CAP_WINDOW_MS} ms: again at {called_ms} ms, with {token:?}",
+                request.listener_id, placement.campaign
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Oracle for Caps {
+    fn name(&self) -> &'static str {
+        "caps"
+    }
+
+    fn applied(&mut self, applied: &Applied<'_>) -> Found {
+        if let Some(proto::command::Kind::Settle(settle)) = &applied.command.kind {
+            let released = settle.outcomes.iter().filter(|outcome| outcome.kind() == proto::Kind::NotUsed);
+            self.released.extend(released.map(TokenId::from));
+        }
+        for effect in &applied.book.last_effects().events {
+            match effect {
+                Effect::Granted { key, incarnation, number } => {
+                    let campaign = applied.book.campaign(*key);
+                    if let Some(allowance) = campaign.and_then(|campaign| campaign.open.get(number)) {
+                        let holder = (allowance.holder.node_id, allowance.holder.boot_id);
+                        self.holders.insert((*key, *incarnation, *number), holder);
+                    }
+                }
+                Effect::Closed { key, incarnation, number, .. } => {
+                    self.closed.insert((*key, *incarnation, *number));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
+        let ClientEvent::Scored { request, reply, called_ms, returned_ms, .. } = event else { return Ok(()) };
+        if self.clocks_are_wrong {
+            return Ok(());
+        }
+        let mut capped = reply.placements.iter().filter(|placement| campaigns::is_capped(&placement.campaign));
+        capped.try_for_each(|placement| self.placed(request, placement, *called_ms, *returned_ms))
+    }
+
+    fn majority_lost(&mut self) -> bool {
+        false
+    }
+
+    fn tick(&mut self, world: &World) -> Found {
+        let now_ms = world.now_ms();
+        if world.stage.now() == Stage::Recovered {
+            self.calm_since_ms.get_or_insert(now_ms);
+        }
+        for (_, node) in world.running() {
+            let process = (node.info().node_id, node.info().boot_id);
+            for shard in node.shards() {
+                if shard.scores() || shard.side.knows_listeners() {
+                    self.counts_since_ms.entry((process, shard.id)).or_insert(now_ms);
+                } else {
+                    self.counts_since_ms.remove(&(process, shard.id));
+                }
+                if shard.scores() && self.led.get(&shard.id).is_none_or(|(leader, _)| *leader != process) {
+                    self.led.insert(shard.id, (process, now_ms));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! Invariant 6 on every node: a campaign that is paused, ended or deleted gets no placements. A node that can't hear of it
+//! hands out for a while, and then stops by itself.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use andante_campaign::{book::Effect, proto::State};
+use andante_cluster::{NodeId, ShardId};
+use andante_server::actor::side::OWNER_SILENCE_MS;
+
+use super::{Applied, ClientEvent, Found, Oracle, TokenId};
+use crate::{markers::Markers, plan::Plan, world::World};
+
+/// A leader that is cut off from the others still counts as one for this long.
+const LEASE_MS: u64 = 3_000;
+
+/// Checks that nodes stop handing out for owners that have stopped their campaigns.
+pub(super) struct Holders {
+    markers: Arc<Markers>,
+    tolerance_ms: u64,
+    /// The node that holds each allowance, by campaign, incarnation and number.
+    nodes: BTreeMap<(u64, u32, u32), (ShardId, NodeId)>,
+    /// Since when campaigns hand out nothing, by key and incarnation.
+    stopped: BTreeMap<(u64, u32), u64>,
+    /// When nodes were last seen with the owners of a shard's campaigns.
+    owned: BTreeMap<(ShardId, NodeId), u64>,
+}
+
+impl Holders {
+    pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
+        let tolerance_ms = OWNER_SILENCE_MS + LEASE_MS + 2 * plan.settings.tick_ms;
+        let (nodes, stopped, owned) = Default::default();
+        Self { markers, tolerance_ms, nodes, stopped, owned }
+    }
+
+    fn handed_out(&self, token: TokenId, called_ms: u64) -> Found {
+        let Some(at) = self.nodes.get(&(token.campaign, token.incarnation, token.number)) else { return Ok(()) };
+        if self.owned.get(at).is_none_or(|seen_ms| *seen_ms < called_ms) {
+            self.markers.hit("handed-out-beside-the-owner");
+        }
+        match self.stopped.get(&(token.campaign, token.incarnation)) {
+            Some(since_ms) if since_ms + self.tolerance_ms < called_ms => Err(format!(
+                "{token:?} was handed out to a request of {called_ms} ms by node {}, but its campaign was stopped at \
+                 {since_ms} ms",
+                at.1
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Oracle for Holders {
+    fn name(&self) -> &'static str {
+        "holders"
+    }
+
+    fn applied(&mut self, applied: &Applied<'_>) -> Found {
+        if !applied.is_first {
+            return Ok(());
+        }
+        for effect in &applied.book.last_effects().events {
+            match effect {
+                Effect::Granted { key, incarnation, number } => {
+                    let campaign = applied.book.campaign(*key);
+                    if let Some(allowance) = campaign.and_then(|campaign| campaign.open.get(number)) {
+                        let at = (applied.shard, allowance.holder.node_id);
+                        self.nodes.insert((*key, *incarnation, *number), at);
+                    }
+                }
+                Effect::Changed { key, incarnation } => {
+                    let state = applied.book.campaign(*key).map(|campaign| campaign.state);
+                    if state == Some(State::Active) {
+                        self.stopped.remove(&(*key, *incarnation));
+                    } else {
+                        self.stopped.entry((*key, *incarnation)).or_insert(applied.at_ms);
+                    }
+                }
+                Effect::Removed { key, incarnation, .. } => {
+                    self.stopped.entry((*key, *incarnation)).or_insert(applied.at_ms);
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
+        let ClientEvent::Scored { reply, called_ms, .. } = event else { return Ok(()) };
+        let tokens = reply.placements.iter().filter_map(|placement| TokenId::read(&placement.token));
+        tokens.into_iter().try_for_each(|token| self.handed_out(token, *called_ms))
+    }
+
+    fn majority_lost(&mut self) -> bool {
+        false
+    }
+
+    fn tick(&mut self, world: &World) -> Found {
+        let now_ms = world.now_ms();
+        for (_, node) in world.running() {
+            let node_id = node.info().node_id;
+            for shard in node.shards().filter(|shard| shard.scores()) {
+                self.owned.insert((shard.id, node_id), now_ms);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,210 @@
+//! How the book keeps a campaign in memory: whole while it has allowances or listeners, and at rest packed as its records,
+//! which take a third of the room. No reply, record or digest depends on the form.
+
+use std::{
+    collections::BTreeMap,
+    mem,
+    sync::{Arc, OnceLock, PoisonError},
+};
+
+use prost::Message;
+
+use super::{
+    super::proto::{self, Control, Spec, State},
+    Book, CampaignState,
+    records::{DirtyCampaign, Part, campaign_state},
+};
+
+const OWN_BYTES: &str = "the book reads what it has packed";
+
+/// A campaign as of one moment. A copy costs one reference.
+#[derive(Debug, Clone)]
+pub struct StoredCampaign(Form);
+
+#[derive(Debug, Clone)]
+enum Form {
+    Whole(Arc<CampaignState>),
+    Packed(Packed),
+}
+
+impl StoredCampaign {
+    /// Hash of its name.
+    pub fn key(&self) -> u64 {
+        match &self.0 {
+            Form::Whole(state) => state.key,
+            Form::Packed(packed) => packed.key(),
+        }
+    }
+
+    /// All of it. A packed one is decoded for each call.
+    pub fn state(&self) -> Arc<CampaignState> {
+        match &self.0 {
+            Form::Whole(state) => state.clone(),
+            Form::Packed(packed) => packed.unpack(),
+        }
+    }
+
+    /// Number of its open allowances.
+    pub fn open_allowances(&self) -> usize {
+        self.whole().map_or(0, |state| state.open.len())
+    }
+
+    /// Whether its state, owner and labels pass a filter. Decodes nothing else.
+    pub fn passes(&self, filter: impl FnOnce(State, &str, &BTreeMap<String, String>) -> bool) -> bool {
+        match &self.0 {
+            Form::Whole(state) => filter(state.state, &state.spec.owner, &state.spec.labels),
+            Form::Packed(packed) => {
+                let spec: SpecHead = packed.decode(Part::Settings).expect(OWN_BYTES);
+                let campaign: CampaignHead = packed.decode(Part::Ledger).expect(OWN_BYTES);
+                filter(campaign.state(), &spec.owner, &spec.labels)
+            }
+        }
+    }
+
+    /// `None`: it is packed, and so has neither allowances nor listeners.
+    pub(super) fn whole(&self) -> Option<&Arc<CampaignState>> {
+        match &self.0 {
+            Form::Whole(state) => Some(state),
+            Form::Packed(_) => None,
+        }
+    }
+
+    /// The value of one of its records; `None` if it has no such record.
+    pub(super) fn value(&self, part: Part) -> Option<Vec<u8>> {
+        match &self.0 {
+            Form::Whole(state) => encode(state, part),
+            Form::Packed(packed) => packed.value(part).map(<[u8]>::to_vec),
+        }
+    }
+}
+
+/// The fields of [`Spec`] that lists are filtered by.
+#[derive(Message)]
+struct SpecHead {
+    #[prost(string, tag = "2")]
+    owner: String,
+    #[prost(btree_map = "string, string", tag = "3")]
+    labels: BTreeMap<String, String>,
+}
+
+/// The same of [`proto::Campaign`].
+#[derive(Message)]
+struct CampaignHead {
+    #[prost(enumeration = "State", tag = "5")]
+    state: i32,
+}
+
+fn encode(state: &CampaignState, part: Part) -> Option<Vec<u8>> {
+    match part {
+        Part::Settings => Some(state.spec.encode_to_vec()),
+        Part::Ledger => Some(state.to_record().encode_to_vec()),
+        Part::Control => state.control.as_deref().map(Control::encode_to_vec),
+    }
+}
+
+/// A campaign's key, then the values of its records in the order of [`Part::ALL`], each after its length.
+#[derive(Debug, Clone)]
+struct Packed(Arc<[u8]>);
+
+impl Packed {
+    /// `bytes`: room to work in.
+    fn new(state: &CampaignState, bytes: &mut Vec<u8>) -> Self {
+        bytes.clear();
+        bytes.extend(state.key.to_le_bytes());
+        for value in Part::ALL.into_iter().filter_map(|part| encode(state, part)) {
+            prost::encode_length_delimiter(value.len(), bytes).expect("a vector grows");
+            bytes.extend(value);
+        }
+        Self(bytes.as_slice().into())
+    }
+
+    fn key(&self) -> u64 {
+        u64::from_le_bytes(*self.0.first_chunk().expect(OWN_BYTES))
+    }
+
+    fn value(&self, part: Part) -> Option<&[u8]> {
+        let mut rest = &self.0[size_of::<u64>()..];
+        let mut values = std::iter::from_fn(move || {
+            let length = (!rest.is_empty()).then(|| prost::decode_length_delimiter(&mut rest).expect(OWN_BYTES))?;
+            rest.split_off(..length)
+        });
+        values.nth(part as usize - Part::Settings as usize)
+    }
+
+    fn decode<M: Message + Default>(&self, part: Part) -> Option<M> {
+        self.value(part).map(|value| M::decode(value).expect(OWN_BYTES))
+    }
+
+    fn unpack(&self) -> Arc<CampaignState> {
+        let spec: Spec = self.decode(Part::Settings).expect(OWN_BYTES);
+        let record: proto::Campaign = self.decode(Part::Ledger).expect(OWN_BYTES);
+        let state = campaign_state(self.key(), spec, record).expect(OWN_BYTES);
+        Arc::new(CampaignState { control: self.decode(Part::Control).map(Arc::new), ..state })
+    }
+}
+
+/// A campaign's place in the book, with what is not part of its state. It has at least one form; two are equal.
+#[derive(Debug)]
+pub(super) struct Slot {
+    whole: OnceLock<Arc<CampaignState>>,
+    packed: Option<Packed>,
+    /// Position of its outcomes in the effects of the latest command that had some.
+    pub(super) delta: u32,
+    /// Records to write.
+    pub(super) dirty: Option<Box<DirtyCampaign>>,
+}
+
+impl Slot {
+    pub(super) fn new(state: Arc<CampaignState>) -> Self {
+        Self { whole: state.into(), packed: None, delta: 0, dirty: None }
+    }
+
+    pub(super) fn stored(&self) -> StoredCampaign {
+        StoredCampaign(match self.whole.get() {
+            Some(state) => Form::Whole(state.clone()),
+            None => Form::Packed(self.packed.clone().expect("a campaign has a form")),
+        })
+    }
+}
+
+impl Book {
+    /// Packs the campaigns at rest that were read or changed since the last call. It only saves memory.
+    pub fn pack(&mut self) {
+        let mut bytes = Vec::new();
+        for at in mem::take(self.to_pack.get_mut().unwrap_or_else(PoisonError::into_inner)) {
+            if let Some(slot) = &mut self.slots[at as usize]
+                && let Some(state) = slot.whole.get().filter(|state| state.is_at_rest())
+            {
+                slot.packed.get_or_insert_with(|| Packed::new(state, &mut bytes));
+                slot.whole.take();
+            }
+        }
+    }
+
+    /// The campaigns that are not packed, in no particular order. All with allowances or listeners are among them.
+    pub fn unpacked(&self) -> impl Iterator<Item = &CampaignState> {
+        self.slots.iter().flatten().filter_map(|slot| slot.whole.get()).map(|state| &**state)
+    }
+
+    /// The campaign at this position may be at rest by the next [`Book::pack`].
+    pub(super) fn may_rest(&self, at: u32) {
+        self.to_pack.lock().unwrap_or_else(PoisonError::into_inner).insert(at);
+    }
+
+    /// The campaign at this position.
+    pub(super) fn state(&self, at: u32) -> &Arc<CampaignState> {
+        let slot = self.slot(at);
+        slot.whole.get_or_init(|| {
+            self.may_rest(at);
+            slot.packed.as_ref().expect("a campaign has a form").unpack()
+        })
+    }
+
+    /// The same, to change. Copies it if a snapshot still holds it.
+    pub(super) fn state_mut(&mut self, at: u32) -> &mut CampaignState {
+        self.state(at);
+        let slot = self.slot_mut(at);
+        slot.packed = None;
+        Arc::make_mut(slot.whole.get_mut().expect("it was just unpacked"))
+    }
+}

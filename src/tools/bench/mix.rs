@@ -1,0 +1,115 @@
+//! The campaigns and requests of a benchmark, from a seed.
+
+use andante_api::v1::{BillableKind, CampaignSpec, Candidate, ScoreRequest};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+/// Tracks of a campaign.
+const TRACKS: usize = 5;
+/// Tracks without a campaign.
+const OTHER_TRACKS: u32 = 1_000_000;
+/// Listeners.
+const LISTENERS: u32 = 1_000_000;
+const MARKETS: [&str; 5] = ["US", "GB", "DE", "BR", "SE"];
+const SURFACES: [&str; 3] = ["radio", "autoplay", "mix"];
+/// Price of a delivery. The budgets pay for more than any cluster delivers: nothing but the load limits it.
+const PRICE_MICROS: u64 = 2_000;
+const BUDGET_MICROS: u64 = 1 << 50;
+/// Long enough for a track. Campaigns that are deleted stay for as long as a token of theirs may come back.
+const HOLD_MS: u64 = 300_000;
+/// An odd number, so that each request has a random sequence of its own.
+const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// Campaigns and requests.
+#[derive(Debug, Clone)]
+pub struct Mix {
+    /// Campaigns, with five tracks each.
+    pub campaigns: usize,
+    /// Candidates of a request.
+    pub candidates: usize,
+    /// How many of them have a campaign; at most `candidates` and `campaigns`.
+    pub promoted: usize,
+    /// Placements that a request asks for; 0: scores only.
+    pub slots: u32,
+    /// Share of the placements whose outcome is reported, as a billable one.
+    pub reported: f64,
+    /// Begins the names of campaigns and tracks.
+    pub name: String,
+    /// Another seed makes other requests.
+    pub seed: u64,
+}
+
+impl Mix {
+    /// The settings of all campaigns, for flights that end at this time, UTC milliseconds.
+    pub fn specs(&self, end_ms: u64) -> Vec<CampaignSpec> {
+        let spec = |i: usize| CampaignSpec {
+            name: self.campaign(i),
+            owner: "andante-bench".into(),
+            track_ids: (0..TRACKS).map(|track| self.track(i, track)).collect(),
+            end_ms,
+            budget_micros: BUDGET_MICROS,
+            price_micros: PRICE_MICROS,
+            billable: BillableKind::Stream.into(),
+            hold_ms: HOLD_MS,
+            expected_billable_share: self.reported.clamp(0.01, 1.0),
+            ..CampaignSpec::default()
+        };
+        (0..self.campaigns).map(spec).collect()
+    }
+
+    pub(super) fn campaign(&self, i: usize) -> String {
+        format!("{}-{i:06}", self.name)
+    }
+
+    fn track(&self, campaign: usize, track: usize) -> String {
+        format!("{}-{campaign:06}-{track}", self.name)
+    }
+
+    /// A request: the same number makes the same one.
+    pub fn request(&self, number: u64) -> ScoreRequest {
+        let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(SPREAD));
+        let mut promoted: Vec<usize> = Vec::with_capacity(self.promoted);
+        while promoted.len() < self.promoted {
+            // Popular tracks come more often.
+            let campaign = (rng.random::<f64>().powi(2) * self.campaigns as f64) as usize;
+            if !promoted.contains(&campaign) {
+                promoted.push(campaign);
+            }
+        }
+        let mut tracks: Vec<String> =
+            promoted.into_iter().map(|campaign| self.track(campaign, rng.random_range(0..TRACKS))).collect();
+        let others = tracks.len()..self.candidates;
+        tracks.extend(others.map(|_| format!("other-{:07}", rng.random_range(0..OTHER_TRACKS))));
+        let mut candidate = |track_id| Candidate { track_id, relevance: 0.5 + rng.random::<f64>() };
+        let candidates = tracks.into_iter().map(&mut candidate).collect();
+        ScoreRequest {
+            listener_id: format!("listener-{}", rng.random_range(0..LISTENERS)),
+            surface: SURFACES[rng.random_range(0..SURFACES.len())].into(),
+            market: MARKETS[rng.random_range(0..MARKETS.len())].into(),
+            candidates,
+            slots: self.slots,
+            ..ScoreRequest::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_request_has_as_many_promoted_tracks_as_asked_for_and_comes_again_with_its_number() {
+        let mix =
+            Mix { campaigns: 20, candidates: 50, promoted: 20, slots: 5, reported: 0.5, name: "b".into(), seed: 7 };
+        let tracks: BTreeSet<String> = mix.specs(1).into_iter().flat_map(|spec| spec.track_ids).collect();
+        assert_eq!(tracks.len(), 100);
+        for number in 0..100 {
+            let request = mix.request(number);
+            assert_eq!(request, mix.request(number));
+            let promoted = request.candidates.iter().filter(|candidate| tracks.contains(&candidate.track_id));
+            assert_eq!((request.candidates.len(), promoted.count()), (50, 20));
+        }
+        assert_ne!(mix.request(1), mix.request(2));
+    }
+}

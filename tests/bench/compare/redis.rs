@@ -1,0 +1,117 @@
+//! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them, and
+//! takes a token from each winner. Redis is one process and writes nothing to its disk.
+
+use std::{
+    net::Ipv4Addr,
+    process::{Command, Stdio},
+    sync::Arc,
+    time::Duration,
+};
+
+use andante_api::v1::ScoreRequest;
+use anyhow::ensure;
+use redis::{Client, Script, Value, aio::MultiplexedConnection};
+use tokio::runtime::Runtime;
+
+use super::{
+    Args,
+    cluster::{Cluster, Setup, until},
+    figures::{Figure, Row},
+    process::Process,
+    scores::{Scored, load, mix, requests},
+};
+
+const CONNECTIONS: usize = 4;
+const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 3, 1), 6379);
+const SLOTS: u32 = 5;
+
+/// A process of Redis with the campaigns.
+struct Redis {
+    connections: Vec<MultiplexedConnection>,
+    script: Arc<Script>,
+    process: Process,
+}
+
+impl Redis {
+    fn start(runtime: &Runtime) -> anyhow::Result<Self> {
+        let (ip, port) = ADDRESS;
+        let mut command = Command::new("redis-server");
+        command.args(["--bind", &ip.to_string(), "--port", &port.to_string(), "--save", "", "--appendonly", "no"]);
+        let process = Process::start(command.stdout(Stdio::null()))?;
+        let mut redis =
+            Self { connections: Vec::new(), script: Arc::new(Script::new(include_str!("score.lua"))), process };
+        until("Redis to listen", || std::net::TcpStream::connect(ADDRESS).ok());
+        runtime.block_on(redis.fill())?;
+        Ok(redis)
+    }
+
+    async fn fill(&mut self) -> anyhow::Result<()> {
+        let (ip, port) = ADDRESS;
+        let client = Client::open(format!("redis://{ip}:{port}"))?;
+        for _ in 0..CONNECTIONS {
+            self.connections.push(client.get_multiplexed_async_connection().await?);
+        }
+        let mut pipe = redis::pipe();
+        for spec in mix(SLOTS).specs(0) {
+            for track in &spec.track_ids {
+                pipe.cmd("HSET").arg("tracks").arg(track).arg(&spec.name).ignore();
+            }
+            let campaign = [("mu", "0.5"), ("value", "1.5"), ("price", "0.002"), ("tokens", "1000000000")];
+            pipe.cmd("HSET").arg(&spec.name).arg(&campaign).ignore();
+        }
+        pipe.query_async::<()>(&mut self.connections[0]).await?;
+        let reply = score(&self.script, self.connections[0].clone(), &requests(SLOTS)[0]).await?;
+        let Value::Array(parts) = &reply else { anyhow::bail!("{reply:?}") };
+        ensure!(matches!(&parts[1], Value::Array(placed) if placed.len() == SLOTS as usize), "{reply:?}");
+        Ok(())
+    }
+
+    async fn measure(
+        &self,
+        requests: &Arc<[ScoreRequest]>,
+        clients: usize,
+        length: Duration,
+    ) -> anyhow::Result<Figure> {
+        let call = |i: usize| {
+            let connection = self.connections[i % CONNECTIONS].clone();
+            let (script, requests) = (self.script.clone(), requests.clone());
+            move |number: usize| {
+                let (script, connection, requests) = (script.clone(), connection.clone(), requests.clone());
+                async move { score(&script, connection, &requests[number % requests.len()]).await.map(drop) }
+            }
+        };
+        load(clients, length, &[self.process.id()], call).await
+    }
+}
+
+async fn score(
+    script: &Script,
+    mut connection: MultiplexedConnection,
+    request: &ScoreRequest,
+) -> anyhow::Result<Value> {
+    let mut call = script.prepare_invoke();
+    call.arg(request.slots);
+    for candidate in &request.candidates {
+        call.arg(&candidate.track_id).arg(candidate.relevance);
+    }
+    Ok(call.invoke_async(&mut connection).await?)
+}
+
+pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
+    let (requests, length) = (requests(SLOTS), Duration::from_secs(args.seconds.into()));
+    let mut rows = Vec::new();
+    for nodes in [1, 3] {
+        let cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), nodes, 16));
+        cluster.until_healthy();
+        let cluster_scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
+        let redis = Redis::start(runtime)?;
+        let mut row = Row::new(format!("{nodes} of ours beside one Redis, {SLOTS} placements"));
+        for _ in 0..args.rounds {
+            let ours = runtime.block_on(cluster_scored.measure(&requests, args.clients, length))?;
+            let theirs = runtime.block_on(redis.measure(&requests, args.clients, length))?;
+            row.add(ours, theirs);
+        }
+        rows.push(row);
+    }
+    Ok(rows)
+}

@@ -1,0 +1,138 @@
+//! Outcomes reported to a cluster of ours.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use andante_api::v1::{
+    CampaignSpec, Candidate, ImportCampaignsRequest, OutcomeEvent, OutcomeKind, OutcomeResult, OutcomeStatus,
+    ReportRequest, ScoreRequest, campaign_service_client::CampaignServiceClient,
+    outcome_service_client::OutcomeServiceClient, score_service_client::ScoreServiceClient,
+};
+use andante_cluster::env::{Clock as _, SystemClock};
+use anyhow::{Context as _, ensure};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tonic::{Request, transport::Channel};
+
+use super::{
+    cluster::Cluster,
+    figures::Figure,
+    scores::{DEADLINE, connect, load},
+};
+
+/// Campaigns; each gives a token per score request.
+const CAMPAIGNS: usize = 480;
+const HOUR_MS: u64 = 3_600_000;
+
+/// A cluster with campaigns whose pacing never binds.
+pub(crate) struct Settled {
+    channels: Vec<Channel>,
+    pids: Vec<u32>,
+}
+
+impl Settled {
+    pub(crate) async fn new(cluster: &Cluster) -> anyhow::Result<Self> {
+        let channels = connect(&cluster.addresses())?;
+        let now_ms = SystemClock::default().now_ms();
+        let spec = move |i: usize| CampaignSpec {
+            name: format!("compare-{i}"),
+            owner: "compare".into(),
+            track_ids: vec![track(i)],
+            start_ms: now_ms - HOUR_MS,
+            end_ms: now_ms + 24 * HOUR_MS,
+            budget_micros: (1 << 53) - 1,
+            price_micros: 1,
+            hold_ms: 600_000,
+            ..CampaignSpec::default()
+        };
+        let campaigns =
+            (0..CAMPAIGNS).map(move |i| ImportCampaignsRequest { spec: Some(spec(i)), ..Default::default() });
+        let mut client = CampaignServiceClient::new(channels[0].clone());
+        let imported = client.import_campaigns(tokio_stream::iter(campaigns)).await?.into_inner();
+        ensure!(imported.failed == 0, "{:?}", imported.failures.first());
+        Ok(Self { channels, pids: cluster.members.iter().filter_map(|member| member.pid()).collect() })
+    }
+
+    /// Settles per second, with so many in each call; every one must be billed.
+    pub(crate) async fn measure(
+        &self,
+        batch: usize,
+        tokens: usize,
+        clients: usize,
+        length: Duration,
+    ) -> anyhow::Result<Figure> {
+        let tokens = Arc::new(Mutex::new(self.fetch(tokens).await?));
+        let call = |i: usize| {
+            let client = OutcomeServiceClient::new(self.channels[i % self.channels.len()].clone());
+            let tokens = tokens.clone();
+            move |_| {
+                let (mut client, tokens) = (client.clone(), tokens.clone());
+                async move {
+                    let own = {
+                        let mut tokens = tokens.lock();
+                        let left =
+                            tokens.len().checked_sub(batch).context("all tokens are used: measure for less long")?;
+                        tokens.split_off(left)
+                    };
+                    let kind = OutcomeKind::Stream.into();
+                    let events = own.into_iter().map(|token| OutcomeEvent { token, kind, stream_ms: 60_000 });
+                    let mut request = Request::new(ReportRequest { events: events.collect() });
+                    request.set_timeout(DEADLINE);
+                    let results = client.report(request).await?.into_inner().results;
+                    // A duplicate was billed by the first try of a call that the node had to repeat.
+                    let is_billed = |result: &OutcomeResult| match result.status() {
+                        OutcomeStatus::Billed => true,
+                        OutcomeStatus::Duplicate => result.retried,
+                        _ => false,
+                    };
+                    let bad = results.iter().find(|result| !is_billed(result));
+                    ensure!(bad.is_none(), "not billed: {bad:?}");
+                    Ok(())
+                }
+            }
+        };
+        Ok(load(clients, length, &self.pids, call).await?.times(batch))
+    }
+
+    /// Tokens of placements, by many requests at once.
+    async fn fetch(&self, count: usize) -> anyhow::Result<Vec<Vec<u8>>> {
+        let fetched = Arc::new(AtomicUsize::new(0));
+        let mut tasks = JoinSet::new();
+        for (i, channel) in self.channels.iter().enumerate() {
+            let (mut client, fetched) = (ScoreServiceClient::new(channel.clone()), fetched.clone());
+            tasks.spawn(async move {
+                let mut tokens = Vec::new();
+                while fetched.load(Ordering::Relaxed) < count {
+                    let candidate = |i| Candidate { track_id: track(i), relevance: 1.0 };
+                    let mut request = Request::new(ScoreRequest {
+                        listener_id: format!("listener-{i}-{}", tokens.len()),
+                        surface: "radio".into(),
+                        market: "DE".into(),
+                        candidates: (0..CAMPAIGNS).map(candidate).collect(),
+                        slots: CAMPAIGNS as u32,
+                        ..ScoreRequest::default()
+                    });
+                    request.set_timeout(DEADLINE);
+                    let placements = client.score(request).await?.into_inner().placements;
+                    fetched.fetch_add(placements.len(), Ordering::Relaxed);
+                    tokens.extend(placements.into_iter().map(|placement| placement.token));
+                }
+                anyhow::Ok(tokens)
+            });
+        }
+        let mut tokens = Vec::new();
+        while let Some(fetched) = tokio::time::timeout(10 * DEADLINE, tasks.join_next()).await.context("no tokens")? {
+            tokens.extend(fetched??);
+        }
+        Ok(tokens)
+    }
+}
+
+fn track(i: usize) -> String {
+    format!("track-{i}")
+}

@@ -1,0 +1,60 @@
+//! Scores with placements that ask for all campaigns, popular ones more often.
+
+use std::{sync::Arc, time::Duration};
+
+use andante_api::v1::score_service_client::ScoreServiceClient;
+use andante_client::ClientConfig;
+use andante_tools::bench::{Load, Mix, Options};
+
+use super::{Args, Column, memory_bytes, one_node, pids, scores};
+
+/// Requests under way while throughput is measured.
+const CLIENTS: usize = 64;
+
+/// The load of `andante bench`, without a warm-up.
+pub(crate) fn options(addresses: &[String], campaigns: usize, rate: u32, length: Duration) -> Options {
+    Options {
+        client: ClientConfig::new(addresses.iter().cloned()),
+        connections: 4,
+        mix: Mix { campaigns, ..scores::mix(5) },
+        rate_per_s: rate.into(),
+        p99_max: None,
+        length,
+        warm_up: Duration::ZERO,
+    }
+}
+
+pub(crate) fn ms(micros: u64) -> String {
+    format!("{:.1} ms", micros as f64 / 1e3)
+}
+
+pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> {
+    let cluster = one_node();
+    let empty_bytes = memory_bytes(&cluster, "VmRSS")?;
+    let options = options(&cluster.addresses(), size, args.rate, Duration::from_secs(args.seconds));
+    let load = Load::prepare(&options, &|_| {}).await?;
+    let (channels, mix, pids) = (scores::connect(&cluster.addresses())?, Arc::new(options.mix), pids(&cluster));
+    let client = |i: usize| {
+        let (client, mix) = (ScoreServiceClient::new(channels[i % channels.len()].clone()), mix.clone());
+        move |number: usize| {
+            let (mut client, request) = (client.clone(), scores::deadlined(mix.request(number as u64)));
+            async move { client.score(request).await.map(drop).map_err(anyhow::Error::from) }
+        }
+    };
+    let waking = scores::load(CLIENTS, options.length, &pids, client).await?;
+    let awake = scores::load(CLIENTS, options.length, &pids, client).await?;
+    let trial = load.measure(options.rate_per_s, &|_| {}).await?;
+    let live = cluster.members[0].metric("andante_running_actors").unwrap_or(f64::NAN);
+    let bytes = memory_bytes(&cluster, "VmRSS")?.saturating_sub(empty_bytes);
+    Ok(vec![
+        ("scores while they wake", format!("{:.0}/s", waking.per_s)),
+        ("scores after that", format!("{:.0}/s", awake.per_s)),
+        ("CPU time of each", format!("{:.0} us", awake.cpu_micros)),
+        ("score p50", ms(trial.latency.p50_micros)),
+        ("score p99", ms(trial.latency.p99_micros)),
+        ("failed", (trial.failed + trial.shed).to_string()),
+        ("placements of each", format!("{:.2}", trial.placements as f64 / trial.answered as f64)),
+        ("live", format!("{live}")),
+        ("memory live, each", format!("{:.0} B", bytes as f64 / live)),
+    ])
+}

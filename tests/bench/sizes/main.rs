@@ -1,0 +1,111 @@
+//! What campaigns cost a node that has few or very many of them: real nodes, with their clients on the same machine.
+//!
+//! `cargo bench --profile dist --bench sizes -- 2000 200000`; without sizes 2,000 to 1,000,000, which takes a quarter of an
+//! hour and 10 GB of memory.
+#![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
+
+mod away;
+#[path = "../../support/cluster.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with the tests, which use more of it")]
+mod cluster;
+#[path = "../compare/figures.rs"]
+#[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
+mod figures;
+mod live;
+mod rest;
+#[path = "../compare/scores.rs"]
+#[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
+mod scores;
+
+use andante_cluster::env::{Clock as _, SystemClock};
+use clap::{Parser as _, ValueEnum};
+use comfy_table::{Table, presets::ASCII_MARKDOWN};
+
+use cluster::{Cluster, Setup};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_andante");
+const FLIGHT_MS: u64 = 30 * 24 * 3_600_000;
+
+/// The figures of one size, with their names.
+type Column = Vec<(&'static str, String)>;
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Part {
+    /// Import, export, list, backup, restore, start, and a node that nobody asks.
+    Rest,
+    /// Scores that ask for all campaigns.
+    Live,
+    /// One of three nodes has missed a shard of campaigns of 33 KB each: 30,000 make 1 GB, and need 20 GB of memory.
+    Away,
+}
+
+/// Measures nodes with so many campaigns.
+#[derive(Debug, clap::Parser)]
+struct Args {
+    /// Numbers of campaigns.
+    #[arg(default_values_t = [2_000, 20_000, 200_000, 1_000_000])]
+    sizes: Vec<usize>,
+    /// What to measure.
+    #[arg(long, value_delimiter = ',', default_value = "rest,live")]
+    parts: Vec<Part>,
+    /// Score requests per second while latencies are measured, with five placements each; half of these are billed.
+    #[arg(long, default_value_t = 1_000)]
+    rate: u32,
+    /// Length of each measurement of scores, and of the load before them, in seconds.
+    #[arg(long, default_value_t = 40)]
+    seconds: u64,
+    /// Cargo says this to benchmarks.
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+fn main() -> anyhow::Result<()> {
+    let args = Args::parse();
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut columns = Vec::new();
+    for size in args.sizes.iter().copied() {
+        let mut column = Column::new();
+        for part in &args.parts {
+            let figures = match part {
+                Part::Rest => rest::measure(size)?,
+                Part::Live => runtime.block_on(live::measure(size, &args))?,
+                Part::Away => runtime.block_on(away::measure(size, &args))?,
+            };
+            println!("{size}: {figures:?}");
+            column.extend(figures);
+        }
+        columns.push(column);
+    }
+    let mut table = Table::new();
+    table
+        .load_style(ASCII_MARKDOWN)
+        .set_header(["campaigns".into()].into_iter().chain(args.sizes.iter().map(usize::to_string)));
+    for (at, (what, _)) in columns[0].iter().enumerate() {
+        table.add_row([*what].into_iter().chain(columns.iter().map(|column| column[at].1.as_str())));
+    }
+    println!("\n{table}");
+    Ok(())
+}
+
+fn one_node() -> Cluster {
+    Cluster::start(Setup::new(PROGRAM, 1, 16))
+}
+
+fn end_ms() -> u64 {
+    SystemClock::default().now_ms() + FLIGHT_MS
+}
+
+fn pids(cluster: &Cluster) -> Vec<u32> {
+    cluster.members.iter().filter_map(|member| member.pid()).collect()
+}
+
+/// Memory of the first node: `VmRSS` now, `VmHWM` at most.
+fn memory_bytes(cluster: &Cluster, field: &str) -> anyhow::Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", pids(cluster)[0]))?;
+    let line = status.lines().find(|line| line.starts_with(field));
+    let kilobytes = line.and_then(|line| line.split_whitespace().nth(1));
+    Ok(kilobytes.ok_or_else(|| anyhow::anyhow!("no {field}"))?.parse::<u64>()? << 10)
+}

@@ -1,0 +1,99 @@
+//! What campaigns cost a node, counted: a million of them must fit, and cost nothing while nobody asks for them.
+
+use std::sync::Arc;
+
+use andante_api::v1::CampaignSpec;
+use andante_campaign::proto;
+use andante_cluster::{
+    env::{Env, OsThreads, SystemClock, SystemRng, TcpNetwork},
+    storage::memory::MemoryStores,
+};
+use andante_server::node::{Node, NodeConfig};
+use andante_tools::bench::Mix;
+use dhat::HeapStats;
+use tokio::time::{Duration, Instant, sleep, timeout};
+
+#[path = "support/campaign.rs"]
+#[allow(unreachable_pub, reason = "shared with the tests")]
+mod campaign;
+
+#[global_allocator]
+static MEMORY: dhat::Alloc = dhat::Alloc;
+
+const CAMPAIGNS: usize = 500;
+const DAY_MS: u64 = 86_400_000;
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Bytes of a campaign at rest, and of one that delivers. The stores of this test are in memory, and count, too.
+const AT_REST_MAX: usize = 3_200;
+const LIVE_MAX: usize = 9_500;
+
+/// Allocations for a request with twenty candidates of campaigns that deliver, and for all that follows from it. Making the
+/// request takes a hundred of them.
+const ALLOCATIONS_MAX: u64 = 350;
+
+/// The value of a metric.
+fn metric(node: &Node, name: &str) -> u64 {
+    let metrics = node.metrics().encode();
+    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.unwrap_or_else(|| panic!("there is no {name}")).parse().expect("a number")
+}
+
+async fn until(what: &str, is_true: impl Fn() -> bool) {
+    let becomes_true = async {
+        while !is_true() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, becomes_true).await.unwrap_or_else(|_| panic!("{what}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
+    let env = Env {
+        clock: Arc::new(SystemClock::default()),
+        network: Arc::new(TcpNetwork),
+        rng: Arc::new(SystemRng),
+        blocking: Arc::new(OsThreads),
+        stores: Arc::new(MemoryStores::default()),
+    };
+    let end_ms = env.clock.now_ms() + 7 * DAY_MS;
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let node = Node::start(env, NodeConfig::new(dir.path())).await.expect("starts");
+    let mix = Mix {
+        campaigns: CAMPAIGNS,
+        candidates: 50,
+        promoted: 20,
+        slots: 5,
+        reported: 0.5,
+        name: "size".into(),
+        seed: 1,
+    };
+    let _counting = dhat::Profiler::builder().testing().build();
+    let each = || HeapStats::get().curr_bytes / CAMPAIGNS;
+
+    for CampaignSpec { name, track_ids, budget_micros, .. } in mix.specs(end_ms) {
+        let spec = proto::Spec { tracks: track_ids, end_ms, budget_micros, hold_ms: 300_000, ..campaign::spec(&name) };
+        node.router().create(&name, spec, Instant::now() + PATIENCE).await.expect("creates");
+    }
+    until("all campaigns are counted", || metric(&node, "andante_published_cells") == CAMPAIGNS as u64).await;
+    assert!(each() <= AT_REST_MAX, "{} bytes at rest", each());
+
+    // Each of them is a candidate some twenty times.
+    for number in 0..CAMPAIGNS as u64 {
+        node.router().score(&mix.request(number), Instant::now() + PATIENCE).await;
+    }
+    until("every campaign has an actor", || metric(&node, "andante_running_actors") == CAMPAIGNS as u64).await;
+    let granted = "andante_allowance_grants_total{status=\"granted\"}";
+    until("every actor has an allowance", || metric(&node, granted) >= CAMPAIGNS as u64).await;
+    until("actors without traffic are parked", || metric(&node, "andante_busy_actors") == 0).await;
+    assert!(each() <= LIVE_MAX, "{} bytes each while they deliver", each());
+
+    let before = HeapStats::get().total_blocks;
+    let requests = 2 * CAMPAIGNS as u64;
+    for number in 0..requests {
+        node.router().score(&mix.request(number), Instant::now() + PATIENCE).await;
+    }
+    let allocations = (HeapStats::get().total_blocks - before) / requests;
+    assert!(allocations <= ALLOCATIONS_MAX, "{allocations} allocations for each request");
+}
