@@ -2,15 +2,18 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    iter::from_fn,
     sync::Arc,
 };
 
 use ractor::{Actor, ActorCell, ActorId, ActorRef};
 
 use super::{
+    agenda::Agenda,
     campaign::{ActorState, CampaignActor, CampaignArgs, CampaignMessage, Start},
     cell::Life,
     child::Child,
+    quota::Quota,
     supervision::{AfterFailure, Failures},
     supervisor::{ShardArgs, ShardMessage},
     takeover::{InterimHolder, InterimHolders},
@@ -23,7 +26,7 @@ use andante_campaign::{
     proto::{self, Holder},
 };
 
-/// Actors started per tick: a burst of first scores is spread over ticks, and each of them stays short.
+/// Actors started per tick at most: the supervisor waits for each start.
 const STARTS_PER_TICK: usize = 200;
 /// An actor counts as busy while its ticks are less far apart.
 const PARK_AFTER_MS: u64 = 2 * BUSY_MAX_MS;
@@ -43,7 +46,10 @@ pub(super) struct Children {
     /// The campaigns of the actors' tasks.
     keys: HashMap<ActorId, u64>,
     /// When busy actors may be parked, monotonic time.
-    parkings: BTreeSet<(u64, u64)>,
+    parkings: Agenda,
+    quota: Quota,
+    /// Since when actors have been waiting for their ticks, monotonic time; 0 for those with much traffic, which go first.
+    steps: Agenda,
     /// Campaigns that wait for an actor. Those that are asked for now go first.
     backlog: BTreeSet<u64>,
     failures: HashMap<u64, Failures>,
@@ -52,8 +58,7 @@ pub(super) struct Children {
     /// Incarnation and revision of a quarantined campaign; any change (an operator resumes it) lifts the quarantine.
     quarantined: HashMap<u64, (u32, u64)>,
     /// When actors are ticked without traffic.
-    wakes: BTreeSet<(u64, u64)>,
-    wake_of: HashMap<u64, u64, KeyState>,
+    wakes: Agenda,
     /// Ticked actors whose request has not arrived yet.
     pending_requests: BTreeSet<u64>,
     /// Cells that hand out before their actors are started.
@@ -73,16 +78,17 @@ impl Drop for Children {
 impl Children {
     pub(super) fn new(args: ShardArgs) -> Self {
         Self {
+            quota: Quota::new(args.shard.side.tick_ms),
+            steps: Agenda::default(),
             args,
             children: HashMap::default(),
             keys: HashMap::new(),
-            parkings: BTreeSet::new(),
+            parkings: Agenda::default(),
             backlog: BTreeSet::new(),
             failures: HashMap::new(),
             restart_at: HashMap::new(),
             quarantined: HashMap::new(),
-            wakes: BTreeSet::new(),
-            wake_of: HashMap::default(),
+            wakes: Agenda::default(),
             pending_requests: BTreeSet::new(),
             interim_holders: InterimHolders::default(),
         }
@@ -110,67 +116,84 @@ impl Children {
 
     /// When the next tick is due even without traffic.
     pub(super) fn due_ms(&self) -> u64 {
-        if !(self.interim_holders.is_empty() && self.backlog.is_empty() && self.parkings.is_empty()) {
+        if self.has_waiting() || !self.parkings.is_empty() {
             return 0;
         }
-        self.wakes.first().map_or(u64::MAX, |(at, _)| *at).min(self.args.shard.upcoming.due_ms())
+        self.wakes.first_ms().min(self.args.shard.upcoming.due_ms())
+    }
+
+    fn has_waiting(&self) -> bool {
+        !(self.interim_holders.is_empty() && self.backlog.is_empty() && self.steps.is_empty())
     }
 
     /// Ticks the actors of campaigns that are due; starts those that have none, if `starting`.
     pub(super) async fn tick(&mut self, myself: &ActorRef<ShardMessage>, now_ms: u64, starting: bool) {
         let monotonic_ms = self.args.clock.monotonic_ms();
+        let quota = self.quota.begin();
         let mut due = self.due_by_traffic(now_ms, monotonic_ms);
-        while let Some(&(at, key)) = self.wakes.first() {
-            if at > now_ms {
-                break;
-            }
-            self.wakes.pop_first();
-            self.wake_of.remove(&key);
-            due.insert(key);
-        }
-        let mut starts = 0;
+        due.extend(from_fn(|| self.wakes.pop(now_ms)));
+        due.retain(|key| {
+            let Some(child) = self.children.get(key) else { return true };
+            self.steps.set_earlier(*key, if child.cell.is_busy() { 0 } else { monotonic_ms });
+            false
+        });
         self.pending_requests.clear();
-        self.backlog.extend(self.args.shard.upcoming.take(now_ms));
+        for _ in 0..quota {
+            let Some(key) = self.steps.pop(monotonic_ms) else { break };
+            self.step(key, monotonic_ms);
+        }
+        if starting {
+            self.backlog.extend(self.args.shard.upcoming.take(now_ms));
+            self.start_some(myself, due, now_ms, quota.min(STARTS_PER_TICK)).await;
+        }
+        if self.has_pending_requests() {
+            self.quota.given(monotonic_ms, self.has_waiting());
+        }
+        while let Some(key) = self.parkings.pop(monotonic_ms) {
+            self.park_if_idle(key, monotonic_ms);
+        }
+    }
+
+    /// Ticks an actor, unless it ends or hangs.
+    fn step(&mut self, key: u64, monotonic_ms: u64) {
+        let Some(child) = self.children.get_mut(&key) else { return };
+        if child.retiring || !child.cell.ask(monotonic_ms) {
+            return;
+        }
+        if !child.is_busy && monotonic_ms < child.ticked_ms + PARK_AFTER_MS {
+            child.is_busy = true;
+            self.parkings.set(key, monotonic_ms + PARK_AFTER_MS);
+        }
+        child.ticked_ms = monotonic_ms;
+        self.send(key, CampaignMessage::Tick);
+        self.pending_requests.insert(key);
+    }
+
+    /// Starts up to `left` actors: of campaigns that are `due` now, of the backlog, of interim holders.
+    async fn start_some(&mut self, myself: &ActorRef<ShardMessage>, due: BTreeSet<u64>, now_ms: u64, mut left: usize) {
         let mut due = due.into_iter();
-        while let Some(key) = due.next().or_else(|| (starts < STARTS_PER_TICK).then(|| self.backlog.pop_first())?) {
-            if let Some(child) = self.children.get_mut(&key) {
-                if child.retiring {
-                    continue;
-                }
-                if child.cell.ask(monotonic_ms) {
-                    if !child.is_busy && monotonic_ms < child.ticked_ms + PARK_AFTER_MS {
-                        child.is_busy = true;
-                        self.parkings.insert((monotonic_ms + PARK_AFTER_MS, key));
-                    }
-                    child.ticked_ms = monotonic_ms;
-                    self.send(key, CampaignMessage::Tick);
-                    self.pending_requests.insert(key);
-                }
-            } else if starting && !self.interim_holders.is_requested(key) {
-                let restart_at = self.restart_at.get(&key).copied().unwrap_or(0);
-                if now_ms < restart_at {
-                    self.wake_at(key, restart_at);
-                } else if starts < STARTS_PER_TICK {
-                    starts += usize::from(self.start(myself, key).await);
-                } else {
-                    self.backlog.insert(key);
-                }
+        while let Some(key) = due.next().or_else(|| (left > 0).then(|| self.backlog.pop_first())?) {
+            if self.children.contains_key(&key) || self.interim_holders.is_requested(key) {
+                continue;
+            }
+            match self.restart_at.get(&key) {
+                Some(at_ms) if now_ms < *at_ms => self.wakes.set(key, *at_ms),
+                _ if left > 0 => left -= usize::from(self.start(myself, key).await),
+                _ => drop(self.backlog.insert(key)),
             }
         }
         let mut postponed = Vec::new();
-        while starting
-            && starts < STARTS_PER_TICK
+        while left > 0
             && let Some(key) = self.interim_holders.next()
         {
             if self.children.contains_key(&key) {
                 // The actor of an earlier term is still ending.
                 postponed.push(key);
             } else {
-                starts += usize::from(self.start(myself, key).await);
+                left -= usize::from(self.start(myself, key).await);
             }
         }
         self.interim_holders.postpone(postponed);
-        self.park_idle(monotonic_ms);
     }
 
     fn send(&mut self, key: u64, message: CampaignMessage) {
@@ -190,17 +213,14 @@ impl Children {
         self.children.get_mut(&key).into_iter().for_each(Child::park);
     }
 
-    fn park_idle(&mut self, monotonic_ms: u64) {
-        while let Some((_, key)) = self.parkings.first().copied().filter(|(at_ms, _)| *at_ms <= monotonic_ms) {
-            self.parkings.pop_first();
-            let Some(child) = self.children.get_mut(&key) else { continue };
-            let idle_ms = child.ticked_ms + PARK_AFTER_MS;
-            if idle_ms <= monotonic_ms {
-                child.is_busy = false;
-                child.park();
-            } else {
-                self.parkings.insert((idle_ms, key));
-            }
+    fn park_if_idle(&mut self, key: u64, monotonic_ms: u64) {
+        let Some(child) = self.children.get_mut(&key) else { return };
+        let idle_ms = child.ticked_ms + PARK_AFTER_MS;
+        if idle_ms <= monotonic_ms {
+            child.is_busy = false;
+            child.park();
+        } else {
+            self.parkings.set(key, idle_ms);
         }
     }
 
@@ -288,7 +308,9 @@ impl Children {
 
     /// An actor's request has arrived.
     pub(super) fn request_received(&mut self, key: u64) {
-        self.pending_requests.remove(&key);
+        if self.pending_requests.remove(&key) && !self.has_pending_requests() {
+            self.quota.done(self.args.clock.monotonic_ms());
+        }
     }
 
     /// Stops an actor after its last request. A parked one ends at once.
@@ -337,9 +359,7 @@ impl Children {
         }
         self.pending_requests.clear();
         self.backlog.clear();
-        self.parkings.clear();
-        self.wakes.clear();
-        self.wake_of.clear();
+        (self.parkings, self.steps, self.wakes) = Default::default();
         given_up
     }
 
@@ -373,8 +393,7 @@ impl Children {
     /// Shard time was set: drops all plans made in the old time, and restarts all holders. Returns the shrinks that
     /// give back unissued tokens of cells without actors.
     pub(super) fn start_anew(&mut self) -> Vec<proto::Shrink> {
-        self.wakes.clear();
-        self.wake_of.clear();
+        self.wakes = Agenda::default();
         self.restart_at.clear();
         self.failures.clear();
         self.retire_all();
@@ -399,8 +418,9 @@ impl Children {
 
     fn ended(&mut self, key: u64, reason: Option<String>) -> Option<Ended> {
         let child = self.children.remove(&key)?;
-        self.pending_requests.remove(&key);
-        self.unwake(key);
+        self.request_received(key);
+        self.wakes.remove(key);
+        self.steps.remove(key);
         self.args.metrics.actors_alive.dec();
         let Some(cell) = self.args.shard.cell(key) else { return Some(Ended { key, shrinks: Vec::new() }) };
         // The actor's own guard may not have run yet.
@@ -455,19 +475,9 @@ impl Children {
         }
     }
 
+    /// The campaign is due at this moment even without traffic, node time.
     pub(super) fn wake_at(&mut self, key: u64, at_ms: u64) {
-        if self.wake_of.get(&key) == Some(&at_ms) {
-            return;
-        }
-        self.unwake(key);
-        self.wake_of.insert(key, at_ms);
-        self.wakes.insert((at_ms, key));
-    }
-
-    fn unwake(&mut self, key: u64) {
-        if let Some(before) = self.wake_of.remove(&key) {
-            self.wakes.remove(&(before, key));
-        }
+        self.wakes.set(key, at_ms);
     }
 
     /// Incarnation and revision of a campaign.

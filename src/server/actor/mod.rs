@@ -1,8 +1,8 @@
 //! Actors own campaigns, cells serve scores.
 //!
 //! - [`node`]: the node's supervisor and its one ticker.
-//! - [`supervisor`]: one per shard. Its `children` are the campaigns' actors: started, restarted, quarantined. Its
-//!   `tick_proposer` makes one log entry per tick.
+//! - [`supervisor`]: one per shard. Its `children` are the campaigns' actors: started, restarted, quarantined, as
+//!   many at a tick as its `quota` allows. Its `tick_proposer` makes one log entry per tick.
 //! - [`campaign`]: one actor per active campaign; installs its allowances in its cell.
 //! - [`cell`], [`block`], [`traffic`]: what the score path reads and writes, without messages; on every node, wherever the
 //!   campaign's actor is. [`side`]: what the cells of a shard have in common on one node.
@@ -11,6 +11,7 @@
 //! - [`proposer`]: batches outcomes into log entries. Settling needs no actor.
 //! - [`supervision`], [`clock`]: when to restart an actor, and the node's time.
 
+mod agenda;
 pub mod block;
 pub mod campaign;
 pub mod cell;
@@ -19,6 +20,7 @@ mod children;
 pub mod clock;
 pub mod node;
 pub mod proposer;
+mod quota;
 pub mod role;
 pub mod shard;
 pub mod side;

@@ -144,7 +144,7 @@ impl Cell {
             None => reports.push(report),
         }
         drop(reports);
-        if report.runs_out || self.opportunities() >= self.many() {
+        if report.runs_out || self.is_busy() {
             self.touch_now();
         } else if is_news {
             self.touch();

@@ -48,6 +48,11 @@ impl Cell {
         many(self.activity().seen.load(Ordering::Relaxed))
     }
 
+    /// Whether it has seen enough for a step since the last one.
+    pub fn is_busy(&self) -> bool {
+        self.opportunities() >= self.many()
+    }
+
     /// Whether it has seen opportunities since the owner's last step.
     pub fn has_news(&self) -> bool {
         self.was_used() && self.opportunities() > 0
@@ -136,7 +141,7 @@ impl Cell {
         let stepped_ms = self.activity().stepped_ms.load(Ordering::Relaxed);
         let pause_ms = self.activity().pause_ms.load(Ordering::Relaxed);
         // A holder that hands out hears of an owner that has failed.
-        let is_busy = block.is_none() || takes > 0 && !has_owners || self.opportunities() >= self.many();
+        let is_busy = block.is_none() || takes > 0 && !has_owners || self.is_busy();
         let due_ms = stepped_ms + if is_busy { pause_ms.min(BUSY_MAX_MS) } else { pause_ms };
         match block {
             Some(block) => {

@@ -19,7 +19,7 @@ use crate::{
     settings::{ClusterSettings, VersionedSettings},
 };
 use andante_campaign::{
-    proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Spec, command},
+    proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Shrink, Spec, command},
     token::campaign_key,
 };
 
@@ -461,6 +461,35 @@ async fn a_campaign_that_is_asked_for_now_wakes_before_a_crowd_that_waits() {
     stage.until("it has an actor", || stage.cell(last).life() == crate::actor::Life::Live).await;
     assert!(stage.metrics.actors_alive.get() < 500);
     stage.until_parked(1_000).await;
+}
+
+#[tokio::test]
+async fn actors_that_are_due_at_once_take_turns_while_all_cells_hand_out() {
+    let stage = Stage::start().await;
+    let mut keys = Vec::new();
+    for number in 0..1_000 {
+        keys.push(stage.campaign(&format!("long{number}"), true).await);
+    }
+    stage.lead(1).await;
+    stage.until_parked(1_000).await;
+    let shrink = Shrink { holder: Some(OTHER), ..Shrink::default() };
+    for key in &keys {
+        stage.cell(*key).traffic().taken(PRICE_MICROS);
+        // With something to pass on it is due now.
+        stage.cell(*key).add_shrinks(vec![shrink]);
+    }
+    let waiting = || keys.iter().filter(|key| stage.cell(**key).traffic().takes() > 0).copied().collect::<Vec<_>>();
+    stage.tick();
+    stage.until("some step", || waiting().len() < keys.len()).await;
+    stage.until("they are done", || stage.metrics.actor_tasks.get() < 300).await;
+    assert!(waiting().len() >= 700, "{} wait", waiting().len());
+    let long_after_ms = stage.clock.monotonic_ms() + 60_000;
+    assert!(waiting().iter().all(|key| stage.cell(*key).has_tokens(long_after_ms)), "who waits does not hang");
+    let all_step = || {
+        stage.tick();
+        waiting().is_empty()
+    };
+    stage.until("all step", all_step).await;
 }
 
 #[tokio::test]
