@@ -9,7 +9,7 @@ use andante_campaign::{
     token::campaign_key,
     version::Version,
 };
-use andante_server::{actor::side::OWNER_SILENCE_MS, metrics::PeerCall};
+use andante_server::{actor::side::OWNER_SILENCE_MS, metrics::PeerCall, settings::Settings};
 use support::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, not_used, request, streamed},
@@ -24,7 +24,10 @@ const CAMPAIGN: &str = "c1";
 
 /// Three nodes with one campaign, and the leader of its shard.
 async fn start(change: impl Fn(&mut Spec)) -> (Trio, Position) {
-    let trio = Trio::start(SHARDS).await;
+    with_campaign(Trio::start(SHARDS).await, change).await
+}
+
+async fn with_campaign(trio: Trio, change: impl Fn(&mut Spec)) -> (Trio, Position) {
     let mut spec = spec(CAMPAIGN);
     change(&mut spec);
     trio.node(0).router().create("create", spec, trio.deadline()).await.expect("creates");
@@ -217,4 +220,41 @@ async fn a_node_that_stops_gives_back_what_it_holds() {
     trio.stop(other).await;
     trio.until("only what was handed out is set aside", |trio| held(trio) < 100).await;
     assert!(before > 1_000, "{before}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
+    let settings = Settings { tick_ms: 20, close_grace_ms: 0, ..Settings::default() };
+    let (mut trio, leader) = with_campaign(Trio::with(SHARDS, settings.clone()).await, |_| {}).await;
+    let other = (leader + 1) % NODES;
+    until_it_holds_some(&trio, other).await;
+    let (id, key) = (trio.node(other).info().node_id, campaign_key(CAMPAIGN));
+    trio.crash(other).await;
+    let owner = trio.node(leader);
+    let shard = owner.shard(owner.host().shard_of(key)).expect("all shards are there");
+    let held = || {
+        let book = shard.book();
+        let open = book.campaign(key).expect("it is there").open.values();
+        open.filter(|allowance| allowance.holder.node_id == id).cloned().collect::<Vec<_>>()
+    };
+    let (lost, Spec { budget_micros, price_micros, .. }) = (held(), spec(CAMPAIGN));
+    let lost_micros = lost.iter().map(|allowance| u64::from(allowance.outstanding()) * price_micros).sum::<u64>();
+    assert!((1_000 * price_micros..budget_micros / 4).contains(&lost_micros), "{lost_micros}");
+    let mut shown_micros = 0;
+    let returns = async {
+        while !held().is_empty() {
+            place(&trio, leader).await;
+            shown_micros = shown_micros.max(shard.stranded.total_micros());
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, returns).await.expect("the money comes back");
+    assert!(100 * shown_micros >= 95 * u128::from(lost_micros), "{shown_micros} of {lost_micros}");
+    let book = shard.book();
+    for allowance in lost {
+        let due_ms = allowance.issue_until_ms + allowance.hold_ms + settings.skew_margin_ms;
+        let closed_ms = book.campaign(key).expect("it is there").closed[&allowance.number].closed_ms;
+        // A tick, on a machine that has other tests to run.
+        assert!(closed_ms <= due_ms + 3_000, "{} ms late", closed_ms - due_ms);
+    }
 }

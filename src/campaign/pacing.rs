@@ -300,6 +300,14 @@ impl Pacer {
         self.settings = settings;
     }
 
+    /// Lets pass what these weights do, until it has planned by itself: they may be newer than its checkpoint.
+    pub fn go_on_from(&mut self, weights: &Weights) {
+        let threshold = weights.mu * weights.price_scale / weights.value_scale;
+        if threshold.is_finite() {
+            self.set_threshold(threshold);
+        }
+    }
+
     /// Learns quality from the campaign's outcomes so far.
     pub fn learn_quality(&mut self, counters: &Counters) {
         self.quality = quality::quality(counters);
@@ -345,9 +353,14 @@ impl Pacer {
     /// Sets `mu` so that takes cost `rho_micros` per opportunity.
     fn aim(&mut self, rho_micros: f64) {
         if let Some(ratio) = self.ratios.threshold(rho_micros / self.contests.share()) {
-            let Weights { value_scale, price_scale, .. } = self.weights();
-            self.mu = (ratio * value_scale / price_scale).clamp(MU_BOUNDS.0, MU_BOUNDS.1);
+            self.set_threshold(ratio);
         }
+    }
+
+    /// Sets `mu` so that opportunities with more value per micro pass.
+    fn set_threshold(&mut self, ratio: f64) {
+        let Weights { value_scale, price_scale, .. } = self.weights();
+        self.mu = (ratio * value_scale / price_scale).clamp(MU_BOUNDS.0, MU_BOUNDS.1);
     }
 
     /// What to score with now.

@@ -100,6 +100,16 @@ impl Sharing {
         all
     }
 
+    /// Forgets holders whose allowances have closed without a word from them. Who lives reports the end of an allowance a hold
+    /// time before; what a lost one had left says nothing of how many placements bill.
+    pub fn forget_lost(&mut self, campaign: &CampaignState) {
+        let is_lost = |current: Current| {
+            let is_used_up = campaign.closed.get(&current.number).is_some_and(|closed| closed.outstanding() == 0);
+            !campaign.open.contains_key(&current.number) && !is_used_up
+        };
+        self.others.retain(|other| !other.current.is_some_and(is_lost));
+    }
+
     /// Whether these tokens are, or were, handed out by a process that still runs and reports.
     pub fn knows(&self, holder: &Holder) -> bool {
         let is_same = |other: &Other| (other.holder.node_id, other.holder.boot_id) == (holder.node_id, holder.boot_id);
@@ -180,7 +190,7 @@ mod tests {
         book::Book,
         limits::ALLOWANCE_LIFE_MAX_MS,
         pacing::Settings,
-        proto::{Command, Create, Kind, Spec, Tick, command},
+        proto::{CloseExpired, Command, Create, Kind, Spec, Tick, command},
         traffic::Shape,
     };
 
@@ -258,6 +268,23 @@ mod tests {
             let state = book.campaigns().next().expect("it was created");
             let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
             assert!(grants.is_empty(), "{deliveries} at {now_ms}: {grants:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_lost_is_forgotten_when_its_allowance_closes() {
+        let (mut book, pacer) = campaign(1_000_000);
+        let (mut sharing, now_ms) = (Sharing::default(), DAY_MS / 2);
+        sharing.learn(saw(10), &[report(2, 20)]);
+        let state = book.campaigns().next().expect("it was created");
+        let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        sharing.learn(saw(0), &[Report { current: Some(Current { number: 1, issued: 3 }), ..report(2, 0) }]);
+        let grant = command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() });
+        let close = CloseExpired { now_ms: DAY_MS - 1, retry_window_ms: DAY_MS, ..CloseExpired::default() };
+        for (kind, is_known) in [(grant, true), (command::Kind::CloseExpired(close), false)] {
+            book.apply(&Command { kind: Some(kind) });
+            sharing.forget_lost(book.campaigns().next().expect("it is there"));
+            assert_eq!(sharing.knows(&holder(2)), is_known);
         }
     }
 

@@ -15,6 +15,8 @@ use crate::{
 const KILLS: usize = 6;
 /// Time after a kill in which its gaps are measured.
 const WINDOW: Duration = Duration::from_secs(5);
+/// Load before each kill: a node that has just started holds no tokens yet, and gets none without a leader.
+const WARM_UP: Duration = Duration::from_secs(3);
 /// Bounds of the gap of a shard whose leader died: the 95th percentile, and the maximum.
 const GAP_P95: Duration = Duration::from_millis(1_500);
 const GAP_MAX: Duration = Duration::from_secs(3);
@@ -40,6 +42,9 @@ fn a_killed_node_costs_its_shards_a_moment_and_nobody_any_money() {
     let mut moments = Vec::new();
     for round in 0..kills() {
         let victim = round % cluster.members.len();
+        if !slow() {
+            std::thread::park_timeout(WARM_UP);
+        }
         let leaders = cluster.leaders();
         let at = Instant::now();
         cluster.kill(victim);

@@ -102,6 +102,15 @@ fn a_campaign_whose_plan_needs_all_opportunities_takes_all() {
 }
 
 #[test]
+fn a_new_owner_lets_as_many_pass_as_the_one_before() {
+    let (before, mut next) = (warm(), pacer());
+    assert!(passing(&next) > 0.4);
+    next.go_on_from(&before.weights());
+    next.step(&idle(60, 0));
+    assert_eq!(passing(&next), passing(&before));
+}
+
+#[test]
 fn mu_stays_where_it_is_without_traffic() {
     let mut pacer = warm();
     let mu = pacer.mu();

@@ -213,7 +213,7 @@ impl ActorState {
                 }
                 // The first step learns from the outcomes since the checkpoint.
                 let learned = campaign.control.as_ref().and_then(|control| control.learned);
-                (args.shard.pacer(campaign), campaign.revision, learned.unwrap_or(campaign.counters))
+                (args.shard.next_pacer(campaign), campaign.revision, learned.unwrap_or(campaign.counters))
             }
             None => return Err("the campaign was removed".into()),
         };
@@ -280,6 +280,7 @@ impl ActorState {
             shard.add_opportunities(traffic.opportunities);
             self.last_traffic_ms = now_ms;
         }
+        self.sharing.forget_lost(campaign);
         self.step(now_ms, campaign, traffic);
         self.answer();
         // The book counts from shard time if this node's clock is behind it.

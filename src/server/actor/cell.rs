@@ -443,11 +443,11 @@ impl Cell {
         self.side.is_late(since_ms, monotonic_ms)
     }
 
-    /// A new holder takes the cell, with an epoch of its own. The allowance of the earlier one is sealed.
+    /// A new holder takes the cell, with an epoch of its own. What the cell holds for an owner on another node is handed out
+    /// until the next allowance is there.
     pub fn begin(&self, epoch: u64) {
         let mut current = self.activity().epoch.lock();
         *current = epoch;
-        self.seal();
         self.begin_steps();
         self.life.store(Life::Live as u8, Ordering::Release);
     }

@@ -310,6 +310,16 @@ impl Shard {
         pacer
     }
 
+    /// The same for the campaign's next owner on this node. A cell that hands out has weights that are newer than the
+    /// checkpoint.
+    pub(super) fn next_pacer(&self, campaign: &CampaignState) -> Pacer {
+        let mut pacer = self.pacer(campaign);
+        if let Some(cell) = self.cell(campaign.key).filter(|cell| cell.block().is_some()) {
+            pacer.go_on_from(&cell.view().weights);
+        }
+        pacer
+    }
+
     /// Removes all campaigns: the replica was removed, or another one opens.
     fn clear(&self) {
         let cells = self.cells();

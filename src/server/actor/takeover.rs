@@ -194,8 +194,8 @@ pub(super) fn never_installed(shard: &Shard, node: Holder, grant: &proto::Grant)
     cell.is_some_and(|cell| cell.never_installed(epoch(grant), grant.number))
 }
 
-/// Grants for recently active campaigns, most recent first, with new holders. Publishes the weights of their latest
-/// checkpoints too. `skip`: campaigns that need no grant or must not get one.
+/// Grants for recently active campaigns, most recent first, with new holders. Publishes the weights that their
+/// actors will begin with, too. `skip`: campaigns that need no grant or must not get one.
 pub(super) fn grants(
     shard: &Shard,
     node: Holder,
@@ -209,7 +209,7 @@ pub(super) fn grants(
     let mut grants = Vec::new();
     // Below, no other lock is taken, and the book's not a second time.
     for campaign in active(&book, now_ms).into_iter().filter(|campaign| !skip(campaign)).take(GRANTS_MAX) {
-        let mut pacer = shard.pacer(campaign);
+        let mut pacer = shard.next_pacer(campaign);
         let weights = pacer.step(&StepInput {
             now_ms,
             settled_micros: campaign.ledger.settled_micros(),

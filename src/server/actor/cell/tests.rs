@@ -123,6 +123,17 @@ fn the_late_end_of_an_earlier_actor_does_not_touch_its_successor() {
 }
 
 #[test]
+fn what_a_cell_holds_when_its_node_becomes_leader_lasts_until_the_next_allowance() {
+    let cell = served(0);
+    cell.take(&query(0)).expect("hands out");
+    cell.begin(2);
+    assert_eq!(cell.take(&query(0)).map(|taken| (taken.number, taken.sequence)), Ok((1, 1)));
+    cell.install(Block::with_tokens(3).held_by(2).numbered(2));
+    let given_back: Vec<_> = cell.take_shrinks().iter().map(|s| (s.holder.map(|h| h.cell_epoch), s.issued)).collect();
+    assert_eq!(given_back, [(Some(1), 2)]);
+}
+
+#[test]
 fn an_allowance_of_another_holder_is_given_back_unused() {
     let cell = served(0);
     cell.install(Block::with_tokens(5).held_by(2));
