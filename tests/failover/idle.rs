@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::{
     alone,
-    cluster::{Cluster, Setup},
+    cluster::{Cluster, Setup, until},
     program, slow, tell,
 };
 
@@ -25,7 +25,12 @@ fn an_idle_cluster_costs_next_to_nothing() {
     }
     let shards = std::env::var("IDLE_SHARDS").ok().map_or(SHARDS, |shards| shards.parse().expect("a number"));
     let cluster = Cluster::start(Setup::new(program(), 3, shards));
-    cluster.until_healthy();
+    // Until then the first node hands over what it has led from the start.
+    until("each node to lead its part of the shards", || {
+        let leaders = cluster.leaders();
+        let led = |node| leaders.iter().filter(|leader| **leader == node).count();
+        (0..3).all(|node| led(node) <= leaders.len().div_ceil(3)).then_some(())
+    });
     let ticks = || -> Vec<f64> { cluster.members.iter().map(|member| ticks(member.pid().expect("it runs"))).collect() };
     let (before, since) = (ticks(), Instant::now());
     std::thread::park_timeout(WINDOW);

@@ -7,10 +7,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use andante_cluster::host::Host;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
-use tokio::{
-    task::JoinHandle,
-    time::{Duration, MissedTickBehavior, interval},
-};
+use tokio::time::{Duration, MissedTickBehavior, interval};
 
 use super::{
     clock::NodeClock,
@@ -174,16 +171,14 @@ fn needs_tick(shard: &Shard, now_ms: u64, monotonic_ms: u64) -> bool {
 }
 
 /// Sends ticks until the node's supervisor ends. Missed ticks are skipped.
-pub fn start_ticker(supervisor: ActorRef<NodeMessage>, tick_ms: u64, metrics: Arc<Metrics>) -> JoinHandle<()> {
-    tokio::spawn(async move {
-        let mut ticks = interval(Duration::from_millis(tick_ms));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            let planned = ticks.tick().await;
-            metrics.tick_lag.observe_micros(planned.elapsed().as_micros() as u64);
-            if supervisor.send_message(NodeMessage::Tick).is_err() {
-                return;
-            }
+pub(crate) async fn send_ticks(supervisor: ActorRef<NodeMessage>, tick_ms: u64, metrics: Arc<Metrics>) {
+    let mut ticks = interval(Duration::from_millis(tick_ms));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let planned = ticks.tick().await;
+        metrics.tick_lag.observe_micros(planned.elapsed().as_micros() as u64);
+        if supervisor.send_message(NodeMessage::Tick).is_err() {
+            return;
         }
-    })
+    }
 }

@@ -14,8 +14,10 @@ use tokio::time::{Duration, Instant, sleep_until};
 
 use crate::{metrics::Metrics, settings::Settings};
 
-/// Interval of probes; their cost does not matter even on an idle node.
-const PROBE_EVERY: Duration = Duration::from_millis(20);
+/// Interval of probes that come in time. Each wakes an idle node.
+const PROBE_EVERY: Duration = Duration::from_millis(100);
+/// Interval after one that was too late.
+const LATE_PROBE_EVERY: Duration = Duration::from_millis(20);
 /// Delays that last this long are overload; shorter ones pass by themselves.
 const LASTING: Duration = Duration::from_millis(500);
 /// A request may spend this part of Score's default deadline in the queue.
@@ -35,7 +37,7 @@ impl Shedding {
     pub(crate) async fn probe(self: Arc<Self>, settings: Settings, metrics: Arc<Metrics>) {
         let mut delay = Delay::new(Duration::from_millis(settings.score_deadline_ms) / QUEUE_PART);
         loop {
-            let planned = Instant::now() + PROBE_EVERY;
+            let planned = Instant::now() + if delay.since.is_some() { LATE_PROBE_EVERY } else { PROBE_EVERY };
             sleep_until(planned).await;
             let now = Instant::now();
             let late = now.saturating_duration_since(planned);

@@ -52,7 +52,7 @@ use crate::{
     access::{Access, CertificateSource, ServerTls},
     actor::{
         BookObserver, NodeClock, Role, Shard, ShardTable,
-        node::{NodeMessage, NodeSupervisor, start_ticker},
+        node::{NodeMessage, NodeSupervisor, send_ticks},
         supervisor::ShardArgs,
     },
     feature::{CLUSTER_SETTINGS, FEATURE_LEVEL},
@@ -271,12 +271,10 @@ impl Node {
             metrics: metrics.clone(),
         });
         let spawned = Actor::spawn(None, NodeSupervisor, args.collect());
-        let (supervisor, _) = match &config.actors {
-            // What an actor spawns runs where it runs.
-            Some(actors) => actors.spawn(spawned).await??,
-            None => spawned.await?,
-        };
-        let ticker = start_ticker(supervisor.clone(), settings.tick_ms, metrics.clone());
+        // What an actor spawns runs where it runs.
+        let actors = config.actors.clone().unwrap_or_else(Handle::current);
+        let (supervisor, _) = actors.spawn(spawned).await??;
+        let ticker = actors.spawn(send_ticks(supervisor.clone(), settings.tick_ms, metrics.clone()));
 
         let router = Router::new(RouterParts {
             host: host.clone(),
