@@ -78,7 +78,7 @@ fn main() -> anyhow::Result<()> {
             With::Echo => echo::compare(&args, &runtime)?,
             With::Redis => redis::compare(&args, &runtime)?,
             With::Etcd => etcd::compare(&args, &runtime)?,
-            With::Nodes => nodes::compare(&args, &runtime)?,
+            With::Nodes => runtime.block_on(nodes::compare(&args))?,
         });
     }
     println!("\n{}", figures::table(&rows));

@@ -1,15 +1,14 @@
-//! Clusters of three and five nodes beside one node, and beside as many single nodes, each a cluster of its own. On one machine
-//! more processes cost more by themselves: the second comparison shows what it costs that the nodes belong together.
+//! Clusters of three and five nodes beside one node. On one machine more processes cost more by themselves: they take turns
+//! and lose their caches. Two more comparisons leave that out: with as many single nodes, each a cluster of its own, and with
+//! requests for only one node of the cluster, while the time of all counts.
 
 use std::time::Duration;
-
-use tokio::runtime::Runtime;
 
 use super::{
     Args,
     cluster::{Cluster, Setup},
     figures::{Figure, Row},
-    scores::{Scored, requests},
+    scores::{Scored, connect, requests},
 };
 
 /// Placements that a request asks for; none: scores only.
@@ -17,41 +16,70 @@ const SLOTS: [u32; 2] = [0, 5];
 /// By then all campaigns are awake, and their owners know the traffic of each node.
 const AWAKE_AFTER: Duration = Duration::from_secs(5);
 
-pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let row =
-        |nodes, singles, slots| Row::new(format!("a cluster of {nodes} beside {singles} single, {slots} placements"));
-    let mut rows = [3, 5].map(|nodes| (nodes, [1, nodes].map(|singles| SLOTS.map(|slots| row(nodes, singles, slots)))));
+/// Clusters are started for each measurement: idle nodes would take part of the machine.
+pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let rows_of = |nodes| {
+        let beside = [
+            "beside one node".into(),
+            format!("beside {nodes} single nodes"),
+            "with one asked, beside one node".into(),
+        ];
+        beside.map(|beside: String| {
+            SLOTS.map(|slots| Row::new(format!("a cluster of {nodes} {beside}, {slots} placements")))
+        })
+    };
+    let mut rows = [3, 5].map(|nodes| (nodes, rows_of(nodes)));
     for _ in 0..args.rounds {
-        let one = measure(args, runtime, 1, 1)?;
+        let one = Running::start(args, 1, 1).await?.measure(args).await?;
         for (nodes, rows) in &mut rows {
-            let together = measure(args, runtime, 1, *nodes)?;
-            let apart = measure(args, runtime, *nodes, 1)?;
-            for (rows, singles) in rows.iter_mut().zip([one, apart]) {
-                rows.iter_mut().enumerate().for_each(|(at, row)| row.add(together[at], singles[at]));
+            let mut cluster = Running::start(args, 1, *nodes).await?;
+            let together = cluster.measure(args).await?;
+            cluster.ask_one()?;
+            let one_asked = cluster.measure(args).await?;
+            drop(cluster);
+            let apart = Running::start(args, *nodes, 1).await?.measure(args).await?;
+            for (rows, (ours, theirs)) in rows.iter_mut().zip([(together, one), (together, apart), (one_asked, one)]) {
+                rows.iter_mut().enumerate().for_each(|(at, row)| row.add(ours[at], theirs[at]));
             }
         }
     }
     Ok(rows.into_iter().flat_map(|(_, rows)| rows).flatten().collect())
 }
 
-/// Started for each measurement: idle nodes would take part of the machine. Each node has as many clients as a single one:
-/// what a request costs depends on how many come together.
-fn measure(args: &Args, runtime: &Runtime, clusters: usize, nodes: usize) -> anyhow::Result<[Figure; 2]> {
-    let start = |_| Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), nodes, 16));
-    let clusters: Vec<Cluster> = (0..clusters).map(start).collect();
-    let clients = args.clients * clusters.len() * nodes;
-    runtime.block_on(async {
-        let mut all = Scored { channels: Vec::new(), pids: Vec::new() };
+/// Clusters whose campaigns are awake.
+struct Running {
+    clusters: Vec<Cluster>,
+    scored: Scored,
+    /// Nodes that get requests. Each has as many clients as a single one: what a request costs depends on how many come
+    /// together.
+    asked: usize,
+}
+
+impl Running {
+    async fn start(args: &Args, clusters: usize, nodes: usize) -> anyhow::Result<Self> {
+        let asked = clusters * nodes;
+        let start = |_| Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), nodes, 16));
+        let clusters: Vec<Cluster> = (0..clusters).map(start).collect();
+        let mut scored = Scored { channels: Vec::new(), pids: Vec::new() };
         for cluster in &clusters {
             cluster.until_healthy();
             let Scored { channels, pids } = Scored::with_campaigns(cluster).await?;
-            all.channels.extend(channels);
-            all.pids.extend(pids);
+            scored.channels.extend(channels);
+            scored.pids.extend(pids);
         }
-        all.measure(&requests(SLOTS[1]), clients, AWAKE_AFTER).await?;
-        let length = Duration::from_secs(args.seconds.into());
-        let scores = all.measure(&requests(SLOTS[0]), clients, length).await?;
-        let placements = all.measure(&requests(SLOTS[1]), clients, length).await?;
+        scored.measure(&requests(SLOTS[1]), args.clients * asked, AWAKE_AFTER).await?;
+        Ok(Self { clusters, scored, asked })
+    }
+
+    fn ask_one(&mut self) -> anyhow::Result<()> {
+        (self.scored.channels, self.asked) = (connect(&self.clusters[0].addresses()[..1])?, 1);
+        Ok(())
+    }
+
+    async fn measure(&self, args: &Args) -> anyhow::Result<[Figure; 2]> {
+        let (clients, length) = (args.clients * self.asked, Duration::from_secs(args.seconds.into()));
+        let scores = self.scored.measure(&requests(SLOTS[0]), clients, length).await?;
+        let placements = self.scored.measure(&requests(SLOTS[1]), clients, length).await?;
         Ok([scores, placements])
-    })
+    }
 }
