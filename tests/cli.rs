@@ -427,6 +427,7 @@ fn wrong_usage_and_help_have_their_own_exit_codes() {
     assert_eq!(code(&["completions", "bash"]), Some(0));
     assert_eq!(code(&["nonsense"]), Some(2));
     assert_eq!(code(&["score"]), Some(2));
+    assert_eq!(code(&["bench", "--candidates", "30", "--slots", "31"]), Some(2));
 }
 
 #[test]

@@ -64,6 +64,9 @@ impl Args {
         if promoted > candidates || u32::from(promoted) > campaigns {
             return Err(Failure::usage(format!("--promoted {promoted}: more than --candidates or --campaigns")));
         }
+        if slots > candidates {
+            return Err(Failure::usage(format!("--slots {slots}: must be at most --candidates ({candidates})")));
+        }
         if !(0.0..=1.0).contains(&reported) {
             return Err(Failure::usage(format!("--reported {reported}: must be 0 to 1")));
         }
@@ -109,10 +112,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let report = bench::run(&options, &tell).await;
     bar.finish_and_clear();
     let report = report?;
+    // First: a plot that can't be written must not cost the measurement.
+    output.result(&report, ToString::to_string)?;
     if let Some(file) = &args.plot {
         let svg = bench::plot(&report)?;
         std::fs::write(file, svg).with_context(|| format!("cannot write the plot to {}", file.display()))?;
     }
-    output.result(&report, ToString::to_string)?;
     Ok(if report.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
