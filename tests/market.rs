@@ -31,7 +31,9 @@ fn budgets_of_all_sizes_last_the_day_and_equals_get_equal_shares() {
 fn five_nodes_use_the_budgets_as_well_as_one() {
     let [one, five] = [1, 5].map(|nodes| market(Options { nodes, ..Options::default() }));
     holds(&five);
-    assert!(five.utilisation[2] >= 0.995 * one.utilisation[2], "{:?} {:?}", five.sizes, one.sizes);
+    for (five, one) in five.sizes.iter().zip(&one.sizes) {
+        assert!(five.utilisation[2] >= 0.995 * one.utilisation[2], "{five:?} {one:?}");
+    }
 }
 
 #[test]
