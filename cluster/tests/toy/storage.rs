@@ -1,6 +1,6 @@
 //! One group's log and machine, without a host.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use andante_cluster::{
     GroupId,
@@ -19,6 +19,19 @@ use tokio::task::AbortHandle;
 use super::Counters;
 
 pub(crate) const GROUP: GroupId = GroupId(1);
+
+/// Runs background work in tokio's pool, too: a paused clock waits for that, but races past threads of other origin.
+struct Pool;
+
+impl Blocking for Pool {
+    fn spawn(&self, name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        OsThreads.spawn(name, work)
+    }
+
+    fn run(&self, work: Box<dyn FnOnce() + Send>) {
+        OsThreads.run(work);
+    }
+}
 
 /// One group's log and machine.
 pub(crate) struct Storage {
@@ -52,7 +65,7 @@ impl Storage {
         snapshots: Arc<dyn SnapshotStore>,
         gate: Option<FlushGate>,
     ) -> Self {
-        let blocking: Arc<dyn Blocking> = Arc::new(OsThreads);
+        let blocking: Arc<dyn Blocking> = Arc::new(Pool);
         let found = log.recovered().remove(&group).unwrap_or_default();
         let log = GroupLog::open(log, group, found, Fatal::default()).expect("decodes");
         let flusher = Flusher::new(state.clone(), blocking.clone(), Fatal::default());

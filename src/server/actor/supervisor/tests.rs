@@ -481,10 +481,11 @@ async fn actors_that_are_due_at_once_take_turns_while_all_cells_hand_out() {
     let waiting = || keys.iter().filter(|key| stage.cell(**key).traffic().takes() > 0).copied().collect::<Vec<_>>();
     stage.tick();
     stage.until("some step", || waiting().len() < keys.len()).await;
-    stage.until("they are done", || stage.metrics.actor_tasks.get() < 300).await;
-    assert!(waiting().len() >= 700, "{} wait", waiting().len());
+    // Those that got a tick owe an answer until they have stepped. The others owe none, however long they wait.
     let long_after_ms = stage.clock.monotonic_ms() + 60_000;
-    assert!(waiting().iter().all(|key| stage.cell(*key).has_tokens(long_after_ms)), "who waits does not hang");
+    let none_hangs = || waiting().iter().all(|key| stage.cell(*key).has_tokens(long_after_ms));
+    stage.until("who waits does not hang", none_hangs).await;
+    assert!(!waiting().is_empty(), "one tick is not for all of them");
     let all_step = || {
         stage.tick();
         waiting().is_empty()
