@@ -13,7 +13,7 @@ pub struct LogEngineConfig {
     /// may lie behind one live entry.
     pub target_file_bytes: u64,
     /// Deletion begins when the log is bigger than this, or than an eighth of the disk. Its price: what is still needed
-    /// from old files is written again, and changes of the log's history wait for that.
+    /// from old files is written again.
     pub purge_threshold_bytes: u64,
 }
 

@@ -15,13 +15,14 @@ use raft_engine::{
     internals::{EventListener, FileBlockHandle, FileId, FileNameExt, LogQueue},
 };
 
-use super::witness::Witness;
+use super::{cleaning::Cleaning, witness::Witness};
 use andante_env::Clock;
 
 /// What is watched in all files of one log.
 pub(super) struct Watch {
     clock: Arc<dyn Clock>,
     pub(super) witness: Witness,
+    pub(super) cleaning: Cleaning,
     failure: OnceLock<(io::ErrorKind, String)>,
     pub(super) syncs: AtomicU64,
     pub(super) sync_micros: AtomicU64,
@@ -35,6 +36,7 @@ impl Watch {
         Self {
             clock,
             witness,
+            cleaning: Cleaning::default(),
             failure: OnceLock::new(),
             syncs: AtomicU64::new(0),
             sync_micros: AtomicU64::new(0),
@@ -131,6 +133,7 @@ impl<F: FileSystem> FileSystem for WatchedFiles<F> {
     }
 
     fn new_reader(&self, handle: Arc<Self::Handle>) -> io::Result<Self::Reader> {
+        self.watch.cleaning.check_read()?;
         self.inner.new_reader(handle.inner.clone())
     }
 

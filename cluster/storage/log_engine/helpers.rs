@@ -166,11 +166,10 @@ fn fetch<F: FileSystem>(
 
 fn purge_loop<F: FileSystem>(engine: Arc<Engine<F>>, nudges: &Receiver<()>, shared: &Shared, watch: &Watch) {
     while let Ok(()) = nudges.recv() {
-        let history = shared.history.lock();
-        let result = catch_unwind(AssertUnwindSafe(|| engine.purge_expired_files().map_err(into_io)))
+        let clean = || watch.cleaning.run(|| engine.purge_expired_files().map(drop).map_err(into_io));
+        let result = catch_unwind(AssertUnwindSafe(clean))
             .unwrap_or_else(|_| Err(io::Error::other("the log engine panicked while purging")))
-            .and_then(|_| watch.check());
-        drop(history);
+            .and_then(|()| watch.check());
         if let Err(error) = result {
             shared.queue.fail(&error);
         }

@@ -5,6 +5,7 @@
 //! | `queue`, `view` | queues writes in order, makes them readable at once |
 //! | `writer`, `batch` | one thread: writes the queue as one batch with one sync, then runs the callbacks in order |
 //! | `helpers` | reads from disk; deletes files no longer needed |
+//! | `cleaning` | deleting files gives way to the writer |
 //! | `files` | the file system under raft-engine |
 //! | `witness` | a second file: up to where the log is synced |
 //! | `scan`, `format` | distinguishes a torn tail from damage before the log is opened |
@@ -14,6 +15,7 @@
 //! On disk: `engine/` (raft-engine's append and rewrite queues), `witness`, `lock`.
 
 mod batch;
+mod cleaning;
 mod config;
 mod files;
 mod format;
@@ -97,7 +99,6 @@ impl EngineLogStore {
             reader: ReaderQueue::default(),
             written: Written::default(),
             size_bytes: AtomicU64::new(opened.engine.get_used_size() as u64),
-            history: Mutex::new(()),
             writer_thread: Mutex::new(None),
         });
         let helpers = Helpers::start(blocking, &opened.engine, &shared, &opened.watch)?;

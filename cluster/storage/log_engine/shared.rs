@@ -18,9 +18,6 @@ pub(super) struct Shared {
     pub(super) reader: ReaderQueue,
     pub(super) written: Written,
     pub(super) size_bytes: AtomicU64,
-    /// Held while old files are purged, and during writes with
-    /// [`changes_history`](super::view::Write::changes_history).
-    pub(super) history: Mutex<()>,
     pub(super) writer_thread: Mutex<Option<ThreadId>>,
 }
 

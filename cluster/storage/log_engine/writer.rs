@@ -83,7 +83,8 @@ impl<F: FileSystem> Writer<F> {
                 Ok(entry.ok_or_else(|| io::Error::other("an entry to keep is gone"))?.value.split_off(INDEX_BYTES))
             })?;
         }
-        let _no_purge = queued.iter().any(|queued| queued.write.changes_history()).then(|| self.shared.history.lock());
+        let changes_history = queued.iter().any(|queued| queued.write.changes_history());
+        let _no_cleaning = changes_history.then(|| self.watch.cleaning.interrupt());
         let bytes = engine.write(&mut self.builder.batch, true).map_err(into_io)? as u64;
         self.watch.check()?;
         self.last_batch = number;
