@@ -1,6 +1,6 @@
 //! The one task per node that makes changed records durable: one sync serves all groups.
 
-use std::{io, pin::pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, pin::pin, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -13,7 +13,7 @@ use super::{
     log::FlushGate,
     replica::{Cut, FlushSignals, Replica},
 };
-use crate::{GroupId, Machine, env::Blocking, fatal::Fatal, storage::StateStore};
+use crate::{GroupId, Machine, Record, env::Blocking, fatal::Fatal, storage::StateStore};
 
 /// Shortest time from the first change to the batch that makes it durable. A longer time loses nothing, because the log has
 /// all entries, but a restart applies more of them again; a shorter one means more syncs.
@@ -40,6 +40,8 @@ pub struct Flusher {
     pass: tokio::sync::Mutex<()>,
     /// When the pass that is under way began, or wrote the records of a group last.
     pass_since: Arc<Mutex<Option<Instant>>>,
+    /// When the state store last took a record of each snapshot that is being installed.
+    installs_since: Mutex<BTreeMap<GroupId, Instant>>,
     fatal: Fatal,
 }
 
@@ -65,6 +67,7 @@ impl Flusher {
             replicas: Mutex::default(),
             pass: tokio::sync::Mutex::default(),
             pass_since: Arc::default(),
+            installs_since: Mutex::default(),
             fatal,
         })
     }
@@ -164,9 +167,22 @@ impl Flusher {
         self.signals.stopped.send_replace(true);
     }
 
-    /// How long the pass that is under way has written nothing.
+    /// Replaces the durable records of a group by those of a snapshot; blocking.
+    pub(super) fn replace(&self, group: GroupId, records: Vec<Record>, marker: &[u8]) -> io::Result<()> {
+        let goes_on = || {
+            self.installs_since.lock().insert(group, Instant::now());
+        };
+        goes_on();
+        let replaced = self.state.replace(group, &mut records.into_iter().inspect(|_| goes_on()), marker);
+        self.installs_since.lock().remove(&group);
+        replaced
+    }
+
+    /// For how long a pass or an installation that is under way has written nothing.
     pub(crate) fn busy_for(&self) -> Duration {
-        self.pass_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
+        let installs_since = self.installs_since.lock().values().min().copied();
+        let since = installs_since.into_iter().chain(*self.pass_since.lock()).min();
+        since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Blocks other passes.

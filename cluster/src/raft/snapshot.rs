@@ -286,7 +286,7 @@ pub(super) async fn install(
         let (replica, stores) = on_thread;
         // The machine first: if it can't read the records, the old ones are still there.
         replica.replace(&mut records.iter().cloned(), applied.clone())?;
-        stores.state.replace(group, &mut records.into_iter(), &marker)?;
+        stores.flusher.replace(group, records, &marker)?;
         replica.set_durable(&applied);
         replica.set_installing(false);
         io::Result::Ok(())
@@ -308,30 +308,69 @@ fn copy(from: &dyn SnapshotReader, to: &dyn SnapshotStore, group: GroupId) -> io
 
 #[cfg(test)]
 mod tests {
+    use std::sync::mpsc;
+
     use super::*;
     use crate::{
         directory::DirectoryMachine,
         env::{Blocking, OsThreads},
         fatal::Fatal,
         raft::{Flusher, log::FlushGate},
-        storage::{StateStore, memory::MemoryStores},
+        storage::{
+            StateStore,
+            memory::{DiskObserver, MemoryStores, StateOp},
+        },
     };
 
     const GROUP: GroupId = GroupId::DIRECTORY;
+
+    fn replica_on(memory: &MemoryStores, group: GroupId) -> (Arc<Replica>, Arc<GroupStores>) {
+        let state: Arc<dyn StateStore> = Arc::new(memory.state.open());
+        let blocking: Arc<dyn Blocking> = Arc::new(OsThreads);
+        let flusher = Flusher::new(state.clone(), blocking.clone(), Fatal::default());
+        let (machine, _) = DirectoryMachine::new();
+        let replica = flusher.add(group, Box::new(machine), Applied::default(), FlushGate::new(None));
+        let (snapshots, permits) = (Arc::new(memory.snapshots.open()), SnapshotPermits::default());
+        (replica, Arc::new(GroupStores { state, snapshots, blocking, flusher, permits }))
+    }
+
+    /// A state store whose writes hang until the test ends that.
+    struct Hanging {
+        begun: Notify,
+        end: Mutex<mpsc::Receiver<()>>,
+    }
+
+    impl DiskObserver for Hanging {
+        fn state(&self, _: GroupId, _: &StateOp) {
+            self.begun.notify_one();
+            let _ended = self.end.lock().recv();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_state_store_that_hangs_in_an_installation_is_seen() {
+        let memory = MemoryStores::default();
+        let (replica, stores) = replica_on(&memory, GroupId(1));
+        let mut builder = SnapshotBuilder::new(replica.clone(), stores.clone(), true);
+        let Snapshot { meta, snapshot } = builder.build_snapshot().await.expect("builds");
+        let (hangs, end) = mpsc::channel();
+        let disk = Arc::new(Hanging { begun: Notify::new(), end: Mutex::new(end) });
+        memory.observe(disk.clone());
+        let flusher = stores.flusher.clone();
+        let installed = tokio::spawn(async move { install(replica, stores, &meta, snapshot).await });
+        disk.begun.notified().await;
+        assert!(!flusher.busy_for().is_zero());
+        drop(hangs);
+        installed.await.expect("runs").expect("installs");
+        assert!(flusher.busy_for().is_zero());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_build_that_waits_for_space_ends_with_its_replica_and_leaves_nothing() {
         let memory = MemoryStores::default();
         memory.set_free_bytes(1);
-        let state: Arc<dyn StateStore> = Arc::new(memory.state.open());
-        let snapshots: Arc<dyn SnapshotStore> = Arc::new(memory.snapshots.open());
-        let blocking: Arc<dyn Blocking> = Arc::new(OsThreads);
-        let flusher = Flusher::new(state.clone(), blocking.clone(), Fatal::default());
-        let (machine, _) = DirectoryMachine::new();
-        let replica = flusher.add(GROUP, Box::new(machine), Applied::default(), FlushGate::new(None));
-        let permits = SnapshotPermits::default();
-        let stores = GroupStores { state, snapshots: snapshots.clone(), blocking, flusher, permits };
-        let mut builder = SnapshotBuilder::new(replica.clone(), Arc::new(stores), false);
+        let (replica, stores) = replica_on(&memory, GROUP);
+        let mut builder = SnapshotBuilder::new(replica.clone(), stores.clone(), false);
         let build = tokio::spawn(async move { builder.build_snapshot().await });
         sleep(Duration::from_secs(3_600)).await;
         assert!(!build.is_finished());
@@ -339,6 +378,6 @@ mod tests {
         replica.end_publishing().await;
         memory.set_free_bytes(1 << 40);
         assert!(build.await.expect("runs").is_err());
-        assert_eq!(snapshots.current(GROUP).expect("readable"), None);
+        assert_eq!(stores.snapshots.current(GROUP).expect("readable"), None);
     }
 }
