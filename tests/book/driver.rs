@@ -120,6 +120,8 @@ impl Driver {
         assert!(snapshot.is_sorted_by(|a, b| a.key < b.key));
         assert_eq!(stored, snapshot, "changes add up to a snapshot");
         let mut restored = Book::restore(snapshot).unwrap();
+        let is_in_use = |c: &CampaignState| c.open.len() + c.closed.len() > 0 || !c.heard.is_empty();
+        assert!(restored.unpacked().all(is_in_use), "campaigns at rest are packed");
         assert_eq!(restored.digest(), self.book.digest());
         assert_eq!(restored.take_changes(), [], "what was restored is stored already");
         self.book = restored;

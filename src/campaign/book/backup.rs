@@ -20,7 +20,8 @@ use super::{
     },
     Book, CampaignState, Effect, StoredCampaign,
     apply::refused,
-    records::{Part, campaign_state},
+    records::Part,
+    restore::campaign_state,
 };
 
 /// Bytes of a backup's id.

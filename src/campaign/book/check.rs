@@ -6,7 +6,7 @@ use super::{
 };
 
 impl Book {
-    /// Checks every invariant over the whole book. Walks everything: for tests, and after a restore.
+    /// Checks every invariant over the whole book. Walks everything: for tests.
     ///
     /// # Errors
     /// The invariant that is broken, and where.
@@ -22,7 +22,7 @@ impl Book {
             let state = &slot.stored().state();
             let name = &state.spec.name;
             totals.add(state.ledger);
-            self.check_campaign(state).map_err(|broken| format!("campaign {name}: {broken}"))?;
+            self.check_campaign(state)?;
             if self.by_key.get(&state.key) != Some(&at) {
                 return Err(format!("campaign {name}: its key points elsewhere"));
             }
@@ -40,12 +40,17 @@ impl Book {
         if totals != self.totals {
             return Err(format!("its totals are {:?}, not {totals:?}", self.totals));
         }
+        self.check_deleted()
+    }
+
+    /// The invariants of what deleted campaigns have left.
+    pub(super) fn check_deleted(&self) -> Result<(), String> {
         self.deletions.check()?;
         self.final_ledgers.check()?;
         for deletion in self.deletions() {
             let key = deletion.campaign;
             // Incarnations grow: a campaign that exists now was created later.
-            let is_gone = self.campaign(key).is_none_or(|state| state.incarnation > deletion.incarnation);
+            let is_gone = self.stored(key).is_none_or(|stored| stored.state().incarnation > deletion.incarnation);
             if !is_gone || !(1..self.next_incarnation).contains(&deletion.incarnation) {
                 return Err(format!("campaign {key:016x}: incarnation {} was not deleted", deletion.incarnation));
             }
@@ -53,8 +58,13 @@ impl Book {
         Ok(())
     }
 
-    fn check_campaign(&self, state: &CampaignState) -> Result<(), String> {
-        state.check()?;
+    /// The invariants of one of its campaigns.
+    pub(super) fn check_campaign(&self, state: &CampaignState) -> Result<(), String> {
+        let checked = state.check().and_then(|()| self.check_known(state));
+        checked.map_err(|broken| format!("campaign {}: {broken}", state.spec.name))
+    }
+
+    fn check_known(&self, state: &CampaignState) -> Result<(), String> {
         for (number, allowance) in &state.open {
             if !self.closings.contains(&Due::closing(state.key, allowance)) {
                 return Err(format!("allowance {number} is not due to close"));

@@ -8,8 +8,8 @@
 //!   leave for their owners. `tick`: shrinks, grants, checkpoints. `settle`: outcomes. `heard`: who heard campaigns
 //!   with a frequency cap. `close`: closing, forgetting, purging, shard time. `backup`: backup and restore of
 //!   campaigns.
-//! - `records`: what is persisted. `stored`: campaigns in memory. `check`: the invariants. `effects`: what the latest
-//!   command changed, for actors.
+//! - `records`: what is persisted. `restore`: a book from it. `stored`: campaigns in memory. `check`: the invariants.
+//!   `effects`: what the latest command changed, for actors.
 //!
 //! # Duties of the caller
 //! 1. Propose only settings that [`normalise`](super::spec::normalise) and [`validate_new`](super::spec::validate_new)
@@ -40,6 +40,7 @@ mod effects;
 mod final_ledgers;
 mod heard;
 mod records;
+mod restore;
 mod settle;
 mod stored;
 mod tick;
@@ -47,7 +48,7 @@ mod tick;
 pub use backup::ShardBackup;
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Reported};
-pub use records::RestoreError;
+pub use restore::RestoreError;
 pub use stored::StoredCampaign;
 
 use andante_machine::mutant;

@@ -1,4 +1,4 @@
-//! What is persisted: the book as records, their changes, and the book restored from them.
+//! What is persisted: the book as records, and their changes.
 //!
 //! | key | value |
 //! |---|---|
@@ -29,11 +29,7 @@ use super::{
     super::{
         allowance::Allowance,
         guardrails::{Heard, Play},
-        ledger::Ledger,
-        limits::TIME_MAX_MS,
-        proto::{self, Control, Deletion, ShardMeta, Spec},
-        spec::check_safe,
-        token::campaign_key,
+        proto::{self, ShardMeta},
     },
     Book, CampaignState, StoredCampaign,
     delete::{DeletionKey, Remains},
@@ -44,22 +40,17 @@ use super::{
 use super::{super::bitmap::Bitmap, Due};
 
 /// Version of the records' meaning; records of another one are refused.
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 
-const META: u8 = 1;
-const SETTINGS: u8 = 2;
-const LEDGER: u8 = 3;
-const CONTROL: u8 = 4;
-const ALLOWANCE: u8 = 5;
-const DELETION: u8 = 6;
-const DELETED_ALLOWANCE: u8 = 7;
-const HEARD: u8 = 8;
-const FINAL_LEDGER: u8 = 9;
-
-/// Why records are not a book: damaged, or of an unknown format.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RestoreError(pub String);
+pub(super) const META: u8 = 1;
+pub(super) const SETTINGS: u8 = 2;
+pub(super) const LEDGER: u8 = 3;
+pub(super) const CONTROL: u8 = 4;
+pub(super) const ALLOWANCE: u8 = 5;
+pub(super) const DELETION: u8 = 6;
+pub(super) const DELETED_ALLOWANCE: u8 = 7;
+pub(super) const HEARD: u8 = 8;
+pub(super) const FINAL_LEDGER: u8 = 9;
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -276,25 +267,6 @@ impl Book {
         hash.digest()
     }
 
-    /// The book of these records, in key order; an empty one if there are none. No campaign is packed yet.
-    ///
-    /// # Errors
-    /// When they are damaged, incomplete, of an unknown format, or break an invariant.
-    pub fn restore(records: impl IntoIterator<Item = Record>) -> Result<Self, RestoreError> {
-        let mut records = records.into_iter().peekable();
-        if records.peek().is_none() {
-            return Ok(Self::new());
-        }
-        let mut reader = Reader::default();
-        for record in records {
-            reader.read(&record).map_err(|reason| {
-                let key: String = record.key.iter().map(|byte| format!("{byte:02x}")).collect();
-                RestoreError(format!("record {key}: {reason}"))
-            })?;
-        }
-        reader.finish().map_err(RestoreError)
-    }
-
     /// A record in which the same number of tokens is settled, but always the first ones.
     #[cfg(andante_mutants)]
     pub fn forget_which_settled(record: Record) -> Record {
@@ -342,138 +314,6 @@ impl Book {
     }
 }
 
-/// Records read so far.
-#[derive(Default)]
-struct Reader {
-    meta: Option<ShardMeta>,
-    settings: BTreeMap<u64, Box<Spec>>,
-    campaigns: BTreeMap<u64, Box<CampaignState>>,
-    deletions: BTreeMap<DeletionKey, Remains>,
-    final_ledgers: Vec<proto::Campaign>,
-}
-
-impl Reader {
-    fn read(&mut self, record: &Record) -> Result<(), String> {
-        let (kind, id) = record.key.split_first().ok_or("it has no key")?;
-        match *kind {
-            META if id.is_empty() => self.meta = Some(decode(&record.value)?),
-            SETTINGS => {
-                let spec: Spec = decode(&record.value)?;
-                let key = campaign_id(id)?;
-                if campaign_key(&spec.name) != key {
-                    return Err("its name has another hash".into());
-                }
-                self.settings.insert(key, Box::new(spec));
-            }
-            LEDGER => {
-                let key = campaign_id(id)?;
-                let spec = self.settings.remove(&key).ok_or("the campaign has no settings")?;
-                self.campaigns.insert(key, Box::new(campaign_state(key, *spec, decode(&record.value)?)?));
-            }
-            CONTROL => {
-                let control: Control = decode(&record.value)?;
-                let state = self.campaigns.get_mut(&campaign_id(id)?).ok_or("the campaign is missing")?;
-                state.control = Some(Arc::new(control));
-            }
-            ALLOWANCE => {
-                let ((campaign, incarnation), allowance) = allowance_of(record)?;
-                let state = self.campaigns.get_mut(&campaign).ok_or("the campaign is missing")?;
-                if state.incarnation != incarnation {
-                    return Err("it is of another incarnation".into());
-                }
-                let allowances = if allowance.is_open() { &mut state.open } else { &mut state.closed };
-                allowances.insert(allowance.number, Arc::new(allowance));
-            }
-            DELETION => {
-                let deletion: Deletion = decode(&record.value)?;
-                let key = (deletion.campaign, deletion.incarnation);
-                if record.key != deletion_record_key(key) {
-                    return Err("key and value don't match".into());
-                }
-                self.deletions.insert(key, Remains { deletion, closed: BTreeMap::new() });
-            }
-            DELETED_ALLOWANCE => {
-                let (key, allowance) = allowance_of(record)?;
-                let remains = self.deletions.get_mut(&key).ok_or("the deletion is missing")?;
-                remains.closed.insert(allowance.number, Arc::new(allowance));
-            }
-            HEARD => {
-                let (campaign, group) = heard_id(id)?;
-                let state = self.campaigns.get_mut(&campaign).ok_or("the campaign is missing")?;
-                state.heard.set_group(group, heard::plays_of(decode(&record.value)?)?);
-            }
-            FINAL_LEDGER => {
-                let campaign: proto::Campaign = decode(&record.value)?;
-                if campaign.key != campaign_id(id)? {
-                    return Err("key and value don't match".into());
-                }
-                self.final_ledgers.push(campaign);
-            }
-            _ => return Err("its kind is unknown".into()),
-        }
-        Ok(())
-    }
-
-    fn finish(self) -> Result<Book, String> {
-        let meta = self.meta.ok_or("the meta record is missing")?;
-        if meta.format != FORMAT {
-            return Err(format!("format {} is unknown", meta.format));
-        }
-        if let Some(key) = self.settings.keys().next() {
-            return Err(format!("campaign {key:016x} has settings but no ledger"));
-        }
-        let ShardMeta { shard_time_ms, next_incarnation, restoration, .. } = meta;
-        let mut book = Book { shard_time_ms, next_incarnation, restoration, ..Book::new() };
-        for remains in self.deletions.into_values() {
-            book.deletions.insert(remains);
-        }
-        for campaign in self.final_ledgers {
-            book.final_ledgers.insert(campaign);
-        }
-        book.slots.reserve_exact(self.campaigns.len());
-        book.by_key.reserve(self.campaigns.len());
-        for state in self.campaigns.into_values() {
-            book.insert(*state);
-        }
-        book.changes.meta = false;
-        book.check()?;
-        Ok(book)
-    }
-}
-
-pub(super) fn campaign_state(key: u64, spec: Spec, record: proto::Campaign) -> Result<CampaignState, String> {
-    check_safe(&spec).map_err(|field| format!("its {field} is invalid"))?;
-    if record.key != key {
-        return Err("key and value don't match".into());
-    }
-    if record.ended_ms > TIME_MAX_MS {
-        return Err("it ended too late".into());
-    }
-    let ledger = Ledger::restore(spec.budget_micros, record.settled_micros, record.open_micros);
-    Ok(CampaignState {
-        key,
-        incarnation: record.incarnation,
-        revision: record.revision,
-        state: record.state(),
-        created_ms: record.created_ms,
-        updated_ms: record.updated_ms,
-        ended_ms: record.ended_ms,
-        plan_from_ms: record.plan_from_ms,
-        plan_from_micros: record.plan_from_micros,
-        ledger: ledger.ok_or("it is overspent")?,
-        next_allowance: record.next_allowance,
-        counters: record.counters.unwrap_or_default(),
-        control: None,
-        open: BTreeMap::new(),
-        closed: BTreeMap::new(),
-        heard: Heard::default(),
-        requests: Arc::new(record.requests),
-        deleted_once: record.deleted_once,
-        leaves_ledger: record.leaves_ledger,
-        spec: Arc::new(spec),
-    })
-}
-
 /// A record of a campaign; `None` if it has none of that kind.
 fn campaign_record(part: Part, campaign: &StoredCampaign) -> Option<Record> {
     Some(Record { value: campaign.value(part)?, key: campaign_record_key(part as u8, campaign.key()) })
@@ -485,16 +325,6 @@ fn allowance_record(kind: u8, (campaign, incarnation): DeletionKey, allowance: &
         key: allowance_record_key(kind, (campaign, incarnation), allowance.number),
         value: allowance.to_proto(campaign, incarnation).encode_to_vec(),
     }
-}
-
-/// Decodes such a record.
-fn allowance_of(record: &Record) -> Result<(DeletionKey, Allowance), String> {
-    let allowance: proto::Allowance = decode(&record.value)?;
-    let of = (allowance.campaign, allowance.incarnation);
-    if record.key != allowance_record_key(record.key[0], of, allowance.number) {
-        return Err("key and value don't match".into());
-    }
-    Ok((of, Allowance::from_proto(allowance)?))
 }
 
 fn deletion_record(remains: &Remains) -> Record {
@@ -523,27 +353,14 @@ fn campaign_record_key(kind: u8, campaign: u64) -> Vec<u8> {
     [&[kind], campaign.to_be_bytes().as_slice()].concat()
 }
 
-fn allowance_record_key(kind: u8, (campaign, incarnation): DeletionKey, number: u32) -> Vec<u8> {
+pub(super) fn allowance_record_key(kind: u8, (campaign, incarnation): DeletionKey, number: u32) -> Vec<u8> {
     [&[kind], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &number.to_be_bytes()].concat()
 }
 
-fn deletion_record_key((campaign, incarnation): DeletionKey) -> Vec<u8> {
+pub(super) fn deletion_record_key((campaign, incarnation): DeletionKey) -> Vec<u8> {
     [&[DELETION], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes()].concat()
 }
 
 fn heard_record_key(campaign: u64, group: u16) -> Vec<u8> {
     [&[HEARD], &campaign.to_be_bytes()[..], &group.to_be_bytes()].concat()
-}
-
-fn heard_id(id: &[u8]) -> Result<(u64, u16), String> {
-    let (campaign, group) = id.split_last_chunk::<2>().ok_or("its key has the wrong length")?;
-    Ok((campaign_id(campaign)?, u16::from_be_bytes(*group)))
-}
-
-fn campaign_id(id: &[u8]) -> Result<u64, String> {
-    Ok(u64::from_be_bytes(id.try_into().map_err(|_| "its key has the wrong length")?))
-}
-
-fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, String> {
-    M::decode(bytes).map_err(|e| format!("it can't be decoded: {e}"))
 }

@@ -12,7 +12,8 @@ use prost::Message;
 use super::{
     super::proto::{self, Control, Spec, State},
     Book, CampaignState,
-    records::{DirtyCampaign, Part, campaign_state},
+    records::{DirtyCampaign, Part},
+    restore::campaign_state,
 };
 
 const OWN_BYTES: &str = "the book reads what it has packed";

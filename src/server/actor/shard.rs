@@ -18,7 +18,7 @@ use prost::Message;
 use tokio::sync::watch;
 
 use super::{
-    cell::{Cell, Life},
+    cell::{Cell, CellSettings, Life},
     role::Role,
     side::ShardSide,
     stranded::Stranded,
@@ -333,30 +333,39 @@ impl Shard {
     }
 
     fn publish(&self, campaign: &CampaignState, shard_time_ms: u64) {
-        let (key, start_ms) = (campaign.key, campaign.spec.start_ms);
-        let weights = || self.pacer(campaign).weights();
-        let cell = match self.cell(key) {
-            Some(cell) if cell.incarnation == campaign.incarnation => {
-                self.upcoming.remove(cell.view().settings.start_ms, key);
-                cell.publish_settings(campaign);
-                if cell.life() != Life::Live {
-                    cell.publish_weights(weights());
-                }
-                cell
-            }
-            earlier => {
-                if earlier.is_some() {
-                    self.remove(key);
-                }
-                let cell = Arc::new(Cell::new(self.side.clone(), campaign, weights()));
-                self.cells.pin().insert(key, cell.clone());
-                cell
-            }
-        };
-        if campaign.state == proto::State::Active && start_ms > campaign.updated_ms.max(shard_time_ms) {
-            self.upcoming.add(start_ms, key);
+        let now_ms = campaign.updated_ms.max(shard_time_ms);
+        let Some(cell) = self.cell_of(campaign) else { return self.add(self.new_cell(campaign), now_ms) };
+        self.upcoming.remove(cell.view().settings.start_ms, cell.key);
+        cell.publish_settings(campaign);
+        if cell.life() != Life::Live {
+            cell.publish_weights(self.pacer(campaign).weights());
         }
-        self.observer.published(&cell);
+        self.announce(&cell, now_ms);
+    }
+
+    /// The cell of this incarnation of a campaign.
+    fn cell_of(&self, campaign: &CampaignState) -> Option<Arc<Cell>> {
+        self.cell(campaign.key).filter(|cell| cell.incarnation == campaign.incarnation)
+    }
+
+    fn new_cell(&self, campaign: &CampaignState) -> Arc<Cell> {
+        Arc::new(Cell::new(self.side.clone(), campaign, self.pacer(campaign).weights()))
+    }
+
+    /// Adds a new cell, in place of that of an earlier incarnation.
+    fn add(&self, cell: Arc<Cell>, now_ms: u64) {
+        self.remove(cell.key);
+        self.cells.pin().insert(cell.key, cell.clone());
+        self.announce(&cell, now_ms);
+    }
+
+    /// A cell is new or has new settings, as of this moment.
+    fn announce(&self, cell: &Arc<Cell>, now_ms: u64) {
+        let CellSettings { active, start_ms, .. } = *cell.view().settings;
+        if active && start_ms > now_ms {
+            self.upcoming.add(start_ms, cell.key);
+        }
+        self.observer.published(cell);
     }
 
     /// The frequency cap of a campaign counts a token by its outcome from now on.
@@ -490,19 +499,28 @@ impl Machine for BookMachine {
             shard.observer.leaving(shard.id);
         }
         // Readers go on with the former book until the new one is complete: the lock is taken for the swap alone.
-        let mut book = Book::restore(&mut records).map_err(|error| MachineError(error.to_string()))?;
+        let (mut known, mut new) = (Vec::new(), Vec::new());
+        let mut prepare = |campaign: &CampaignState| match shard.cell_of(campaign) {
+            Some(cell) => known.push(cell.key),
+            None => new.push((shard.new_cell(campaign), campaign.updated_ms)),
+        };
+        let mut book =
+            Book::restore_each(&mut records, &mut prepare).map_err(|error| MachineError(error.to_string()))?;
         #[cfg(andante_mutants)]
         if !shard.book().is_empty() && mutant!(SnapshotMerged) {
             book = book.merged_with(&shard.book());
         }
         for cell in shard.cells() {
-            if book.campaign(cell.key).is_none() {
+            if book.stored(cell.key).is_none() {
                 shard.remove(cell.key);
             }
         }
         shard.cells.pin().reserve(book.len().saturating_sub(shard.cells.len()));
-        for campaign in book.unpacked() {
-            shard.publish(campaign, book.shard_time_ms());
+        for campaign in known.into_iter().filter_map(|key| book.stored(key)) {
+            shard.publish(&campaign.state(), book.shard_time_ms());
+        }
+        for (cell, updated_ms) in new {
+            shard.add(cell, updated_ms.max(book.shard_time_ms()));
         }
         if let Some(observer) = &self.observer {
             observer.restored(shard.id, &book);

@@ -1,0 +1,271 @@
+//! A book from its [`records`](super::records).
+//!
+//! Campaigns are decoded, checked and packed one after the other: whole, all of a shard would take several times the memory
+//! of the book, and the allocator would keep it.
+
+use std::{collections::BTreeMap, iter, mem, sync::Arc};
+
+use andante_machine::Record;
+use prost::Message;
+
+use super::{
+    super::{
+        allowance::Allowance,
+        guardrails::Heard,
+        ledger::Ledger,
+        limits::TIME_MAX_MS,
+        proto::{self, Deletion, ShardMeta, Spec},
+        spec::check_safe,
+        token::campaign_key,
+    },
+    Book, CampaignState,
+    delete::{DeletionKey, Remains},
+    heard,
+    records::{
+        ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FINAL_LEDGER, FORMAT, HEARD, LEDGER, META, SETTINGS,
+        allowance_record_key, deletion_record_key,
+    },
+};
+
+/// Campaigns that are packed together: they are still in the processor's cache.
+const PACKED_AT_ONCE: usize = 32;
+const WRONG_LENGTH: &str = "its key has the wrong length";
+
+/// Why records are not a book: damaged, or of an unknown format.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RestoreError(pub String);
+
+impl Book {
+    /// The book of these records, in key order; an empty one if there are none.
+    ///
+    /// # Errors
+    /// When they are damaged, incomplete, of an unknown format, or break an invariant.
+    pub fn restore(records: impl IntoIterator<Item = Record>) -> Result<Self, RestoreError> {
+        Self::restore_each(&mut records.into_iter(), &mut |_| {})
+    }
+
+    /// The same; `each` sees every campaign before it is packed, even if a later one is refused.
+    ///
+    /// # Errors
+    /// See [`Book::restore`].
+    pub fn restore_each(
+        records: &mut dyn Iterator<Item = Record>,
+        each: &mut dyn FnMut(&CampaignState),
+    ) -> Result<Self, RestoreError> {
+        let mut records = records.peekable();
+        if records.peek().is_none() {
+            return Ok(Self::new());
+        }
+        let mut reader = Reader::default();
+        records.try_for_each(|record| reader.read(record)).and_then(|()| reader.finish(each)).map_err(RestoreError)
+    }
+}
+
+/// Records read so far.
+#[derive(Default)]
+struct Reader {
+    meta: Option<ShardMeta>,
+    /// Those of campaigns, each with its campaign's key.
+    of_campaigns: Vec<(u64, Record)>,
+    deletions: BTreeMap<DeletionKey, Remains>,
+    final_ledgers: Vec<proto::Campaign>,
+}
+
+impl Reader {
+    fn read(&mut self, record: Record) -> Result<(), String> {
+        if let [SETTINGS | LEDGER | CONTROL | ALLOWANCE | HEARD, id @ ..] = &record.key[..] {
+            let campaign = id.first_chunk().ok_or_else(|| wrong(&record, WRONG_LENGTH))?;
+            self.of_campaigns.push((u64::from_be_bytes(*campaign), record));
+            return Ok(());
+        }
+        self.read_other(&record).map_err(|reason| wrong(&record, &reason))
+    }
+
+    fn read_other(&mut self, record: &Record) -> Result<(), String> {
+        let (kind, id) = record.key.split_first().ok_or("it has no key")?;
+        match *kind {
+            META if id.is_empty() => self.meta = Some(decode(&record.value)?),
+            DELETION => {
+                let deletion: Deletion = decode(&record.value)?;
+                let key = (deletion.campaign, deletion.incarnation);
+                if record.key != deletion_record_key(key) {
+                    return Err("key and value don't match".into());
+                }
+                self.deletions.insert(key, Remains { deletion, closed: BTreeMap::new() });
+            }
+            DELETED_ALLOWANCE => {
+                let (key, allowance) = allowance_of(record)?;
+                let remains = self.deletions.get_mut(&key).ok_or("the deletion is missing")?;
+                remains.closed.insert(allowance.number, Arc::new(allowance));
+            }
+            FINAL_LEDGER => {
+                let campaign: proto::Campaign = decode(&record.value)?;
+                if campaign.key != campaign_id(id)? {
+                    return Err("key and value don't match".into());
+                }
+                self.final_ledgers.push(campaign);
+            }
+            _ => return Err("its kind is unknown".into()),
+        }
+        Ok(())
+    }
+
+    fn finish(mut self, each: &mut dyn FnMut(&CampaignState)) -> Result<Book, String> {
+        let meta = self.meta.ok_or("the meta record is missing")?;
+        if meta.format != FORMAT {
+            return Err(format!("format {} is unknown", meta.format));
+        }
+        let ShardMeta { shard_time_ms, next_incarnation, restoration, .. } = meta;
+        let mut book = Book { shard_time_ms, next_incarnation, restoration, ..Book::new() };
+        for remains in self.deletions.into_values() {
+            book.deletions.insert(remains);
+        }
+        for campaign in self.final_ledgers {
+            book.final_ledgers.insert(campaign);
+        }
+        // Stable: the records of a campaign keep their order.
+        self.of_campaigns.sort_by_key(|(key, _)| *key);
+        let campaigns = self.of_campaigns.chunk_by(|(one, _), (other, _)| one == other).count();
+        book.slots.reserve_exact(campaigns);
+        book.by_key.reserve(campaigns);
+        let mut records = self.of_campaigns.into_iter().peekable();
+        while let Some((key, _)) = records.peek() {
+            let key = *key;
+            let own = iter::from_fn(|| records.next_if(|(next, _)| *next == key)).map(|(_, record)| record);
+            let at = book.insert(campaign(key, own)?);
+            book.check_campaign(book.state(at))?;
+            each(book.state(at));
+            if book.len().is_multiple_of(PACKED_AT_ONCE) {
+                book.pack();
+            }
+        }
+        book.pack();
+        // Trees that are built in one go have full nodes.
+        book.by_name = mem::take(&mut book.by_name).into_iter().collect();
+        book.purges = mem::take(&mut book.purges).into_iter().collect();
+        book.changes.meta = false;
+        book.check_deleted()?;
+        Ok(book)
+    }
+}
+
+/// The campaign of these records.
+fn campaign(key: u64, records: impl Iterator<Item = Record>) -> Result<CampaignState, String> {
+    let mut parts = Parts::default();
+    for record in records {
+        parts.read(&record).map_err(|reason| wrong(&record, &reason))?;
+    }
+    let state = parts.state.filter(|_| parts.settings.is_none());
+    state.ok_or_else(|| format!("campaign {key:016x} has settings but no ledger"))
+}
+
+/// What was read of one campaign.
+#[derive(Default)]
+struct Parts {
+    /// Until its ledger is read.
+    settings: Option<Spec>,
+    state: Option<CampaignState>,
+}
+
+impl Parts {
+    fn read(&mut self, record: &Record) -> Result<(), String> {
+        let (kind, id) = (record.key[0], &record.key[1..]);
+        match kind {
+            SETTINGS => {
+                let spec: Spec = decode(&record.value)?;
+                if campaign_key(&spec.name) != campaign_id(id)? {
+                    return Err("its name has another hash".into());
+                }
+                self.settings = Some(spec);
+            }
+            LEDGER => {
+                let spec = self.settings.take().ok_or("the campaign has no settings")?;
+                self.state = Some(campaign_state(campaign_id(id)?, spec, decode(&record.value)?)?);
+            }
+            CONTROL => {
+                campaign_id(id)?;
+                self.state()?.control = Some(Arc::new(decode(&record.value)?));
+            }
+            ALLOWANCE => {
+                let ((_, incarnation), allowance) = allowance_of(record)?;
+                let state = self.state()?;
+                if state.incarnation != incarnation {
+                    return Err("it is of another incarnation".into());
+                }
+                let allowances = if allowance.is_open() { &mut state.open } else { &mut state.closed };
+                allowances.insert(allowance.number, Arc::new(allowance));
+            }
+            _ => self.state()?.heard.set_group(heard_group(id)?, heard::plays_of(decode(&record.value)?)?),
+        }
+        Ok(())
+    }
+
+    fn state(&mut self) -> Result<&mut CampaignState, &'static str> {
+        self.state.as_mut().ok_or("the campaign is missing")
+    }
+}
+
+pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campaign) -> Result<CampaignState, String> {
+    check_safe(&spec).map_err(|field| format!("its {field} is invalid"))?;
+    if record.key != key {
+        return Err("key and value don't match".into());
+    }
+    if record.ended_ms > TIME_MAX_MS {
+        return Err("it ended too late".into());
+    }
+    // Decoding leaves room for more, which would stay for as long as the campaign delivers.
+    [&mut spec.tracks, &mut spec.surfaces, &mut spec.markets].into_iter().for_each(Vec::shrink_to_fit);
+    record.requests.shrink_to_fit();
+    let ledger = Ledger::restore(spec.budget_micros, record.settled_micros, record.open_micros);
+    Ok(CampaignState {
+        key,
+        incarnation: record.incarnation,
+        revision: record.revision,
+        state: record.state(),
+        created_ms: record.created_ms,
+        updated_ms: record.updated_ms,
+        ended_ms: record.ended_ms,
+        plan_from_ms: record.plan_from_ms,
+        plan_from_micros: record.plan_from_micros,
+        ledger: ledger.ok_or("it is overspent")?,
+        next_allowance: record.next_allowance,
+        counters: record.counters.unwrap_or_default(),
+        control: None,
+        open: BTreeMap::new(),
+        closed: BTreeMap::new(),
+        heard: Heard::default(),
+        requests: Arc::new(record.requests),
+        deleted_once: record.deleted_once,
+        leaves_ledger: record.leaves_ledger,
+        spec: Arc::new(spec),
+    })
+}
+
+/// Decodes the record of an allowance, of an existing or a deleted campaign.
+fn allowance_of(record: &Record) -> Result<(DeletionKey, Allowance), String> {
+    let allowance: proto::Allowance = decode(&record.value)?;
+    let of = (allowance.campaign, allowance.incarnation);
+    if record.key != allowance_record_key(record.key[0], of, allowance.number) {
+        return Err("key and value don't match".into());
+    }
+    Ok((of, Allowance::from_proto(allowance)?))
+}
+
+fn wrong(record: &Record, reason: &str) -> String {
+    let key: String = record.key.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("record {key}: {reason}")
+}
+
+fn heard_group(id: &[u8]) -> Result<u16, String> {
+    let (campaign, group) = id.split_last_chunk::<2>().ok_or(WRONG_LENGTH)?;
+    campaign_id(campaign).map(|_| u16::from_be_bytes(*group))
+}
+
+fn campaign_id(id: &[u8]) -> Result<u64, String> {
+    Ok(u64::from_be_bytes(id.try_into().map_err(|_| WRONG_LENGTH)?))
+}
+
+fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, String> {
+    M::decode(bytes).map_err(|e| format!("it can't be decoded: {e}"))
+}
