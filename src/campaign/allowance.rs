@@ -8,6 +8,9 @@ use super::{
     proto::{self, Counters, Holder},
 };
 
+/// Longest life that only saves grants: a campaign that is deleted stays until its allowances close.
+const MANY_TAKES_MAX_MS: u64 = 600_000;
+
 /// A block of tokens. Only the book changes it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Allowance {
@@ -291,9 +294,12 @@ pub fn grant_size(free_micros: u64, price_micros: u64, pace_share_tokens: u64) -
 }
 
 /// How long an allowance's tokens are handed out: long enough for some takes, so that allowances don't rotate all the
-/// time; short beside the hold time, since both strand money.
-pub fn allowance_life_ms(hold_ms: u64, mean_time_between_takes_ms: u64) -> u64 {
-    (hold_ms / 8).max(mean_time_between_takes_ms.saturating_mul(10)).clamp(ALLOWANCE_LIFE_MIN_MS, ALLOWANCE_LIFE_MAX_MS)
+/// time; short beside the hold time, since both strand money. Where that strands next to nothing of the flight that is left,
+/// long enough for many takes: grants are most of what a campaign with few of them costs.
+pub fn allowance_life_ms(hold_ms: u64, between_takes_ms: u64, flight_left_ms: u64) -> u64 {
+    let many_takes_ms = between_takes_ms.saturating_mul(100).min(flight_left_ms / 1_000).min(MANY_TAKES_MAX_MS);
+    let life_ms = (hold_ms / 8).max(between_takes_ms.saturating_mul(10)).max(many_takes_ms);
+    life_ms.clamp(ALLOWANCE_LIFE_MIN_MS, ALLOWANCE_LIFE_MAX_MS)
 }
 
 #[cfg(test)]
@@ -336,7 +342,22 @@ mod tests {
             (3_600_000, 0, 450_000),
             (300_000, u64::MAX, 3_600_000),
         ] {
-            assert_eq!(allowance_life_ms(hold, takes), life, "hold {hold}, takes {takes}");
+            assert_eq!(allowance_life_ms(hold, takes, 0), life, "hold {hold}, takes {takes}");
+        }
+    }
+
+    #[test]
+    fn few_takes_in_a_long_flight_need_few_allowances() {
+        const DAY_MS: u64 = 86_400_000;
+        for (takes, left, life) in [
+            (10, 30 * DAY_MS, 37_500),
+            (2_000, 30 * DAY_MS, 200_000),
+            (20_000, 30 * DAY_MS, 600_000),
+            (200_000, 30 * DAY_MS, 2_000_000),
+            (2_000, DAY_MS, 86_400),
+            (2_000, DAY_MS / 24, 37_500),
+        ] {
+            assert_eq!(allowance_life_ms(300_000, takes, left), life, "takes {takes}, left {left}");
         }
     }
 

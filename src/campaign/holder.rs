@@ -46,7 +46,8 @@ pub fn grant(
     if !campaign.is_eligible(now_ms) || full {
         return None;
     }
-    let life_ms = allowance_life_ms(spec.hold_ms, pacer.mean_ms_between_takes() as u64).min(life_max_ms);
+    let (between_takes_ms, left_ms) = (pacer.mean_ms_between_takes() as u64, spec.end_ms - now_ms);
+    let life_ms = allowance_life_ms(spec.hold_ms, between_takes_ms, left_ms).min(life_max_ms);
     let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
     let n = grant_size(campaign.ledger.free_micros(), spec.price_micros, tokens);
     (n > 0).then(|| Grant {

@@ -257,8 +257,16 @@ pub struct Pacer {
     losses: RecentLosses,
     /// When there were opportunities last; 0: never.
     last_seen_ms: u64,
-    /// Input of the last step.
-    last: StepInput,
+    last: LastStep,
+}
+
+/// What still counts of the last step's [`StepInput`].
+#[derive(Clone, Copy, Debug, Default)]
+struct LastStep {
+    now_ms: u64,
+    settled_micros: u64,
+    open_micros: u64,
+    holds: Holds,
 }
 
 impl Pacer {
@@ -276,7 +284,7 @@ impl Pacer {
             gaps: Ratio::default(),
             losses: RecentLosses::default(),
             last_seen_ms: 0,
-            last: StepInput::default(),
+            last: LastStep::default(),
             settings,
         }
     }
@@ -323,7 +331,8 @@ impl Pacer {
             let keep = (-elapsed_ms / self.settings.escrow_ms(self.life_ms()).max(1) as f64).exp();
             self.flow.add(keep, input.taken_micros as f64, elapsed_ms);
         }
-        self.last = *input;
+        let StepInput { now_ms, settled_micros, open_micros, holds, .. } = *input;
+        self.last = LastStep { now_ms, settled_micros, open_micros, holds };
         let mut wanted = 0.0;
         if input.opportunities > 0 {
             self.learn(input);
@@ -491,7 +500,9 @@ impl Pacer {
 
     /// How long the next allowance should hand out tokens.
     pub fn life_ms(&self) -> u64 {
-        allowance_life_ms(self.settings.hold_ms, self.mean_ms_between_takes() as u64)
+        let Settings { start_ms, end_ms, hold_ms, .. } = self.settings;
+        let left_ms = end_ms.saturating_sub(self.last.now_ms.max(start_ms));
+        allowance_life_ms(hold_ms, self.mean_ms_between_takes() as u64, left_ms)
     }
 
     /// Money set aside in open allowances that is not expected to be billed, micros.

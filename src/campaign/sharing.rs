@@ -152,8 +152,9 @@ impl Sharing {
             }
             let share = other.demand / all.max(1.0);
             let gap_ms = (pacer.mean_ms_between_takes() / share.max(f64::MIN_POSITIVE)) as u64;
-            let hold_ms = campaign.spec.hold_ms;
-            let life_ms = allowance_life_ms(hold_ms, gap_ms).max(hold_ms * holders / LIVES_PER_HOLD).min(life_max_ms);
+            let (hold_ms, left_ms) = (campaign.spec.hold_ms, campaign.spec.end_ms.saturating_sub(now_ms));
+            let life_ms =
+                allowance_life_ms(hold_ms, gap_ms, left_ms).max(hold_ms * holders / LIVES_PER_HOLD).min(life_max_ms);
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
             let n = ((PLENTY * expected) as u64).min(free / (PART * holders));
             let is_late = now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;

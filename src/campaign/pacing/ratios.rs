@@ -60,6 +60,8 @@ impl Ratios {
     /// A bin by its number, added if it is new.
     fn bin(&mut self, number: usize) -> &mut Bin {
         let missing = self.first.saturating_sub(number);
+        // Every campaign with traffic has bins, and few are added after the first steps.
+        self.bins.reserve_exact(missing + (number + 1).saturating_sub(self.first + self.bins.len()));
         self.bins.splice(..0, std::iter::repeat_n(Bin::default(), missing));
         self.first -= missing;
         let at = number - self.first;

@@ -121,7 +121,7 @@ impl Policy {
             }
             // Without a plan the allowance is as large as the ledger grants.
             Policy::Linkedin { settings, .. } | Policy::Greedy(settings) => {
-                Target { pace_share_micros: settings.budget_micros, life_ms: allowance_life_ms(settings.hold_ms, 0) }
+                Target { pace_share_micros: settings.budget_micros, life_ms: allowance_life_ms(settings.hold_ms, 0, 0) }
             }
         }
     }
