@@ -39,10 +39,9 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 /// What is valid but probably meant otherwise in the settings of a campaign, as its creation would tell: the answer to
 /// an import has no place for it. Of a few settings, as they change a campaign, only what each tells by itself.
 pub fn doubts(settings: &v1::CampaignSpec, now_ms: u64) -> Vec<String> {
-    match (new_spec(settings, now_ms), spec::from_wire(settings, now_ms)) {
-        (Ok(spec), _) => warnings::warnings(&spec),
-        (Err(_), Ok(spec)) => warnings::wrong_units(&spec),
-        (Err(_), Err(_)) => Vec::new(),
+    match new_spec(settings, now_ms) {
+        Ok(spec) => warnings::warnings(&spec),
+        Err(_) => spec::from_wire(settings, now_ms).map_or(Vec::new(), |spec| warnings::wrong_units(&spec)),
     }
 }
 
@@ -166,6 +165,8 @@ async fn create(
     deadline: Instant,
 ) -> HashMap<usize, Imported> {
     let now_ms = api.node.agreed_ms();
+    // Each campaign remembers its own requests: one id serves all.
+    let request_id = api.node.new_request_id();
     let (mut positions, mut campaigns) = (Vec::new(), Vec::new());
     for (position, (record, there)) in records.iter().zip(there).enumerate() {
         if record.earlier == Earlier::Nothing
@@ -173,7 +174,7 @@ async fn create(
             && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| new_spec(wire, now_ms))
         {
             positions.push(position);
-            campaigns.push((api.node.new_request_id(), spec));
+            campaigns.push((request_id.clone(), spec));
         }
     }
     let mut results = HashMap::new();

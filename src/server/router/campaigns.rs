@@ -95,6 +95,10 @@ impl Router {
         });
         for (positions, written) in join_all(written).await {
             match written {
+                // Who answers about a campaign that was not sent says nothing certain of the others.
+                Ok(reply) if reply.not_created.iter().any(|refused| refused.position as usize >= positions.len()) => {
+                    positions.into_iter().for_each(|position| results[position] = Err(WriteError::Unknown));
+                }
                 Ok(reply) => {
                     for refused in reply.not_created {
                         results[positions[refused.position as usize]] = Err(match refused.refusal() {
