@@ -315,6 +315,23 @@ fn many_campaigns_change_at_once() {
 }
 
 #[test]
+fn a_file_that_takes_several_calls_is_told_as_one() {
+    let node = Node::start();
+    let end = node.create("first", &["--track", "t"])["end_ms"].clone();
+    // A row of these takes 30 KB.
+    let tracks = |row: usize| (0..500).map(|track| format!("{row:030}{track:030}")).collect::<Vec<_>>().join("; ");
+    let mut rows: Vec<String> = (0..300).map(|row| format!("c{row},o,{},{end},5.00,0.002", tracks(row))).collect();
+    rows[298] = "wrong,o,t,+2h,5.00,6.00".to_owned();
+    rows[299] = rows[0].clone();
+    node.write("large.csv", format!("name,owner,tracks,end,budget,price\n{}\n", rows.join("\n")));
+    for (flags, before) in [(&["--dry-run"][..], "would be: "), (&[], "")] {
+        let (code, text) = node.shown(&[&["campaign", "import", "large.csv"][..], flags].concat());
+        assert!(text.starts_with(&format!("{before}298 created, 1 unchanged, 1 failed")), "{text}");
+        assert!(code == 4 && text.contains("line 300, wrong: "), "{code}: {text}");
+    }
+}
+
+#[test]
 fn money_is_not_deleted_without_a_word() {
     let node = Node::start();
     node.create("spent", &["--track", "t"]);

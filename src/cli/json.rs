@@ -32,8 +32,8 @@ pub(crate) struct Given {
     pub(crate) spec: CampaignSpec,
     /// Names of the fields that the file gives, as in the `.proto` file, sorted; null counts as not given.
     pub(crate) fields: Vec<String>,
-    /// Where it stands: "line 3".
-    pub(crate) place: String,
+    /// The line where it begins, from 1.
+    pub(crate) line: u64,
     /// The state that the file tells, if it is the output of `get --json` or `list --json`.
     pub(crate) state: Option<CampaignState>,
     /// It is the last one that `list --limit` has left of more.
@@ -57,12 +57,21 @@ fn full_name(message: &str) -> String {
     format!(".andante.v1.{message}")
 }
 
-/// Everything that was read, or what is wrong: the first mistakes in a line each, so that one correction is enough.
+/// Everything that was read, or what is wrong: see [`each`].
 pub(super) fn all<T>(read: impl IntoIterator<Item = Result<T, String>>) -> Result<Vec<T>, String> {
-    let (mut all, mut mistakes) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    each(read, |record| all.push(record)).map(|()| all)
+}
+
+/// Hands on what is read. An error has the first mistakes in a line each, so that one correction is enough.
+pub(super) fn each<T>(
+    read: impl IntoIterator<Item = Result<T, String>>,
+    mut take: impl FnMut(T),
+) -> Result<(), String> {
+    let mut mistakes = Vec::new();
     for record in read {
         match record {
-            Ok(record) => all.push(record),
+            Ok(record) => take(record),
             Err(why) => mistakes.push(why),
         }
         if mistakes.len() == MISTAKES_MAX {
@@ -70,31 +79,46 @@ pub(super) fn all<T>(read: impl IntoIterator<Item = Result<T, String>>) -> Resul
             break;
         }
     }
-    if mistakes.is_empty() { Ok(all) } else { Err(mistakes.join("\n  ")) }
+    if mistakes.is_empty() { Ok(()) } else { Err(mistakes.join("\n  ")) }
+}
+
+/// All [`campaigns`] of a text.
+pub(crate) fn read_campaigns(text: &str) -> Result<Vec<Given>, String> {
+    let document = Document::new(text);
+    all(campaigns(&document)?)
 }
 
 /// Campaigns in any layout: an object, an array, one per line or over many lines; settings alone, or with what
 /// `get --json`, `list --json` and the requests of the contract have around them. An error names line and field.
-pub(crate) fn read_campaigns(text: &str) -> Result<Vec<Given>, String> {
-    let document = Document::new(text);
+pub(super) fn campaigns<'a>(
+    document: &'a Document<'a>,
+) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
     let mut found = Vec::new();
     document.values()?.into_iter().try_for_each(|node| add(node, &AROUND, None, &mut found))?;
-    all(found)
+    Ok(found.into_iter().map(|Found { node, state, is_cut }| {
+        let line = node.line();
+        record("CampaignSpec", node).map(|(spec, fields)| Given { spec, fields, line, state, is_cut })
+    }))
 }
 
-fn add(
-    node: Node<'_>,
+/// A [`Given`] whose settings are not read yet.
+struct Found<'a> {
+    node: Node<'a>,
+    state: Option<CampaignState>,
+    is_cut: bool,
+}
+
+fn add<'a>(
+    node: Node<'a>,
     around: &[&str],
     state: Option<CampaignState>,
-    found: &mut Vec<Result<Given, String>>,
+    found: &mut Vec<Found<'a>>,
 ) -> Result<(), String> {
     let members = node.members()?;
     let member = |name: &str| members.iter().find(|(key, _)| key == name).map(|(_, member)| *member);
     let wrapped = around.iter().enumerate().find_map(|(depth, name)| Some((depth, member(name)?)));
     let Some((depth, inner)) = wrapped else {
-        let place = format!("line {}", node.line());
-        let given = |(spec, fields)| Given { spec, fields, place, state, is_cut: false };
-        found.push(record("CampaignSpec", node).map(given));
+        found.push(Found { node, state, is_cut: false });
         return Ok(());
     };
     let (name, deeper) = (around[depth], &around[depth + 1..]);
@@ -105,7 +129,7 @@ fn add(
     match name {
         "campaigns" => {
             inner.items()?.into_iter().try_for_each(|campaign| add(campaign, deeper, None, found))?;
-            if let Some(Ok(last)) = found.last_mut() {
+            if let Some(last) = found.last_mut() {
                 last.is_cut = member("more").is_some_and(Node::is_true);
             }
             Ok(())

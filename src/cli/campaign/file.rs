@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, path::Path};
 
-use andante_files::value;
+use andante_files::{json::Document, value};
 
 use super::sheet;
 use crate::{
@@ -17,23 +17,32 @@ const NAMES_BYTES_MAX: u64 = 64 << 20;
 
 /// The campaigns of a file, or of standard input for `-`.
 pub(crate) fn read(path: &Path, bytes_max: u64) -> anyhow::Result<Vec<Given>> {
-    let text = read_bounded(path, bytes_max)?;
-    let read = if is_table(&text) { sheet::read(text) } else { json::read_campaigns(&text) };
-    let mut campaigns = read.map_err(|why| wrong(path, &why))?;
-    for Given { spec, place, .. } in &mut campaigns {
-        tidy(spec).map_err(|why| wrong(path, &format!("{place}, {why}")))?;
-    }
-    Ok(campaigns)
+    let mut campaigns = Vec::new();
+    each(path, bytes_max, |campaign| campaigns.push(campaign)).map(|()| campaigns)
 }
 
-/// Says that a file has not all campaigns of a list: whoever copies a cluster with it would lose the others.
-pub(super) fn warn_of_cut(campaigns: &[Given], output: Output) {
-    if campaigns.iter().any(|campaign| campaign.is_cut) {
-        output.note(format_args!(
-            "warning: `campaign list` has left some out, there are more than these {}; `campaign export` writes all",
-            campaigns.len()
-        ));
-    }
+/// The same one after the other, also if a later one is wrong. Only the text is held meanwhile.
+pub(super) fn each(path: &Path, bytes_max: u64, take: impl FnMut(Given)) -> anyhow::Result<()> {
+    let text = read_bounded(path, bytes_max)?;
+    let tidied = |campaign: Result<Given, String>| {
+        let mut campaign = campaign?;
+        tidy(&mut campaign.spec).map_err(|why| format!("line {}, {why}", campaign.line))?;
+        Ok(campaign)
+    };
+    let read = if is_table(&text) {
+        sheet::campaigns(text).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+    } else {
+        let document = Document::new(&text);
+        json::campaigns(&document).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+    };
+    Ok(read.map_err(|why| wrong(path, &why))?)
+}
+
+/// Says that a file has only so many campaigns of a list: whoever copies a cluster with it would lose the others.
+pub(super) fn warn_of_cut(campaigns: usize, output: Output) {
+    output.note(format_args!(
+        "warning: `campaign list` has left some out, there are more than these {campaigns}; `campaign export` writes all"
+    ));
 }
 
 /// The names of campaigns in a file: one a line, or those of a file with campaigns. Each once, at least one.
@@ -41,7 +50,9 @@ pub(super) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> 
     let text = read_bounded(path, NAMES_BYTES_MAX)?;
     let read = if !is_table(&text) {
         json::read_campaigns(&text).map(|campaigns| {
-            warn_of_cut(&campaigns, output);
+            if campaigns.iter().any(|campaign| campaign.is_cut) {
+                warn_of_cut(campaigns.len(), output);
+            }
             campaigns.into_iter().map(|campaign| campaign.spec.name).collect()
         })
     } else if text.contains([',', ';', '\t']) {

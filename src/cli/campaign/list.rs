@@ -82,12 +82,15 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
     let mut pages = Pages::new(&client, args.filter);
     let mut campaigns = Vec::new();
+    let bar = look::bar(args.common.json, None, "{spinner} {pos} campaigns {elapsed}");
     // One more than the limit tells whether there are more.
     while campaigns.len() <= args.limit
         && let Some(page) = pages.next(args.limit.saturating_add(1) - campaigns.len()).await?
     {
+        bar.inc(page.len() as u64);
         campaigns.extend(page);
     }
+    bar.finish_and_clear();
     let more = campaigns.len() > args.limit;
     campaigns.truncate(args.limit);
     if more {

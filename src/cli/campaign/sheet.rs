@@ -149,14 +149,14 @@ impl Column {
     }
 }
 
-/// Reads the campaigns of a table. An error names line and column.
-pub(super) fn read(text: String) -> Result<Vec<Given>, String> {
+/// The campaigns of a table. An error names line and column.
+pub(super) fn campaigns(text: String) -> Result<impl Iterator<Item = Result<Given, String>>, String> {
     let table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
     let columns = columns(table.header())?;
     let names: Vec<String> = table.header().iter().zip(1..).map(|(name, at)| shown(name, at)).collect();
-    let campaign = |row: Row| -> Result<Given, String> {
-        let place = format!("line {}", row.line);
-        let mut given = Given { spec: CampaignSpec::default(), fields: Vec::new(), place, state: None, is_cut: false };
+    let campaign = move |row: Row| -> Result<Given, String> {
+        let mut given =
+            Given { spec: CampaignSpec::default(), fields: Vec::new(), line: row.line, state: None, is_cut: false };
         for ((column, name), cell) in columns.iter().zip(&names).zip(&row.fields).filter(|(_, cell)| !cell.is_empty()) {
             let wrong = |why: String| format!("line {}, {name}: {why}", row.line);
             let cell = cell::read(cell).map_err(wrong)?;
@@ -173,7 +173,7 @@ pub(super) fn read(text: String) -> Result<Vec<Given>, String> {
         given.fields.sort();
         Ok(given)
     };
-    json::all(table.map(|row| row.map_err(|error| error.to_string()).and_then(campaign)))
+    Ok(table.map(move |row| row.map_err(|error| error.to_string()).and_then(&campaign)))
 }
 
 /// The names in a table; what else it holds is not looked at.
@@ -355,6 +355,10 @@ mod tests {
         Campaign { spec: Some(spec), ledger: Some(ledger), state, ..Default::default() }
     }
 
+    fn read(text: String) -> Result<Vec<Given>, String> {
+        json::all(campaigns(text)?)
+    }
+
     fn read_one(text: &str) -> Given {
         let mut campaigns = read(text.to_owned()).unwrap_or_else(|why| panic!("{why}\n{text}"));
         assert_eq!(campaigns.len(), 1, "{text}");
@@ -379,7 +383,7 @@ mod tests {
             let text = format!("{}\n{}\n", header(dialect), row(&campaign(), dialect));
             let given = read_one(&text);
             assert_eq!(Some(given.spec), campaign().spec, "{text}");
-            assert_eq!((given.fields.len(), given.place.as_str()), (SETTINGS.len(), "line 2"));
+            assert_eq!((given.fields.len(), given.line), (SETTINGS.len(), 2));
             assert_eq!(given.state, Some(CampaignState::Paused));
         }
         let mut plain = campaign();

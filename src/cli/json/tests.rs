@@ -57,7 +57,7 @@ fn with(old: &str, new: &str) -> Vec<u8> {
 
 #[test]
 fn the_plain_file_gives_what_it_says() {
-    let Given { spec, fields, place, state, .. } = plain();
+    let Given { spec, fields, line, state, .. } = plain();
     assert_eq!((spec.name.as_str(), spec.owner.as_str(), spec.budget_micros), ("spring-ep", "Café Records", 5_000_000));
     assert_eq!((spec.end_ms, spec.price_micros, spec.relevance_floor), (1_803_859_200_000, 2_000, 0.5));
     assert_eq!((spec.track_ids, spec.markets), (vec!["a-1".into(), "b-2".into()], vec!["SE".into(), "NO".into()]));
@@ -65,7 +65,7 @@ fn the_plain_file_gives_what_it_says() {
     let given =
         "billable budget_micros end_ms labels markets name owner price_micros relevance_floor track_ids".split(' ');
     assert_eq!(fields, given.collect::<Vec<_>>());
-    assert_eq!((place.as_str(), state), ("line 1", None));
+    assert_eq!((line, state), (1, None));
 }
 
 #[test]
@@ -119,8 +119,8 @@ fn many_campaigns_know_their_lines_and_states() {
     ];
     for (text, expected) in table {
         let read = read(text.as_bytes()).unwrap_or_else(|e| panic!("{text}: {e}"));
-        let places: Vec<_> = read.into_iter().map(|campaign| (campaign.place, campaign.state)).collect();
-        assert_eq!(places, expected.map(|(line, state)| (format!("line {line}"), state)), "{text}");
+        let places: Vec<_> = read.into_iter().map(|campaign| (campaign.line as usize, campaign.state)).collect();
+        assert_eq!(places, expected, "{text}");
     }
     assert_eq!(read(b""), Ok(vec![]));
 }
