@@ -41,15 +41,23 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
             async move { client.score(request).await.map(drop).map_err(anyhow::Error::from) }
         }
     };
+    let metric = |name: &str| cluster.members[0].metric(name).unwrap_or(f64::NAN);
     let waking = scores::load(CLIENTS, options.length, &pids, client).await?;
+    // Scores without placements are cheap: a node that hands out nothing would look quick.
+    let counted =
+        || ["handed_out_placements", "asked_candidates"].map(|what| metric(&format!("andante_score_{what}_total")));
+    let [placed_before, scored_before] = counted();
     let awake = scores::load(CLIENTS, options.length, &pids, client).await?;
+    let [placed, scored] = counted();
+    let placements = (placed - placed_before) / (scored - scored_before) * mix.candidates as f64;
     let trial = load.measure(options.rate_per_s, &|_| {}).await?;
-    let live = cluster.members[0].metric("andante_running_actors").unwrap_or(f64::NAN);
+    let live = metric("andante_running_actors");
     let bytes = memory_bytes(&cluster, "VmRSS")?.saturating_sub(empty_bytes);
     Ok(vec![
         ("scores while they wake", format!("{:.0}/s", waking.per_s)),
         ("scores after that", format!("{:.0}/s", awake.per_s)),
         ("CPU time of each", format!("{:.0} us", awake.cpu_micros)),
+        ("placements of each of them", format!("{placements:.2}")),
         ("score p50", ms(trial.latency.p50_micros)),
         ("score p99", ms(trial.latency.p99_micros)),
         ("failed", (trial.failed + trial.shed).to_string()),
