@@ -9,13 +9,10 @@ use andante_cluster::{
     storage::memory::MemoryStores,
 };
 use andante_server::node::{Node, NodeConfig};
+use andante_testkit::campaign;
 use andante_tools::bench::Mix;
 use dhat::HeapStats;
 use tokio::time::{Duration, Instant, sleep, timeout};
-
-#[path = "support/campaign.rs"]
-#[allow(unreachable_pub, reason = "shared with the tests")]
-mod campaign;
 
 #[global_allocator]
 static MEMORY: dhat::Alloc = dhat::Alloc;

@@ -1,7 +1,7 @@
 //! The seams between a process and the world: clock, network, randomness, threads.
 //!
 //! Production implementations stand beside the traits; the simulation has its own. No other code of a node reads a
-//! clock, opens a socket, reads entropy or starts an OS thread (`cluster/tests/tidy.rs` checks it and lists the
+//! clock, opens a socket, reads entropy or starts an OS thread (`tests/program/tidy.rs` checks it and lists the
 //! exceptions). Waits use `tokio::time`, whose clock the simulation controls.
 
 mod backoff;

@@ -18,7 +18,7 @@
 //! - [`mutant!`]: seeded bugs (in the crate `andante-machine`), compiled in only to test the tests.
 //!
 //! Each of `directory`, `raft`, `security`, `placement`, `peer` and `host` imports only those before it
-//! (`cluster/tests/tidy.rs`).
+//! (`tests/program/tidy.rs`).
 //!
 //! # Duties of the caller
 //! 1. Build an [`env::Env`] (production: [`env::Env::production`]) and give each node its own.

@@ -6,7 +6,7 @@
 //! | [`StateStore`] | records of all shards of a node, with their log index | sled |
 //! | [`SnapshotStore`] | one snapshot per group | plain files |
 //!
-//! Each has one contract suite (`cluster/tests/`), which every implementation passes, and an in-memory twin
+//! Each has one contract suite (`cluster/storage/tests/`), which every implementation passes, and an in-memory twin
 //! ([`memory`]) for tests. Errors are `io::Error`: the disk's. Damage (synced data that reads back wrong) is
 //! `io::ErrorKind::InvalidData` and never repaired silently.
 

@@ -1,15 +1,12 @@
 //! A growing cluster: replicas and leaders move to their places by themselves as nodes join and stop.
 
-mod nodes;
-mod toy;
-
 use std::collections::BTreeMap;
 
 use andante_cluster::NodeId;
 use tokio::sync::watch;
 
-use nodes::Nodes;
-use toy::shards;
+use crate::nodes::Nodes;
+use crate::toy::shards;
 
 fn is_level(count: &BTreeMap<NodeId, usize>) -> bool {
     count.values().max() <= count.values().min().map(|fewest| fewest + 1).as_ref()

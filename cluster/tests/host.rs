@@ -1,8 +1,7 @@
 //! A node from start to stop, on in-memory stores: acknowledged commands survive, recovery is exact, and an error says
 //! whether the command may have been applied.
 
-mod toy;
-
+use crate::toy;
 use std::{
     sync::{
         Arc,
@@ -26,7 +25,7 @@ use andante_cluster::{
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use toy::{
+use crate::toy::{
     PANIC, add, add_ones, config, digests, env, factory, leads, propose, shards, soon, start, try_start, until, value,
 };
 

@@ -1,11 +1,6 @@
 //! A cluster from one node to three, on in-memory stores and loopback: it grows by itself, survives the death of a
 //! leader and new addresses, and every node serves every call.
 
-mod logged;
-mod toy;
-mod trio;
-mod wires;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -14,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use crate::trio;
 use andante_cluster::{
     Host, HostConfig, NodeId, ProposeError, ShardId,
     env::Env,
@@ -36,9 +32,9 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 use tonic::service::Routes;
 
-use logged::Logged;
-use toy::{add, env, factory, propose, shards, soon, until, value};
-use trio::{Trio, counter, token};
+use crate::logged::Logged;
+use crate::toy::{add, env, factory, propose, shards, soon, until, value};
+use crate::trio::{Trio, counter, token};
 
 const S0: ShardId = ShardId(0);
 

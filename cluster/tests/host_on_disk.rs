@@ -1,7 +1,5 @@
 //! A node on the production stores: raft-engine, sled, snapshot files.
 
-mod toy;
-
 use std::path::Path;
 use tonic::service::Routes;
 
@@ -11,7 +9,7 @@ use andante_cluster::{
     host::{StartError, replay_logs},
 };
 
-use toy::{add, add_ones, all_lead, config, digests, factory, propose, shards, until, value};
+use crate::toy::{add, add_ones, all_lead, config, digests, factory, propose, shards, until, value};
 
 const S0: ShardId = ShardId(0);
 

@@ -1,8 +1,5 @@
 //! Operations on real nodes, under writes of which none may fail.
 
-mod nodes;
-mod toy;
-
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_cluster::{
@@ -18,8 +15,8 @@ use tokio::{
     time::{Duration, Instant, interval, timeout},
 };
 
-use nodes::Nodes;
-use toy::{shards, soon};
+use crate::nodes::Nodes;
+use crate::toy::{shards, soon};
 
 fn operation(kind: OperationKind, node: NodeId) -> Operation {
     let mut operation = Operation {

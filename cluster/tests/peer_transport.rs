@@ -1,10 +1,6 @@
 //! The transport between nodes, over real loopback connections: its guarantees for consensus, and the callers that it
 //! refuses.
 
-mod peers;
-mod toy;
-mod wires;
-
 use std::{
     collections::BTreeMap,
     io,
@@ -16,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use crate::peers;
 use andante_cluster::{
     GroupId, NodeId, Record,
     env::TcpNetwork,
@@ -43,11 +40,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Request};
 
-use peers::{
+use crate::peers::{
     CLUSTER, Counting, NEWEST, Node, Replica, agree, env, form, led, linked_nodes, new_authority, position, write,
 };
-use toy::{soon, until};
-use wires::Wires;
+use crate::toy::{soon, until};
+use crate::wires::Wires;
 
 const GROUP: GroupId = GroupId(1);
 const MANY: u64 = 1_000_000;

@@ -1,13 +1,12 @@
 //! One group on three nodes, over a transport that calls the peers directly: the guarantees of the storage adaptors and
 //! the transport seam.
 
-mod toy;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use crate::toy;
 use andante_cluster::{
     NodeId,
     raft::{
@@ -31,7 +30,7 @@ use openraft::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use toy::{
+use crate::toy::{
     add,
     storage::{GROUP, Storage},
     until,

@@ -1,7 +1,5 @@
 //! openraft's storage conformance suite, over each set of stores, and what it does not check: the order on disk.
 
-mod toy;
-
 use std::{
     io,
     sync::{Arc, mpsc},
@@ -34,7 +32,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use toy::{
+use crate::toy::{
     Counters, add,
     storage::{GROUP, Storage},
     until,

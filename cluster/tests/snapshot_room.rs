@@ -1,13 +1,11 @@
 //! Nodes that can't write snapshots: they go on, and say so.
 
-mod toy;
-
 use andante_cluster::{
     Host, HostConfig, ShardId,
     storage::memory::{MemoryStores, Store, Unsynced},
 };
 
-use toy::{add, add_ones, config, propose, shards, try_start, until, value};
+use crate::toy::{add, add_ones, config, propose, shards, try_start, until, value};
 
 const S0: ShardId = ShardId(0);
 

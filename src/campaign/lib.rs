@@ -1,7 +1,7 @@
 //! The pure core: what a campaign is, what it may spend, and when to promote.
 //!
 //! No IO, no async, no clock, no randomness, no global state: the crate has no dependency that offers them, and
-//! `tests/book/purity.rs` searches for what the standard library offers. Everything is a function of values; time is an
+//! `tests/purity.rs` searches for what the standard library offers. Everything is a function of values; time is an
 //! argument.
 //!
 //! - Money: [`ledger`] and [`allowance`] (with its [`bitmap`]) per campaign, all campaigns of a shard in the [`book`].

@@ -1,9 +1,5 @@
 //! A request of 50 candidates inside a running node, without RPC.
 
-#[path = "../support/campaign.rs"]
-#[allow(unreachable_pub, reason = "shared with the tests")]
-mod campaign;
-
 use std::sync::Arc;
 
 use andante_api::v1::{CampaignSpec, ScoreRequest};
@@ -13,6 +9,7 @@ use andante_cluster::{
     storage::memory::MemoryStores,
 };
 use andante_server::node::{Node, NodeConfig};
+use andante_testkit::campaign;
 use andante_tools::bench::Mix;
 use criterion::{Criterion, criterion_group, criterion_main};
 use tokio::{

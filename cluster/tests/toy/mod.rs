@@ -1,7 +1,5 @@
 //! A toy machine of named counters, and helpers to run a node with it.
 
-#![allow(dead_code, reason = "each test binary uses a part")]
-
 pub(crate) mod storage;
 
 use std::{

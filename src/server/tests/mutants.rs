@@ -1,8 +1,6 @@
 //! Each seeded bug of the book makes one machine break an invariant. (Those of logs, actors and
 //! routers need a whole cluster.)
 
-#![cfg(andante_mutants)]
-
 use std::sync::Arc;
 
 use andante_campaign::{

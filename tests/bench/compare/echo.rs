@@ -35,7 +35,7 @@ pub(crate) async fn serve(reply: &Path, addr: SocketAddr) -> anyhow::Result<()> 
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), 1, 16));
+    let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), 1, 16));
     let node = runtime.block_on(Scored::with_campaigns(&cluster))?;
     let mut rows = Vec::new();
     for (place, slots) in [0, 5].into_iter().enumerate() {

@@ -119,7 +119,7 @@ impl Etcd {
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
     // Outcomes of one shard share log entries, and etcd has one log: with more shards there are more entries to write.
-    let cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), 3, 3));
+    let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), 3, 3));
     cluster.until_healthy();
     let settled = runtime.block_on(Settled::new(&cluster))?;
     let etcd = Etcd::start()?;

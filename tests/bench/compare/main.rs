@@ -5,9 +5,6 @@
 //! the servers alone.
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
-#[path = "../../support/cluster.rs"]
-#[allow(dead_code, unreachable_pub, reason = "shared with the tests, which use more of it")]
-mod cluster;
 mod echo;
 mod etcd;
 mod figures;
@@ -19,6 +16,7 @@ mod settles;
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use andante_testkit::cluster;
 use clap::{Parser as _, ValueEnum};
 
 use figures::Row;

@@ -58,7 +58,7 @@ struct Running {
 impl Running {
     async fn start(args: &Args, clusters: usize, nodes: usize) -> anyhow::Result<Self> {
         let asked = clusters * nodes;
-        let start = |_| Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), nodes, 16));
+        let start = |_| Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16));
         let clusters: Vec<Cluster> = (0..clusters).map(start).collect();
         let mut scored = Scored { channels: Vec::new(), pids: Vec::new() };
         for cluster in &clusters {

@@ -101,7 +101,7 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>
     let (requests, length) = (requests(SLOTS), Duration::from_secs(args.seconds.into()));
     let mut rows = Vec::new();
     for nodes in [1, 3] {
-        let cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), nodes, 16));
+        let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16));
         cluster.until_healthy();
         let cluster_scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
         let redis = Redis::start(runtime)?;

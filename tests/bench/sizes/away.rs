@@ -9,7 +9,7 @@ use andante_tools::bench::{Load, Trial};
 use anyhow::ensure;
 
 use super::{
-    Args, Column, PROGRAM,
+    Args, Column,
     cluster::{Cluster, Setup},
     end_ms,
     live::{ms, options},
@@ -24,7 +24,7 @@ const WINDOW: Duration = Duration::from_secs(5);
 const IN_STEP_WITHIN: Duration = Duration::from_secs(900);
 
 pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> {
-    let mut cluster = Cluster::start(Setup::new(PROGRAM, 3, 1));
+    let mut cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), 3, 1));
     cluster.until_healthy();
     cluster.terminate(AWAY);
     let options = options(&cluster.addresses()[..AWAY], SCORED, args.rate, WINDOW);

@@ -5,9 +5,6 @@
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
 mod away;
-#[path = "../../support/cluster.rs"]
-#[allow(dead_code, unreachable_pub, reason = "shared with the tests, which use more of it")]
-mod cluster;
 #[path = "../compare/figures.rs"]
 #[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
 mod figures;
@@ -18,15 +15,15 @@ mod rest;
 mod scores;
 
 use andante_cluster::env::{Clock as _, SystemClock};
+use andante_testkit::cluster;
 use clap::{Parser as _, ValueEnum};
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
 
-use cluster::{Cluster, Setup};
+use andante_testkit::cluster::{Cluster, Setup};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_andante");
 const FLIGHT_MS: u64 = 30 * 24 * 3_600_000;
 
 /// The figures of one size, with their names.
@@ -91,7 +88,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn one_node() -> Cluster {
-    Cluster::start(Setup::new(PROGRAM, 1, 16))
+    Cluster::start(Setup::new(andante_testkit::optimised_program(), 1, 16))
 }
 
 fn end_ms() -> u64 {

@@ -1,0 +1,19 @@
+//! Tests of Raft, hosts, peers and placement. They replicate a toy state machine instead of the book.
+
+mod growth;
+mod host;
+mod host_cluster;
+mod host_on_disk;
+mod logged;
+mod nodes;
+mod operations;
+mod peer_transport;
+mod peers;
+mod placement;
+mod raft_cluster;
+mod raft_storage;
+mod snapshot_room;
+mod toy;
+mod trio;
+#[allow(dead_code, unreachable_pub, reason = "andante-testkit includes this file and uses more of it")]
+mod wires;

@@ -1,0 +1,84 @@
+//! What callers ask for once, for another thing with the same id, and for very much.
+
+use andante_api::{reason, v1};
+use prost::Message as _;
+use tonic::Code;
+
+use andante_testkit::served::{Served, spec, why};
+
+fn update(request_id: &str, path: &str, new: v1::CampaignSpec) -> v1::UpdateCampaignRequest {
+    v1::UpdateCampaignRequest {
+        request_id: request_id.into(),
+        spec: Some(v1::CampaignSpec { name: "c1".into(), ..new }),
+        update_mask: Some(prost_types::FieldMask { paths: vec![path.into()] }),
+        ..Default::default()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_request_with_a_used_id_is_refused_and_a_repeated_one_is_not() {
+    let served = Served::start().await;
+    let mut client = served.campaign();
+    let reused = (Code::FailedPrecondition, String::from(reason::REQUEST_REUSED));
+
+    // `spec` ends an hour from now: later each time that it is asked for.
+    let create = |spec| v1::CreateCampaignRequest { request_id: "create".into(), spec: Some(spec) };
+    client.create_campaign(create(spec("c1"))).await.expect("creates");
+    client.create_campaign(create(spec("c1"))).await.expect("is the same request");
+    let other = v1::CampaignSpec { owner: "other".into(), ..spec("c1") };
+    assert_eq!(why(client.create_campaign(create(other)).await), reused);
+
+    let budget = update("r1", "budget_micros", v1::CampaignSpec { budget_micros: 200_000_000, ..Default::default() });
+    let first = client.update_campaign(budget.clone()).await.expect("changes").into_inner();
+    assert_eq!(first.changes.len(), 1);
+    // The campaign has changed meanwhile, and the caller has read it again.
+    let price = update("r2", "price_micros", v1::CampaignSpec { price_micros: 2_000, ..Default::default() });
+    let second = client.update_campaign(price).await.expect("changes").into_inner().campaign.expect("a campaign");
+    let again = v1::UpdateCampaignRequest { etag: second.etag.clone(), ..budget };
+    let again = client.update_campaign(again).await.expect("is the same request").into_inner();
+    assert!(again.changes.is_empty() && again.warnings.concat().contains("applied already"), "{again:?}");
+    assert_eq!(again.campaign.map(|campaign| campaign.etag), Some(second.etag.clone()));
+
+    let new = v1::CampaignSpec { budget_micros: 300_000_000, price_micros: 3_000, ..Default::default() };
+    assert_eq!(why(client.update_campaign(update("r1", "budget_micros", new.clone())).await), reused);
+    let refused = client.update_campaign(update("r1", "price_micros", new)).await.expect_err("is refused");
+    assert!(refused.message().contains("for updating the campaign (revision 2)"), "{refused}");
+    let pause = v1::PauseCampaignRequest { name: "c1".into(), request_id: "r1".into(), ..Default::default() };
+    assert_eq!(why(client.pause_campaign(pause).await), reused);
+
+    let get = v1::GetCampaignRequest { name: "c1".into(), ..Default::default() };
+    let there = client.get_campaign(get).await.expect("is there").into_inner().campaign.expect("a campaign");
+    assert_eq!(there.etag, second.etag, "nothing was changed");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_of_large_campaigns_are_small_enough_for_every_client() {
+    const CAMPAIGNS: usize = 130;
+    let served = Served::start().await;
+    let wide = |i: usize| v1::CampaignSpec {
+        track_ids: (0..500).map(|track| format!("{i:04}-{track:059}")).collect(),
+        ..spec(&format!("wide-{i:03}"))
+    };
+    let requests: Vec<_> =
+        (0..CAMPAIGNS).map(|i| v1::ImportCampaignsRequest { spec: Some(wide(i)), ..Default::default() }).collect();
+    let imported = served.campaign().import_campaigns(tokio_stream::iter(requests)).await.expect("imports");
+    assert_eq!(imported.into_inner().created, CAMPAIGNS as u64);
+
+    let (mut names, mut pages, mut page_token) = (Vec::new(), 0, String::new());
+    loop {
+        let request = v1::ListCampaignsRequest { page_size: 1_000, page_token, ..Default::default() };
+        // This client, too, refuses answers above 4 MiB.
+        let page = served.campaign().list_campaigns(request).await.expect("fits").into_inner();
+        assert!(page.encoded_len() < 7 << 19, "{}", page.encoded_len());
+        pages += 1;
+        page_token = page.next_page_token;
+        names.extend(page.campaigns.into_iter().filter_map(|campaign| campaign.spec).map(|spec| spec.name));
+        if page_token.is_empty() {
+            break;
+        }
+    }
+    assert_eq!(names, (0..CAMPAIGNS).map(|i| format!("wide-{i:03}")).collect::<Vec<_>>());
+    assert!((2..=3).contains(&pages), "{pages} pages");
+    served.stop().await;
+}

@@ -1,0 +1,258 @@
+//! Every node hands out campaigns whose owners are on other nodes: without calls, through the death of a leader, and only
+//! while it hears of the owners.
+
+use std::time::Duration;
+
+use andante_api::v1::{OutcomeStatus, Placement, ScoreRequest};
+use andante_campaign::{
+    proto::{Spec, State},
+    token::campaign_key,
+    version::Version,
+};
+use andante_server::{actor::side::OWNER_SILENCE_MS, metrics::PeerCall, settings::Settings};
+use andante_testkit::{
+    campaign::spec,
+    trio::{NODES, PATIENCE, Trio, not_used, request, streamed},
+    wires::Position,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+const SHARDS: u32 = 3;
+const CAMPAIGN: &str = "c1";
+
+/// Three nodes with one campaign, and the leader of its shard.
+async fn start(change: impl Fn(&mut Spec)) -> (Trio, Position) {
+    with_campaign(Trio::start(SHARDS).await, change).await
+}
+
+async fn with_campaign(trio: Trio, change: impl Fn(&mut Spec)) -> (Trio, Position) {
+    let mut spec = spec(CAMPAIGN);
+    change(&mut spec);
+    trio.node(0).router().create("create", spec, trio.deadline()).await.expect("creates");
+    let shard = trio.node(0).host().shard_of(campaign_key(CAMPAIGN));
+    trio.until("the shard has a leader for good, and every node knows the campaign", |trio| {
+        let knows = |node: Position| trio.node(node).metrics().encode().contains("andante_catalog_campaigns 1\n");
+        trio.lasting_leader(shard).is_some() && (0..NODES).all(knows)
+    })
+    .await;
+    let leader = trio.lasting_leader(shard).expect("it has just led");
+    (trio, leader)
+}
+
+/// How often a node has asked others for tokens or offers.
+fn asked(trio: &Trio, node: Position) -> u64 {
+    let metrics = trio.node(node).metrics().encode();
+    let of_calls =
+        [PeerCall::Take, PeerCall::Score].map(|c| format!("andante_peer_calls_total{{call=\"{}\"", c.name()));
+    let lines = metrics.lines().filter(|line| of_calls.iter().any(|call| line.starts_with(call)));
+    lines.filter_map(|line| line.rsplit(' ').next()).map(|count| count.parse::<u64>().expect("a number")).sum()
+}
+
+/// Asks a node for a placement, once. The reply lacks no shard.
+async fn place(trio: &Trio, node: Position) -> Option<Placement> {
+    place_for(trio, node, &request(CAMPAIGN, 1)).await
+}
+
+async fn place_for(trio: &Trio, node: Position, request: &ScoreRequest) -> Option<Placement> {
+    let deadline = Instant::now() + Duration::from_secs(1);
+    let reply = trio.node(node).router().score(request, deadline).await;
+    let coverage = reply.coverage.expect("coverage");
+    assert!(coverage.missing.is_empty() && coverage.shards_asked == 1, "{coverage:?}");
+    reply.placements.into_iter().next()
+}
+
+/// Asks a node until it hands out tokens of its own, each time for another listener: frequency caps don't count it.
+async fn until_it_holds_some(trio: &Trio, node: Position) {
+    let holds = async {
+        let (mut in_a_row, mut listeners) = (0, 0..);
+        while in_a_row < 5 {
+            let before = asked(trio, node);
+            let listener_id = format!("listener {node} {:?}", listeners.next());
+            let request = ScoreRequest { listener_id, ..request(CAMPAIGN, 1) };
+            let placed = place_for(trio, node, &request).await.is_some();
+            in_a_row = if placed && asked(trio, node) == before { in_a_row + 1 } else { 0 };
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(PATIENCE, holds).await.expect("it gets an allowance");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_answers_by_itself_and_every_token_bills_once() {
+    let (trio, leader) = start(|_| {}).await;
+    let other = (leader + 1) % NODES;
+    for node in 0..NODES {
+        until_it_holds_some(&trio, node).await;
+    }
+    let before = asked(&trio, other);
+    for i in 0..300 {
+        let token = place(&trio, if i % 3 == 0 { leader } else { other }).await.expect("a placement").token;
+        let results = trio.node(i % NODES).router().report(&streamed(&token), trio.deadline()).await;
+        assert_eq!(results[0].status(), OutcomeStatus::Billed, "{:?}", results[0]);
+    }
+    assert_eq!(asked(&trio, other), before, "without a call");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_stops_when_a_leader_dies() {
+    let (mut trio, leader) = start(|spec| spec.hold_ms = 300_000).await;
+    let other = (leader + 1) % NODES;
+    until_it_holds_some(&trio, other).await;
+    // The next owner goes on from what this one has learned.
+    let has_learned = || {
+        let shard = trio.node(other).host().shard_of(campaign_key(CAMPAIGN));
+        let book = trio.node(other).shard(shard).expect("all shards are there").book();
+        book.campaign(campaign_key(CAMPAIGN)).expect("it is there").control.is_some()
+    };
+    while !has_learned() {
+        place(&trio, other).await;
+        sleep(Duration::from_millis(10)).await;
+    }
+    trio.crash(leader).await;
+    let died = Instant::now();
+    let (mut asked, mut placed) = (0, 0);
+    while died.elapsed() < Duration::from_secs(4) {
+        asked += 1;
+        placed += usize::from(place(&trio, other).await.is_some());
+        sleep(Duration::from_millis(10)).await;
+    }
+    // The new owner may refuse some while it takes over; an election without holders would cost a third.
+    assert!(10 * placed >= 9 * asked, "{placed} of {asked}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() {
+    let (trio, leader) = start(|_| {}).await;
+    let (near, far) = ((leader + 1) % NODES, (leader + 2) % NODES);
+    for node in [near, far] {
+        until_it_holds_some(&trio, node).await;
+    }
+    trio.wires.isolate(far, (0..NODES).filter(|node| *node != far));
+    let cut_off = Instant::now();
+    assert!(place(&trio, far).await.is_some(), "it has tokens");
+    let paused = trio.node(leader).router().set_state("pause", CAMPAIGN, State::Paused, Version::ANY, trio.deadline());
+    paused.await.expect("pauses").expect("is there");
+    trio.until("the pause arrives", |trio| {
+        let shard = trio.node(near).host().shard_of(campaign_key(CAMPAIGN));
+        let cell = trio.node(near).shard(shard).and_then(|shard| shard.cell(campaign_key(CAMPAIGN)));
+        cell.is_some_and(|cell| !cell.view().settings.active)
+    })
+    .await;
+    assert!(place(&trio, near).await.is_none());
+    // Who hears of no owner stops by itself.
+    let silence = Duration::from_millis(OWNER_SILENCE_MS);
+    let stops = async {
+        while trio.node(far).router().score(&request(CAMPAIGN, 1), trio.deadline()).await.placements.len() == 1 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(silence + Duration::from_secs(1), stops).await.expect("it stops");
+    assert!(cut_off.elapsed() > silence / 2, "not at once: {:?}", cut_off.elapsed());
+    trio.wires.heal();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_cut_off_stops_by_itself_and_says_so() {
+    let (trio, leader) = start(|spec| spec.hold_ms = 3_600_000).await;
+    until_it_holds_some(&trio, leader).await;
+    trio.wires.isolate(leader, (0..NODES).filter(|node| *node != leader));
+    let stops = async {
+        loop {
+            let reply = trio.node(leader).router().score(&request(CAMPAIGN, 1), trio.deadline()).await;
+            if reply.coverage.is_some_and(|coverage| !coverage.missing.is_empty()) {
+                return reply.placements;
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let placements = timeout(Duration::from_millis(3 * OWNER_SILENCE_MS), stops).await.expect("it stops");
+    assert_eq!(placements, []);
+    trio.wires.heal();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
+    const CAP: usize = 100;
+    let (trio, leader) = start(|spec| (spec.frequency_cap, spec.frequency_window_ms) = (CAP as u32, 3_600_000)).await;
+    let (one, other) = ((leader + 1) % NODES, (leader + 2) % NODES);
+    until_it_holds_some(&trio, one).await;
+    let mut tokens = Vec::new();
+    while let Some(placement) = place(&trio, one).await {
+        tokens.push(placement.token);
+    }
+    assert_eq!(tokens.len(), CAP);
+    // Scores alone hand out nothing.
+    let is_capped = async |node: Position| {
+        let reply = trio.node(node).router().score(&request(CAMPAIGN, 0), trio.deadline()).await;
+        reply.scores[0].score == 0.0
+    };
+    let hear_of_it = async {
+        while !(is_capped(leader).await && is_capped(other).await) {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(PATIENCE, hear_of_it).await.expect("every node hears of the listener");
+    for node in 0..NODES {
+        assert!(place(&trio, node).await.is_none());
+    }
+    // What was not used counts nowhere.
+    let released = trio.node(other).router().report(&not_used(&tokens[0]), trio.deadline()).await;
+    assert_eq!(released[0].status(), OutcomeStatus::Released);
+    let placed = async { while place(&trio, other).await.is_none() {} };
+    timeout(PATIENCE, placed).await.expect("one more placement");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_gives_back_what_it_holds() {
+    let (mut trio, leader) = start(|_| {}).await;
+    let other = (leader + 1) % NODES;
+    until_it_holds_some(&trio, other).await;
+    let id = trio.node(other).info().node_id;
+    let held = |trio: &Trio| {
+        let shard = trio.node(leader).host().shard_of(campaign_key(CAMPAIGN));
+        let book = trio.node(leader).shard(shard).expect("all shards are there").book();
+        let open = book.campaign(campaign_key(CAMPAIGN)).expect("it is there").open.values();
+        open.filter(|allowance| allowance.holder.node_id == id).map(|allowance| allowance.outstanding()).sum::<u32>()
+    };
+    let before = held(&trio);
+    trio.stop(other).await;
+    trio.until("only what was handed out is set aside", |trio| held(trio) < 100).await;
+    assert!(before > 1_000, "{before}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
+    let settings = Settings { tick_ms: 20, close_grace_ms: 0, ..Settings::default() };
+    let (mut trio, leader) = with_campaign(Trio::with(SHARDS, settings.clone()).await, |_| {}).await;
+    let other = (leader + 1) % NODES;
+    until_it_holds_some(&trio, other).await;
+    let (id, key) = (trio.node(other).info().node_id, campaign_key(CAMPAIGN));
+    trio.crash(other).await;
+    let owner = trio.node(leader);
+    let shard = owner.shard(owner.host().shard_of(key)).expect("all shards are there");
+    let held = || {
+        let book = shard.book();
+        let open = book.campaign(key).expect("it is there").open.values();
+        open.filter(|allowance| allowance.holder.node_id == id).cloned().collect::<Vec<_>>()
+    };
+    let (lost, Spec { budget_micros, price_micros, .. }) = (held(), spec(CAMPAIGN));
+    let lost_micros = lost.iter().map(|allowance| u64::from(allowance.outstanding()) * price_micros).sum::<u64>();
+    assert!((1_000 * price_micros..budget_micros / 4).contains(&lost_micros), "{lost_micros}");
+    let mut shown_micros = 0;
+    let returns = async {
+        while !held().is_empty() {
+            place(&trio, leader).await;
+            shown_micros = shown_micros.max(shard.stranded.total_micros());
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, returns).await.expect("the money comes back");
+    assert!(100 * shown_micros >= 95 * u128::from(lost_micros), "{shown_micros} of {lost_micros}");
+    let book = shard.book();
+    for allowance in lost {
+        let due_ms = allowance.issue_until_ms + allowance.hold_ms + settings.skew_margin_ms;
+        let closed_ms = book.campaign(key).expect("it is there").closed[&allowance.number].closed_ms;
+        // A tick, on a machine that has other tests to run.
+        assert!(closed_ms <= due_ms + 3_000, "{} ms late", closed_ms - due_ms);
+    }
+}

@@ -1,0 +1,11 @@
+//! Tests of whole nodes and clusters inside one process, on stores in memory.
+
+mod api;
+mod cluster_router;
+mod connections;
+mod holders;
+mod leadership;
+#[cfg(andante_mutants)]
+mod mutants;
+mod node;
+mod partition;

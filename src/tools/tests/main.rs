@@ -1,0 +1,7 @@
+//! Tests of the tools through their public functions.
+
+mod backtest;
+mod demo;
+mod fake_node;
+mod market;
+mod replay;

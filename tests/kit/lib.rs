@@ -1,0 +1,24 @@
+//! Fixtures that the tests of several crates share.
+#![allow(missing_docs, reason = "test code")]
+
+pub mod campaign;
+pub mod cluster;
+pub mod inject;
+pub mod served;
+pub mod trio;
+pub mod until;
+// The tests of andante-cluster use this file directly, so that they need not wait for the server to compile.
+#[path = "../../cluster/tests/wires.rs"]
+pub mod wires;
+
+/// The program that benchmarks and timed tests measure, from the variable `ANDANTE_PROGRAM`.
+///
+/// # Panics
+/// If the variable is not set or does not name a file. A relative path starts at the root of the repository.
+pub fn optimised_program() -> std::path::PathBuf {
+    let hint = "run `cargo build --profile dist` and set ANDANTE_PROGRAM=target/dist/andante";
+    let given = std::env::var_os("ANDANTE_PROGRAM").unwrap_or_else(|| panic!("no program to measure: {hint}"));
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(given);
+    assert!(path.is_file(), "{} does not exist: {hint}", path.display());
+    path
+}

@@ -1,0 +1,251 @@
+//! Backups by themselves: in a directory, and in storage like Amazon's S3, for which `moto` stands here.
+//!
+//! Without Python or a package index the latter is skipped with a note; with `CI=true` that is a failure.
+
+use std::{
+    fmt::Write as _,
+    fs::{self, File},
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::{SocketAddr, TcpStream},
+    path::{Path, PathBuf},
+    process::{Child, Command, Output, Stdio},
+};
+
+use serde_json::{Value, json};
+
+use crate::clients::{or_skip, repository, succeed};
+use andante_testkit::cluster::{Cluster, Setup, until};
+
+const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
+/// Campaigns that make a shard's file larger than what is sent at once: each has 500 tracks with ids of 64 bytes.
+const LARGE_CAMPAIGNS: usize = 280;
+const PART_BYTES: u64 = 8 << 20;
+const SECRET: &str = "a-secret-that-nobody-sees";
+
+/// A process that ends with its test.
+struct Killed(Child);
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        // Both fail when it has ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A client command, with credentials for storage.
+fn andante(cluster: &Cluster, args: &[&str]) -> Command {
+    let mut command = Command::new(ANDANTE);
+    command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).stdin(Stdio::null());
+    command.env("AWS_ACCESS_KEY_ID", "key").env("AWS_SECRET_ACCESS_KEY", SECRET).env_remove("AWS_ENDPOINT_URL_S3");
+    command
+}
+
+fn run(cluster: &Cluster, args: &[&str]) -> Output {
+    andante(cluster, args).output().expect("runs")
+}
+
+/// What a successful command prints: a line of JSON for each result.
+fn results(cluster: &Cluster, args: &[&str]) -> Vec<Value> {
+    let output = run(cluster, &[args, &["--json"]].concat());
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout).expect("text");
+    text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+/// The names of the results.
+fn names(results: &[Value]) -> Vec<String> {
+    results.iter().map(|result| result["name"].as_str().expect("a name").to_owned()).collect()
+}
+
+/// The names of the complete backups in a target.
+fn listed(cluster: &Cluster, args: &[&str]) -> Vec<String> {
+    let list = results(cluster, &[&["backup", "list"][..], args].concat());
+    let mut list = list[0].as_array().expect("a list").clone();
+    list.retain(|backup| backup["complete"] == json!(true));
+    names(&list)
+}
+
+fn path(path: &Path) -> &str {
+    path.to_str().expect("a name")
+}
+
+#[test]
+fn the_newest_backups_stay_in_a_directory_and_the_cluster_knows_their_age() {
+    let cluster = Cluster::start(Setup::new(ANDANTE, 1, 2));
+    let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
+    cluster.command(0, &[&campaign[..], &["--budget-micros", "5000000", "--price-micros", "2000"]].concat());
+    let folder = cluster.dir().join("backups");
+    let target = path(&folder);
+    let once = ["backup", "run", target, "--every", "1h", "--keep", "2", "--once"];
+    let made: Vec<String> = (0..3).flat_map(|_| names(&results(&cluster, &once))).collect();
+    assert_eq!(made.len(), 3);
+    assert_eq!(listed(&cluster, &[target]), made[1..]);
+
+    // As if it had been interrupted before the backup was in its place.
+    fs::rename(folder.join(&made[2]), folder.join("making")).expect("renames");
+    let finished = names(&results(&cluster, &once));
+    assert_eq!((finished.len(), &finished[0]), (2, &made[2]));
+    assert_eq!(listed(&cluster, &[target]), finished);
+    // As if it had been interrupted while it was made.
+    fs::create_dir(folder.join("making")).expect("creates");
+    fs::write(folder.join("making/shard-000.part"), "half").expect("writes");
+    let made = names(&results(&cluster, &once));
+    assert_eq!(made.len(), 1);
+    results(&cluster, &["backup", "verify", path(&folder.join(&made[0]))]);
+
+    let node = &cluster.members[0];
+    let interval = |seconds: f64| {
+        let known = || node.metric("andante_backup_interval_seconds").filter(|known| *known == seconds);
+        until("the metrics", known);
+    };
+    interval(3_600.0);
+    let age = node.metric("andante_backup_age_seconds").expect("a metric");
+    assert!(age < 3_600.0, "{age}");
+    let mistyped = run(&cluster, &["backup", "unschedule", "/backps"]);
+    let told = String::from_utf8_lossy(&mistyped.stderr);
+    assert!(mistyped.status.code() == Some(3) && told.contains(&format!("but in {target}")), "{told}");
+    assert!(run(&cluster, &["backup", "unschedule", target]).status.success());
+    interval(0.0);
+}
+
+#[test]
+fn one_process_makes_the_backups_of_a_directory() {
+    let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));
+    let folder = cluster.dir().join("backups");
+    let forever = andante(&cluster, &["backup", "run", path(&folder), "--every", "1h"]).spawn();
+    let _forever = Killed(forever.expect("starts"));
+    until("its first backup", || {
+        let output = run(&cluster, &["backup", "list", path(&folder), "--json"]);
+        String::from_utf8_lossy(&output.stdout).contains("\"complete\":true").then_some(())
+    });
+    let second = run(&cluster, &["backup", "run", path(&folder), "--once"]);
+    let said = String::from_utf8_lossy(&second.stderr).into_owned();
+    assert!(second.status.code() == Some(4) && said.contains("another process makes backups in"), "{said}");
+}
+
+#[test]
+fn a_backup_says_what_it_waits_for() {
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 2));
+    cluster.until_healthy();
+    cluster.kill(1);
+    cluster.kill(2);
+    let folder = cluster.dir().join("backup");
+    let mut create = andante(&cluster, &["backup", "create", path(&folder)]);
+    let mut creating = Killed(create.stderr(Stdio::piped()).spawn().expect("starts"));
+    let said = BufReader::new(creating.0.stderr.take().expect("is piped")).lines().next();
+    let said = said.expect("it says something").expect("text");
+    assert!(said.starts_with("waits     the cluster says: "), "{said}");
+}
+
+/// A server with storage, on this machine only.
+struct Storage {
+    address: SocketAddr,
+    log: PathBuf,
+    _server: Killed,
+}
+
+impl Storage {
+    /// With a bucket called `music`.
+    fn start(program: &Path, dir: &Path) -> Self {
+        let log = dir.join("storage.log");
+        let file = File::create(&log).expect("creates");
+        let mut server = Command::new(program);
+        server.args(["-H", "127.0.0.1", "-p", "0"]).stdout(file.try_clone().expect("a second handle")).stderr(file);
+        let server = Killed(server.spawn().expect("starts"));
+        let address = until("the storage", || {
+            let text = fs::read_to_string(&log).ok()?;
+            let (address, _) = text.split_once("Running on http://")?.1.split_once('\n')?;
+            address.trim().parse().ok()
+        });
+        let storage = Self { address, log, _server: server };
+        storage.request("PUT", "/music");
+        storage
+    }
+
+    /// As somebody else would do it. The server checks no credentials, but wants some.
+    fn request(&self, method: &str, path: &str) {
+        let mut stream = TcpStream::connect(self.address).expect("connects");
+        let end = "authorization: AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/s3/aws4_request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+        let head = format!("{method} {path} HTTP/1.1\r\nhost: {}\r\n{end}", self.address);
+        stream.write_all(head.as_bytes()).expect("sends");
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).expect("answers");
+        let status = answer.split(' ').nth(1).expect("a status");
+        assert!(status.starts_with("20"), "{answer}");
+    }
+
+    /// How many requests began like this.
+    fn count(&self, begin: &str) -> usize {
+        fs::read_to_string(&self.log).expect("reads").matches(begin).count()
+    }
+}
+
+/// A command that makes one backup in storage.
+fn once<'a>(place: &[&'a str], staging: &'a Path) -> Vec<&'a str> {
+    [&["backup", "run"][..], place, &["--keep", "1", "--once", "--staging", path(staging)]].concat()
+}
+
+/// The server's program, in an environment in the target folder; or why there is none.
+fn install() -> Result<PathBuf, String> {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("storage");
+    let (versions, installed) = (repository("tests/backups/requirements.txt"), folder.join("installed"));
+    let wanted = fs::read(&versions).expect("readable");
+    if fs::read(&installed).ok().as_ref() != Some(&wanted) {
+        succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder))?;
+        let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"];
+        succeed(Command::new(folder.join("bin/python")).args(pip).arg(&versions))?;
+        fs::write(&installed, wanted).expect("writable");
+    }
+    Ok(folder.join("bin/moto_server"))
+}
+
+#[test]
+fn backups_go_to_storage_in_parts_and_what_is_there_is_not_sent_again() {
+    let test = "backups_go_to_storage_in_parts_and_what_is_there_is_not_sent_again";
+    let Some(program) = or_skip(test, install()) else { return };
+    let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));
+    let storage = Storage::start(&program, cluster.dir());
+    let tracks: Vec<String> = (0..500).map(|track| format!("t{track:063}")).collect();
+    let mut campaigns = String::new();
+    for i in 0..LARGE_CAMPAIGNS {
+        let campaign = json!({
+            "name": format!("large-{i}"), "owner": "northlight", "track_ids": tracks, "end_ms": "+2h",
+            "budget_micros": 5_000_000, "price_micros": 2_000
+        });
+        writeln!(campaigns, "{campaign}").expect("writing to a string failed");
+    }
+    let file = cluster.dir().join("campaigns.jsonl");
+    fs::write(&file, campaigns).expect("writes");
+    cluster.command(0, &["campaign", "import", path(&file)]);
+
+    let endpoint = format!("http://{}", storage.address);
+    let place = ["s3://music/andante", "--endpoint", &endpoint];
+    let [staging, other, fetched] = ["staging", "other", "fetched"].map(|name| cluster.dir().join(name));
+    let made = results(&cluster, &once(&place, &staging));
+    let all = names(&made);
+    let [name] = &all[..] else { panic!("{made:?}") };
+    assert!(made[0]["bytes"].as_u64().expect("a number") > PART_BYTES, "{made:?}");
+    assert_eq!(listed(&cluster, &place), [name.as_str()]);
+    let uploads = format!("POST /music/andante/{name}/");
+    assert_eq!(storage.count(&uploads), 2, "one begin and one end");
+
+    let fetch = [&["backup", "fetch"][..], &place, &[path(&fetched)]].concat();
+    assert_eq!(results(&cluster, &fetch)[0]["digest"], made[0]["digest"]);
+    // As if the process had been killed before it stored the manifest.
+    storage.request("DELETE", &format!("/music/andante/{name}/manifest.json"));
+    assert!(listed(&cluster, &place).is_empty());
+    fs::rename(&fetched, staging.join("making")).expect("renames");
+    let finished = names(&results(&cluster, &once(&place, &staging)));
+    assert_eq!((finished.len(), &finished[0]), (2, name));
+    assert_eq!(storage.count(&uploads), 2, "it was there");
+    assert_eq!(listed(&cluster, &place), finished[1..], "the older one is not needed any more");
+
+    let stands_by = run(&cluster, &once(&place, &other));
+    let said = String::from_utf8_lossy(&stands_by.stderr).into_owned();
+    assert!(stands_by.status.success() && stands_by.stdout.is_empty() && said.contains("makes the backups"), "{said}");
+    let nowhere = run(&cluster, &["backup", "list", "s3://nowhere", "--endpoint", &endpoint]);
+    let said = String::from_utf8_lossy(&nowhere.stderr).into_owned();
+    assert!(nowhere.status.code() == Some(4) && said.contains("NoSuchBucket"), "{said}");
+    assert!(!said.contains(SECRET) && !said.contains("X-Amz"), "{said}");
+}

@@ -1,0 +1,39 @@
+//! Tests of the program `andante` with real processes, and of the repository as a whole: its manual and its layers.
+
+mod access;
+mod backup;
+#[cfg(target_os = "linux")]
+mod backup_schedule;
+mod cli;
+#[cfg(target_os = "linux")]
+mod clients;
+mod cluster_settings;
+#[cfg(target_os = "linux")]
+mod copies;
+#[cfg(target_os = "linux")]
+mod dangers;
+#[cfg(target_os = "linux")]
+mod durability;
+#[cfg(target_os = "linux")]
+mod failover;
+mod files;
+mod formats;
+#[cfg(target_os = "linux")]
+mod java;
+mod manual;
+mod operations;
+mod pages;
+#[cfg(target_os = "linux")]
+mod python;
+#[cfg(target_os = "linux")]
+mod recover;
+#[cfg(target_os = "linux")]
+mod runbook;
+#[cfg(target_os = "linux")]
+mod service;
+mod tidy;
+#[cfg(target_os = "linux")]
+mod traces;
+mod upgrade;
+#[cfg(target_os = "linux")]
+mod verdict;

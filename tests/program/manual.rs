@@ -1,0 +1,119 @@
+//! The manual is correct where a test can check it: tables are printed from the code, links and paths lead somewhere.
+//!
+//! After a change of metrics, configuration keys or exit codes write the tables anew:
+//! `ANDANTE_GENERATE=1 cargo test --test program manual`
+
+use std::{collections::BTreeSet, fs, io::Cursor, path::Path};
+
+use andante_cli::exit_code;
+use andante_server::{config, feature::FEATURE_LEVEL, metrics::Metrics};
+use andante_tools::trace::{Format, Reader};
+
+use crate::pages::{PAGES, Page, repository};
+
+const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yaml");
+const TESTS_OF_ALERTS: &str = include_str!("../../deploy/prometheus/alerts.test.yaml");
+
+fn page(path: &str) -> &'static Page {
+    PAGES.iter().find(|page| page.path == path).unwrap_or_else(|| panic!("there is no page {path}"))
+}
+
+#[test]
+fn tables_are_printed_from_the_code() {
+    let tables = [
+        ("deploy/README.md", "exit codes", exit_code::markdown()),
+        ("deploy/configuration.md", "configuration", config::markdown()),
+        ("deploy/metrics.md", "metrics", Metrics::new().markdown()),
+    ];
+    let write = std::env::var_os("ANDANTE_GENERATE").is_some();
+    let mut stale = Vec::new();
+    for (path, name, table) in tables {
+        let (begin, end) = (format!("<!-- {name}: begin -->\n"), format!("<!-- {name}: end -->"));
+        let (before, rest) = page(path).text.split_once(&begin).unwrap_or_else(|| panic!("{path} lacks {begin}"));
+        let (old, after) = rest.split_once(&end).unwrap_or_else(|| panic!("{path} lacks {end}"));
+        if old != table {
+            stale.push(path);
+            if write {
+                fs::write(repository(path), [before, &begin, &table, &end, after].concat()).expect("writes");
+            }
+        }
+    }
+    assert!(write || stale.is_empty(), "out of date: {stale:?}; see the head of this file");
+}
+
+#[test]
+fn every_feature_level_has_its_row() {
+    let text = &page("deploy/install.md").text;
+    (1..=FEATURE_LEVEL).for_each(|level| assert!(text.contains(&format!("\n| {level} | ")), "level {level} lacks"));
+}
+
+/// What GitHub makes of a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.trim_start_matches('#').trim().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+    kept.collect::<String>().to_lowercase().replace(' ', "-")
+}
+
+#[test]
+fn every_link_leads_somewhere() {
+    for Page { path, text } in PAGES.iter() {
+        for (link, _) in text.split("](").skip(1).filter_map(|rest| rest.split_once(')')) {
+            if link.starts_with("https://") {
+                continue;
+            }
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let folder = Path::new(path).parent().expect("is a file");
+            let target = if file.is_empty() { repository(path) } else { repository("").join(folder).join(file) };
+            assert!(target.exists(), "{path}: {link} leads nowhere");
+            if !heading.is_empty() {
+                let text = fs::read_to_string(target).expect("reads");
+                let anchors: BTreeSet<String> = text.lines().filter(|line| line.starts_with('#')).map(anchor).collect();
+                assert!(anchors.contains(heading), "{path}: {link} leads to no heading");
+            }
+        }
+    }
+}
+
+#[test]
+fn every_path_that_is_named_exists() {
+    let folders = ["src/", "tests/", "cluster/", "chaos/", "deploy/", ".ci/"];
+    for Page { path, text } in PAGES.iter() {
+        let named = text.split('`').skip(1).step_by(2).filter(|code| folders.iter().any(|f| code.starts_with(f)));
+        for name in named.filter(|name| !name.contains([' ', '*', 'N', '{'])) {
+            assert!(repository(name).exists(), "{path}: there is no {name}");
+        }
+    }
+}
+
+#[test]
+fn the_example_trace_is_one() {
+    let example = page("src/tools/README.md").text.split_once("```csv\n").unwrap().1.split_once("```").unwrap().0;
+    let input = Box::new(Cursor::new(example.as_bytes().to_vec()));
+    let rows: Vec<_> = Reader::new(Path::new("README.md"), input, Format::Csv).unwrap().map(Result::unwrap).collect();
+    assert_eq!(rows.len(), 3);
+    assert!(rows[2].click && rows[2].hour == Some(15));
+}
+
+#[test]
+fn every_alert_has_a_section_and_a_test() {
+    let alerts: Vec<&str> = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+    assert!(!alerts.is_empty());
+    for alert in alerts {
+        let section = format!("\n### {alert}\n");
+        assert!(page("deploy/alerts.md").text.contains(&section), "{alert} has no section in deploy/alerts.md");
+        let link = format!("runbook: deploy/alerts.md#{}\n", alert.to_lowercase());
+        assert!(ALERTS.contains(&link), "{alert} does not lead to its section");
+        assert!(TESTS_OF_ALERTS.contains(&format!("- alertname: {alert}\n")), "{alert} is not tested");
+    }
+}
+
+#[test]
+fn every_metric_that_is_named_exists() {
+    let metrics = Metrics::new();
+    let known: BTreeSet<&str> = metrics.descriptions().iter().map(|metric| metric.name.as_str()).collect();
+    let pages = PAGES.iter().filter(|page| page.path.starts_with("deploy/")).map(|page| page.text.as_str());
+    let words = pages.chain([ALERTS]).flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+    for metric in words.filter(|word| word.starts_with("andante_")) {
+        let name = metric.strip_suffix("_bucket").unwrap_or(metric);
+        assert!(known.contains(name), "there is no metric {metric}");
+    }
+}

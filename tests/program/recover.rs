@@ -1,0 +1,249 @@
+//! The majority of a cluster is gone for good: one node goes on, and a backup comes from its disk. Real processes.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, SystemTime},
+};
+
+use andante_api::v1;
+use andante_client::{Client, ClientConfig, Deadlines};
+use andante_cluster::env::{Clock as _, SystemClock};
+use serde_json::Value;
+use tokio::{runtime::Runtime, task::JoinSet};
+
+use andante_testkit::cluster::{Cluster, Setup, until};
+
+const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
+const HOUR_MS: u64 = 3_600_000;
+const PRICE_MICROS: u64 = 1_000;
+const CAMPAIGNS: usize = 12;
+/// Requests at once.
+const WORKERS: usize = 4;
+/// Deadline of each call: an election of a slow program takes less.
+const DEADLINE: Duration = Duration::from_secs(15);
+/// Exit code of a node that was removed from its cluster.
+const FORGOTTEN: i32 = 71;
+/// The node that is left.
+const LEFT: usize = 2;
+
+/// Two clusters at once would be too slow.
+fn alone() -> MutexGuard<'static, ()> {
+    static ALONE: Mutex<()> = Mutex::new(());
+    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn name(i: usize) -> String {
+    format!("c{i}")
+}
+
+fn spec(i: usize) -> v1::CampaignSpec {
+    let now_ms = SystemClock::default().now_ms();
+    v1::CampaignSpec {
+        name: name(i),
+        owner: "label".into(),
+        track_ids: vec![format!("track-{i}")],
+        start_ms: now_ms - HOUR_MS,
+        end_ms: now_ms + HOUR_MS,
+        budget_micros: 1_000_000_000_000,
+        price_micros: PRICE_MICROS,
+        hold_ms: 60_000,
+        ..Default::default()
+    }
+}
+
+fn client(runtime: &Runtime, addresses: Vec<String>) -> Client {
+    let _inside = runtime.enter();
+    let config = ClientConfig { deadlines: Deadlines::each(DEADLINE), ..ClientConfig::new(addresses) };
+    Client::production(config).expect("a client")
+}
+
+/// How many streams of each campaign clients were told to be billed.
+type Told = Arc<Mutex<BTreeMap<String, u64>>>;
+
+/// Scores, each with the end of its streams.
+struct Load {
+    told: Told,
+    // Aborted when dropped.
+    _workers: JoinSet<()>,
+}
+
+impl Load {
+    fn start(runtime: &Runtime, client: &Client, told: &Told) -> Self {
+        let mut workers = JoinSet::new();
+        for worker in 0..WORKERS {
+            workers.spawn_on(work(client.clone(), told.clone(), worker), runtime.handle());
+        }
+        Self { told: told.clone(), _workers: workers }
+    }
+
+    fn billed(&self) -> u64 {
+        self.told.lock().expect("no panic").values().sum()
+    }
+
+    fn until_billed(&self, more: u64) {
+        let begun = self.billed();
+        until("streams to be billed", || (self.billed() >= begun + more).then_some(()));
+    }
+}
+
+async fn work(client: Client, told: Told, worker: usize) {
+    for turn in 0.. {
+        let request = v1::ScoreRequest {
+            listener_id: format!("listener-{worker}-{turn}"),
+            surface: "radio".into(),
+            market: "DE".into(),
+            candidates: (0..CAMPAIGNS)
+                .map(|i| v1::Candidate { track_id: format!("track-{i}"), relevance: 1.0 })
+                .collect(),
+            slots: 3,
+            ..Default::default()
+        };
+        // Nodes die meanwhile.
+        let Ok(reply) = client.score(request).await else { continue };
+        if reply.placements.is_empty() {
+            continue;
+        }
+        let event = |placement: &v1::Placement| v1::OutcomeEvent {
+            token: placement.token.clone(),
+            kind: v1::OutcomeKind::Stream.into(),
+            stream_ms: 60_000,
+        };
+        let Ok(reported) = client.report(reply.placements.iter().map(event).collect()).await else { continue };
+        let mut told = told.lock().expect("no panic");
+        for (placement, _) in reply.placements.into_iter().zip(reported).filter(|(_, fate)| fate.acknowledged()) {
+            *told.entry(placement.campaign).or_default() += 1;
+        }
+    }
+}
+
+/// No money that paid for a billed stream can pay for another one: it is settled or set aside.
+fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, told: &Told) -> Vec<v1::Campaign> {
+    let told = told.lock().expect("no panic").clone();
+    let campaigns = (0..CAMPAIGNS).map(|i| {
+        let campaign = runtime.block_on(client.get_campaign(&name(i))).expect("answers");
+        let ledger = campaign.ledger.unwrap_or_default();
+        let budget_micros = campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros);
+        let (used_micros, told) = (ledger.settled_micros + ledger.open_micros, told.get(&name(i)).copied());
+        let told = told.unwrap_or(0);
+        assert!(told * PRICE_MICROS <= used_micros, "{}: {told} were billed, but {ledger:?}", name(i));
+        assert!(used_micros <= budget_micros, "{}: overspent: {ledger:?}", name(i));
+        campaign
+    });
+    campaigns.collect()
+}
+
+fn recover(cluster: &Cluster, more: &[&str]) -> Value {
+    let dir = cluster.members[LEFT].data_dir.display().to_string();
+    let args = ["cluster", "recover", "--data-dir", &dir, "--yes", "--json"];
+    let said = cluster.command(LEFT, &[&args[..], more].concat());
+    let said: Value = serde_json::from_slice(&said.stdout).expect("JSON");
+    assert_eq!((&said["recovered"], said["removed"].as_array().map(Vec::len)), (&Value::from(true), Some(2)));
+    assert!(cluster.members[LEFT].data_dir.join("recovered.json").is_file());
+    said
+}
+
+#[test]
+fn one_node_of_three_goes_on_and_spends_nothing_twice() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
+    cluster.until_healthy();
+    let (runtime, told) = (Runtime::new().expect("a runtime"), Told::default());
+    let all = client(&runtime, cluster.addresses());
+    runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
+    let load = Load::start(&runtime, &all, &told);
+    load.until_billed(150);
+    (0..3).for_each(|i| cluster.kill(i));
+    drop(load);
+    fs::remove_dir_all(&cluster.members[1].data_dir).expect("the disk is gone");
+
+    let said = recover(&cluster, &["--lost-at", "latest"]);
+    assert!(said["held_back"].as_array().is_some_and(|held_back| !held_back.is_empty()), "{said}");
+    cluster.run(LEFT);
+    cluster.until_ready(LEFT);
+    let left = client(&runtime, vec![cluster.members[LEFT].grpc.to_string()]);
+    nothing_is_spent_twice(&runtime, &left, &told);
+    let load = Load::start(&runtime, &left, &told);
+    load.until_billed(30);
+    drop(load);
+    nothing_is_spent_twice(&runtime, &left, &told);
+
+    // A disk that was thought to be lost.
+    cluster.run(0);
+    assert_eq!(cluster.until_ended(0).code(), Some(FORGOTTEN));
+}
+
+#[test]
+fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
+    cluster.until_healthy();
+    let (runtime, told) = (Runtime::new().expect("a runtime"), Told::default());
+    let all = client(&runtime, cluster.addresses());
+    runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
+    let load = Load::start(&runtime, &all, &told);
+    load.until_billed(100);
+    cluster.kill(LEFT);
+    load.until_billed(100);
+    (0..2).for_each(|i| cluster.kill(i));
+    drop(load);
+
+    let said = recover(&cluster, &["--lost-at", "now"]);
+    let was_behind = |shard: &Value| shard["was_behind"] == true;
+    assert!(said["shards"].as_array().is_some_and(|shards| shards.iter().all(was_behind)), "{said}");
+    cluster.run(LEFT);
+    cluster.until_ready(LEFT);
+    let left = client(&runtime, vec![cluster.members[LEFT].grpc.to_string()]);
+    for campaign in nothing_is_spent_twice(&runtime, &left, &told) {
+        let (ledger, spec) = (campaign.ledger.unwrap_or_default(), campaign.spec.unwrap_or_default());
+        assert_eq!(ledger.settled_micros + ledger.open_micros, spec.budget_micros, "{}", spec.name);
+    }
+}
+
+/// Length and time of the last change of all files below a folder.
+fn files(dir: &Path, to: &mut BTreeMap<PathBuf, (u64, SystemTime)>) {
+    for entry in fs::read_dir(dir).expect("lists").map(|entry| entry.expect("an entry")) {
+        let metadata = entry.metadata().expect("is there");
+        if metadata.is_dir() {
+            files(&entry.path(), to);
+        }
+        to.insert(entry.path(), (metadata.len(), metadata.modified().expect("has a time")));
+    }
+}
+
+#[test]
+fn a_backup_from_a_stopped_nodes_disk_equals_one_of_the_running_node() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 4));
+    let runtime = Runtime::new().expect("a runtime");
+    let node = client(&runtime, cluster.addresses());
+    runtime.block_on(node.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
+    // Nothing is delivered: money that is set aside would return meanwhile.
+
+    let data_dir = cluster.members[0].data_dir.clone();
+    let (from, stopped, running) = (data_dir.display().to_string(), cluster.dir().join("a"), cluster.dir().join("b"));
+    let [to_stopped, to_running] = [&stopped, &running].map(|dir| dir.display().to_string());
+    let from_directory = ["backup", "create", "--from-directory", &from, &to_stopped, "--json"];
+    let refused = cluster.try_command(0, &from_directory);
+    assert_eq!(refused.status.code(), Some(4), "the node runs");
+    assert!(!stopped.exists());
+    cluster.kill(0);
+
+    let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
+    files(&data_dir, &mut before);
+    let of_stopped = cluster.command(0, &from_directory);
+    files(&data_dir, &mut after);
+    assert_eq!(before, after, "the data directory stays as it is");
+    cluster.command(0, &["backup", "verify", &to_stopped]);
+
+    cluster.run(0);
+    cluster.until_ready(0);
+    let of_running = cluster.command(0, &["backup", "create", &to_running, "--json"]);
+    let [of_stopped, of_running] =
+        [of_stopped, of_running].map(|said| serde_json::from_slice::<Value>(&said.stdout).expect("JSON"));
+    for key in ["cluster_id", "incarnation", "campaigns", "shards", "digest"] {
+        assert_eq!(of_stopped[key], of_running[key], "{key}");
+    }
+}

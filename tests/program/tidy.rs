@@ -1,0 +1,315 @@
+//! Rules for the sources that the compiler does not check. Test code is exempt.
+//!
+//! - Time, threads, sockets and randomness come only from `cluster/env/`. A simulated run must depend on nothing but its
+//!   seed; one forgotten call would make runs differ, which is found weeks later.
+//! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// Something that only `cluster/env/` may do.
+struct Ban {
+    name: &'static str,
+    /// Paths that may not be imported, with all below them.
+    imports: &'static [&'static str],
+    /// Text that may not occur in code.
+    code: &'static [&'static str],
+    instead: &'static str,
+}
+
+const BANS: &[Ban] = &[
+    Ban {
+        name: "monotonic time",
+        imports: &["std::time::Instant"],
+        code: &["std::time::Instant"],
+        instead: "measure with `Env::clock.monotonic_micros()`, wait and set deadlines with `tokio::time` \
+                  (`tokio::time::Instant` is the simulation's own)",
+    },
+    Ban {
+        name: "wall clock",
+        imports: &["std::time::SystemTime", "jiff::Zoned", "tokio::time::SystemTime"],
+        code: &["SystemTime::now", "Timestamp::now", "Zoned::now"],
+        instead: "ask `Env::clock.now_ms()`",
+    },
+    Ban {
+        name: "threads",
+        imports: &["std::thread::spawn", "std::thread::Builder", "std::thread::scope", "tokio::task::spawn_blocking"],
+        code: &["thread::spawn(", "thread::Builder", "thread::scope(", "thread::sleep(", "spawn_blocking("],
+        instead: "use `Env::blocking`",
+    },
+    Ban {
+        name: "sockets",
+        imports: &["std::net::TcpStream", "std::net::TcpListener", "std::net::UdpSocket", "tokio::net"],
+        code: &["TcpStream::", "TcpListener::", "UdpSocket::", "tokio::net::"],
+        instead: "use `Env::network`",
+    },
+    Ban {
+        name: "randomness",
+        imports: &["rand", "getrandom"],
+        code: &["rand::", "getrandom::", "SysRng", "RandomState::new("],
+        instead: "ask `Env::rng`",
+    },
+];
+
+/// Exceptions, with the reason.
+const ALLOWED: &[(&str, &str, &str)] = &[
+    ("cluster/env/", "wall clock", "the seam"),
+    ("cluster/env/", "threads", "the seam"),
+    ("cluster/env/", "sockets", "the seam"),
+    ("cluster/env/", "randomness", "the seam"),
+    (
+        "cluster/storage/state_sled/",
+        "threads",
+        "waits for sled's own threads to release a file, on a blocking thread and never in the simulation",
+    ),
+    ("src/cli/", "threads", "the command line is not a node"),
+    ("src/tools/backup/", "threads", "a client"),
+    ("src/tools/bench/", "threads", "a client"),
+    ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
+    ("src/tools/demo/", "threads", "a client"),
+    ("src/tools/demo/", "randomness", "a client with synthetic traffic from a seeded generator"),
+    ("src/tools/replay/", "threads", "a client"),
+];
+
+/// Folders with sources.
+const FOLDERS: &[&str] = &["cluster/env", "cluster/machine", "cluster/src", "cluster/storage", "src"];
+
+/// Crates with the order of their modules: each imports only those before it. (Between crates the compiler checks it.)
+const LAYERS: &[(&str, &[&str])] = &[
+    ("cluster/src", &["fatal", "proto", "report", "env", "directory", "raft", "security", "placement", "peer", "host"]),
+    (
+        "src/server",
+        &[
+            "feature",
+            "directory_setting",
+            "documented",
+            "settings",
+            "access",
+            "rpc",
+            "metrics",
+            "config",
+            "telemetry",
+            "weeks",
+            "actor",
+            "peer",
+            "status",
+            "router",
+            "operation",
+            "node",
+            "handlers",
+        ],
+    ),
+];
+
+#[test]
+fn only_the_environment_touches_time_threads_sockets_and_randomness() {
+    let root = root();
+    let mut files = Vec::new();
+    for folder in FOLDERS {
+        sources(&root.join(folder), &mut files);
+    }
+    assert!(files.len() > 20, "the sources moved: {files:?}");
+    let mut found = Vec::new();
+    let mut used = vec![false; ALLOWED.len()];
+    for file in files {
+        let name = file.strip_prefix(root).expect("below the root").to_string_lossy().into_owned();
+        let code = without_tests_and_comments(&fs::read_to_string(&file).expect("a source is readable"));
+        for (ban, what) in offences(&code) {
+            match ALLOWED.iter().position(|(place, name_of_ban, _)| name.starts_with(place) && *name_of_ban == ban.name)
+            {
+                Some(allowed) => used[allowed] = true,
+                None => found.push(format!("{name}: `{what}` ({}): {}", ban.name, ban.instead)),
+            }
+        }
+    }
+    for ((place, ban, _), used) in ALLOWED.iter().zip(used) {
+        if !used {
+            found.push(format!("{place} no longer needs its exception for {ban}: remove it from the list"));
+        }
+    }
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn modules_import_only_lower_layers() {
+    let mut found = Vec::new();
+    for (folder, order) in LAYERS {
+        let folder = root().join(folder);
+        let mut paths = Vec::new();
+        imports(&fs::read_to_string(folder.join("lib.rs")).expect("a crate has a lib.rs"), &mut paths);
+        // Names that lib.rs re-exports belong to their modules.
+        let exports: BTreeMap<&str, &str> =
+            paths.iter().filter_map(|path| Some((path.rsplit("::").next()?, path.split("::").next()?))).collect();
+        let layer = |name: &str| {
+            let module = exports.get(name).copied().unwrap_or(name);
+            order.iter().position(|known| *known == module)
+        };
+        let mut files = Vec::new();
+        sources(&folder, &mut files);
+        for file in files {
+            let name = file.strip_prefix(&folder).expect("below the folder").with_extension("");
+            let mut module: Vec<&str> = name.iter().filter_map(|part| part.to_str()).collect();
+            if matches!(module[0], "lib" | "generated") {
+                continue;
+            }
+            module.retain(|part| *part != "mod");
+            let Some(own) = layer(module[0]) else {
+                found.push(format!("{}: add its module to the table of layers", file.display()));
+                continue;
+            };
+            let code = without_tests_and_comments(&fs::read_to_string(&file).expect("a source is readable"));
+            for used in used_modules(&module, &code) {
+                if layer(&used).is_some_and(|used| used > own) {
+                    found.push(format!("{} imports `{used}`, which is in a higher layer", file.display()));
+                }
+            }
+        }
+    }
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn modules_are_found_in_every_form_of_a_path() {
+    let code = "use super::{super::peer::Join, log};\nuse crate::{\n    fatal::Fatal,\n    host,\n};\nuse std::io;\n\
+                fn f() { crate::raft::g(); $crate::env; self::h(); }";
+    assert_eq!(used_modules(&["raft", "replica"], code), ["peer", "raft", "fatal", "host", "raft"]);
+    assert_eq!(used_modules(&["env"], "use super::storage::Stores;"), ["storage"]);
+}
+
+#[test]
+fn imports_are_found_however_they_are_written() {
+    let code = "use std::{\n    io,\n    time::{Duration, Instant as Now},\n};\nuse tokio::time::Instant;\n";
+    let mut paths = Vec::new();
+    imports(code, &mut paths);
+    assert_eq!(paths, ["std::io", "std::time::Duration", "std::time::Instant as Now", "tokio::time::Instant"]);
+    assert_eq!(offences(code).iter().map(|(ban, _)| ban.name).collect::<Vec<_>>(), ["monotonic time"]);
+    assert!(offences("// thread::spawn(\n").len() == 1, "comments are taken out before");
+    let code = "fn f() {} // thread::spawn(\n/// rand::\n#[cfg(test)]\nmod tests { use rand; }";
+    assert!(offences(&without_tests_and_comments(code)).is_empty());
+    assert_eq!(offences("use operand::x; let y = std::thread::spawn(f);").len(), 1);
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The top-level names of its crate that the code of a module uses.
+fn used_modules(module: &[&str], code: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    imports(code, &mut paths);
+    let in_code = code.lines().filter(|line| !line.trim_start().starts_with("use ")).flat_map(|line| {
+        let uses = line.match_indices("crate::").filter(|(at, _)| !line[..*at].ends_with('$'));
+        uses.map(|(at, _)| line[at..].split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)).next())
+    });
+    paths.extend(in_code.flatten().map(str::to_owned));
+    let top = |path: &String| {
+        let mut parts = path.split("::").peekable();
+        let mut base = module.len();
+        if parts.next_if_eq(&"crate").is_some() {
+            base = 0;
+        } else if *parts.peek()? != "super" {
+            return None;
+        }
+        while parts.next_if_eq(&"super").is_some() {
+            base = base.checked_sub(1)?;
+        }
+        let name = if base > 0 { module[0] } else { parts.next()? };
+        Some(name.to_owned())
+    };
+    paths.iter().filter_map(top).collect()
+}
+
+fn sources(folder: &Path, to: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder).expect("a folder of sources") {
+        let path = entry.expect("an entry").path();
+        let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
+        if path.is_dir() {
+            if name != "tests" {
+                sources(&path, to);
+            }
+        } else if path.extension().is_some_and(|ext| ext == "rs")
+            && !matches!(name, "tests" | "build")
+            && !name.ends_with("_tests")
+        {
+            to.push(path);
+        }
+    }
+}
+
+/// Test modules are at the end of their files.
+fn without_tests_and_comments(code: &str) -> String {
+    let end = code.find("#[cfg(test)]\nmod ").unwrap_or(code.len());
+    code[..end].lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
+}
+
+fn offences(code: &str) -> Vec<(&'static Ban, String)> {
+    let mut paths = Vec::new();
+    imports(code, &mut paths);
+    let mut found = Vec::new();
+    for ban in BANS {
+        let import = paths.iter().find(|path| ban.imports.iter().any(|banned| below(path, banned)));
+        let text = ban.code.iter().find(|banned| occurs_in(code, banned));
+        if let Some(what) = import.cloned().or(text.map(|text| (*text).to_owned())) {
+            found.push((ban, what));
+        }
+    }
+    found
+}
+
+fn below(path: &str, banned: &str) -> bool {
+    path.strip_prefix(banned).is_some_and(|rest| rest.is_empty() || rest.starts_with("::") || rest.starts_with(" as "))
+}
+
+/// Whether `what` occurs in the code, not as the end of a longer word.
+fn occurs_in(code: &str, what: &str) -> bool {
+    code.match_indices(what).any(|(at, _)| !code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_'))
+}
+
+/// The full paths of all imports.
+fn imports(code: &str, to: &mut Vec<String>) {
+    let mut statement: Option<String> = None;
+    for line in code.lines() {
+        let line = line.trim();
+        let begun =
+            ["use ", "pub use ", "pub(crate) use ", "pub(super) use "].iter().find_map(|u| line.strip_prefix(u));
+        match (&mut statement, begun) {
+            (None, Some(rest)) => statement = Some(rest.to_owned()),
+            (Some(so_far), _) => {
+                so_far.push(' ');
+                so_far.push_str(line);
+            }
+            (None, None) => continue,
+        }
+        if let Some((tree, _)) = statement.as_deref().and_then(|s| s.split_once(';')) {
+            expand("", tree.trim(), to);
+            statement = None;
+        }
+    }
+}
+
+fn expand(prefix: &str, tree: &str, to: &mut Vec<String>) {
+    let Some((head, rest)) = tree.split_once('{') else {
+        to.push(format!("{prefix}{tree}"));
+        return;
+    };
+    let prefix = format!("{prefix}{}", head.trim());
+    let (mut depth, mut start) = (0, 0);
+    let inner = rest.strip_suffix('}').unwrap_or(rest);
+    for (at, c) in inner.char_indices() {
+        match c {
+            '{' => depth += 1,
+            '}' => depth -= 1,
+            ',' if depth == 0 => {
+                expand(&prefix, inner[start..at].trim(), to);
+                start = at + 1;
+            }
+            _ => {}
+        }
+    }
+    if !inner[start..].trim().is_empty() {
+        expand(&prefix, inner[start..].trim(), to);
+    }
+}
