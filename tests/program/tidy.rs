@@ -171,6 +171,27 @@ fn modules_import_only_lower_layers() {
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
+/// Cargo compiles only the test files that a `mod` line names. A file without one would silently never run.
+#[test]
+fn every_file_of_tests_is_a_module_of_its_binary() {
+    let crates = ["chaos", "cluster", "cluster/storage", "src/campaign", "src/client", "src/server", "src/tools"];
+    let folders = crates.iter().map(|name| root().join(name).join("tests")).chain([root().join("tests/program")]);
+    for folder in folders {
+        let manifest = folder.ancestors().find_map(|above| fs::read_to_string(above.join("Cargo.toml")).ok()).unwrap();
+        let mut files = Vec::new();
+        sources(&folder, &mut files);
+        for file in files.iter().filter(|file| !file.ends_with("main.rs")) {
+            let module = if file.ends_with("mod.rs") { file.parent().unwrap() } else { &file.with_extension("") };
+            let (name, parent) = (module.file_name().unwrap().display(), module.parent().unwrap());
+            let declaring = [parent.join("main.rs"), parent.join("mod.rs"), parent.with_extension("rs")];
+            let mut texts = declaring.iter().filter_map(|path| fs::read_to_string(path).ok());
+            let is_module = texts.any(|text| text.contains(&format!("mod {name};")));
+            let is_binary = manifest.contains(&format!("path = \"tests/{name}.rs\""));
+            assert!(is_module || is_binary, "{} has no `mod` line", file.display());
+        }
+    }
+}
+
 #[test]
 fn modules_are_found_in_every_form_of_a_path() {
     let code = "use super::{super::peer::Join, log};\nuse crate::{\n    fatal::Fatal,\n    host,\n};\nuse std::io;\n\
