@@ -5,13 +5,13 @@
   <groupId>andante</groupId>
   <artifactId>andante-client</artifactId>
   <version>0.1.0</version>
-  <description>Promotion scores and outcomes from all nodes of an Andante cluster</description>
+  <description>A client that requests promotion scores from an Andante cluster and reports outcomes</description>
 
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <grpc.version>1.83.1</grpc.version>
-    <!-- The one that this gRPC is made with. -->
+    <!-- The Protobuf version that this gRPC version is built with. -->
     <protobuf.version>3.25.9</protobuf.version>
   </properties>
 
@@ -37,7 +37,7 @@
       <version>${grpc.version}</version>
       <scope>runtime</scope>
     </dependency>
-    <!-- Health checks: without it calls also go to nodes that are about to stop. -->
+    <!-- This provides health checks. Without it, calls would also go to nodes that are about to stop. -->
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-services</artifactId>

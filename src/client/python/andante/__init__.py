@@ -1,4 +1,4 @@
-"""A client of Andante. `andante.v1` has the messages and stubs."""
+"""The Python client for Andante. The generated messages and stubs are in `andante.v1`."""
 
 from andante.client import Client
 

@@ -1,4 +1,4 @@
-"""Calls the nodes of a cluster: scores, outcomes, and all other methods."""
+"""The client, which spreads calls over the nodes of a cluster and retries them where that is safe."""
 
 from __future__ import annotations
 
@@ -33,20 +33,22 @@ if TYPE_CHECKING:
 Request = TypeVar("Request")
 Answer = TypeVar("Answer")
 
-# Events that a node takes at once.
+# The largest number of events that a node accepts in one report.
 EVENTS_MAX = 1_000
-# Before the second try of a call; doubled each time, with up to as much again by chance.
+# The pause between attempts starts at the first value and doubles up to the second. Jitter adds up to 100 %.
 FIRST_PAUSE_S = 0.01
 LONGEST_PAUSE_S = 0.5
-# A call that can be repeated leaves time for another node, but a shorter try would fail on a slow answer.
+# One attempt of a repeatable call gets this share of the remaining time, which leaves time to try another node.
+# It gets at least SHORTEST_TRY_S, so that a reply that is merely slow can still arrive.
 SHARE_OF_A_TRY = 0.5
 SHORTEST_TRY_S = 0.1
-# There is no further try in this part of the time. If no node is ready, it is for a call that says why.
+# No retry starts in this last share of the deadline. If no node is ready by then, the client calls one anyway, so
+# that the error says why the connection fails.
 LAST_SHARE = 0.1
-# Before the connections are closed.
+# How long `close` waits for gRPC to stop watching the channels.
 LAST_LOOK_S = 0.02
 
-# With these codes the answer is lost, or nothing was done: another try may succeed.
+# These codes mean that the reply was lost or that nothing was done, so another attempt may succeed.
 REPEATED = {
     grpc.StatusCode.CANCELLED,
     grpc.StatusCode.DEADLINE_EXCEEDED,
@@ -59,27 +61,27 @@ REPEATED = {
 OPTIONS: list[tuple[str, str | int]] = [
     (
         "grpc.service_config",
-        # A name may lead to several nodes. Those that start or stop say so: the health check avoids them.
+        # One name may resolve to several nodes. The health check avoids those that are starting or stopping.
         json.dumps({"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}),
     ),
-    # A node that comes back gets calls after a second. The second value also limits the time to connect.
+    # Reconnect to a restarted node within about a second. gRPC also uses the minimum backoff as its connect timeout.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.max_reconnect_backoff_ms", 1_000),
-    # A machine that vanishes closes no connection.
+    # Keepalive pings detect a machine that has disappeared without closing its connections.
     ("grpc.keepalive_time_ms", 5_000),
     ("grpc.keepalive_timeout_ms", 3_000),
     ("grpc.http2.max_pings_without_data", 0),
-    # Never: an idle channel would not know whether its node is ready.
+    # Never let a channel go idle, because it would stop tracking whether its node is ready.
     ("grpc.client_idle_timeout_ms", 2**31 - 1),
 ]
 
 
 class Client:
-    """A client of one cluster, for any number of threads. Make it after forking, and close it.
+    """A thread-safe client for one cluster. Create it after any fork, and close it when you are done.
 
-    Any node answers any call; calls go round. Each address has a gRPC channel of its own, which resolves the address
-    again when connections fail. One channel for all would have to be either one name or fixed IP addresses.
+    Any node answers any call, so the client uses the nodes in turn. Each address has its own gRPC channel, which
+    resolves the address again when a connection fails. A single channel could only take one name or fixed IP addresses.
     """
 
     def __init__(
@@ -90,12 +92,17 @@ class Client:
         token: str | None = None,
         tls_name: str | None = "andante",
     ) -> None:
-        """Connects to these addresses (`host:port`; in a text, commas separate them).
+        """Starts connecting to the nodes.
 
-        With TLS, if there is the certificate of the cluster's authority.
+        Args:
+            addresses: The nodes as `host:port`, either in a list or in one string separated by commas.
+            ca_pem: The certificate of the cluster's authority. Passing it turns on TLS.
+            token: The access token. It requires TLS.
+            tls_name: The name that every node's certificate must contain. Pass None to check each node's own host name
+                instead, for example if another authority issued the certificates.
 
-        `tls_name` is in the certificates of all nodes. None: each has its own host name, as certificates of another
-        authority may.
+        Raises:
+            ValueError: An address or the access token is invalid, or there is a token but no `ca_pem`.
         """
         if isinstance(addresses, str):
             addresses = [address.strip() for address in addresses.split(",") if address.strip()]
@@ -107,7 +114,7 @@ class Client:
                 raise ValueError(f"invalid address {address!r}: write host:port, for example node-1.example:7400")
         if token and not ca_pem:
             raise ValueError("an access token needs TLS: give ca_pem, the certificate of the cluster's authority")
-        # Files end with a line end.
+        # A token that was read from a file usually ends with a newline.
         token = token.strip() if token else None
         if token and not re.fullmatch(r"[!-~]+", token):
             raise ValueError("the access token is invalid: it must be printable ASCII without spaces")
@@ -120,10 +127,13 @@ class Client:
         self._watches = [(channel, self._watch(channel)) for channel in self._channels]
 
     def score(self, request: ScoreRequest, deadline_s: float = 0.25) -> ScoreResponse:
-        """Scores and placements.
+        """Returns a score for each candidate and at most `request.slots` placements.
 
-        If an answer is lost, a node may have handed out tokens. Then the request is repeated without slots: the reply
-        has scores, but no placements.
+        If a reply is lost, the node may already have handed out tokens. The client therefore retries without slots, and
+        the result then has scores but no placements.
+
+        Raises:
+            grpc.RpcError: No node replied within the deadline, or the request was refused.
         """
         left = _Time(deadline_s)
         while True:
@@ -138,11 +148,16 @@ class Client:
             request = unplaced
 
     def report(self, events: Sequence[OutcomeEvent], deadline_s: float = 5.0) -> list[OutcomeResult]:
-        """Reports events until the fate of each is known; one result for each, in order.
+        """Reports events and returns one result for each, in order.
 
-        An event counts once per token and kind, however often it is reported. If the time was too short, UNAVAILABLE
-        says that an event does not count, and UNKNOWN that it may: report it again later. `retried` is also set if an
-        earlier try of this call may have counted the event. The deadline is for each 1,000 events.
+        The client retries until every event has a final status or the deadline has passed. Each batch of 1,000 events
+        has its own deadline. Report an event again later if its status is UNAVAILABLE (it was not counted) or UNKNOWN
+        (it may have been counted). That is safe, because an event counts only once for each token and kind.
+
+        A result has `retried` set if an earlier attempt of this call may have counted the event.
+
+        Raises:
+            grpc.RpcError: The report was refused, for example because the access token lacks a role.
         """
         results: list[OutcomeResult] = []
         for start in range(0, len(events), EVENTS_MAX):
@@ -155,7 +170,7 @@ class Client:
         request: Request,
         deadline_s: float = 10.0,
     ) -> Answer:
-        """Calls any method that can be repeated: reads, and changes with a `request_id`.
+        """Calls a unary method with retries. Use it only for reads and for changes that have a `request_id`.
 
         Example: `client.call(lambda node: CampaignServiceStub(node).GetCampaign, GetCampaignRequest(name="spring"))`
         """
@@ -168,10 +183,10 @@ class Client:
                     raise
 
     def close(self) -> None:
-        """Ends all connections, and calls that still run."""
+        """Closes all connections and cancels the calls that are still running."""
         for channel, changed in self._watches:
             channel.unsubscribe(changed)
-        # A thread of gRPC fails with a traceback if its channel is closed just before it looks at the state again.
+        # gRPC's watcher thread prints a traceback if its channel is closed just before it polls the state again.
         time.sleep(LAST_LOOK_S)
         for channel in self._channels:
             channel.close()
@@ -187,7 +202,7 @@ class Client:
     def _report(self, events: Sequence[OutcomeEvent], deadline_s: float) -> list[OutcomeResult]:
         results = [OutcomeResult(status=OUTCOME_STATUS_UNAVAILABLE) for _ in events]
         pending = list(range(len(events)))
-        # Events that a try without an answer may have counted.
+        # The positions of the events that an earlier attempt may have counted.
         maybe: set[int] = set()
         left = _Time(deadline_s)
         while True:
@@ -219,7 +234,7 @@ class Client:
         request: Request,
         timeout_s: float,
     ) -> Answer:
-        """One try, at the next node that is ready."""
+        """Makes one attempt on the next node that is ready. Skips nodes that belong to another cluster."""
         until = time.monotonic() + timeout_s
         while True:
             node = self._next((1 - LAST_SHARE) * (until - time.monotonic()))
@@ -228,9 +243,9 @@ class Client:
             try:
                 answer, call = method(node).with_call(request, timeout=until - time.monotonic(), metadata=metadata)
             except grpc.RpcError as error:
-                # The head of a refusal is its end.
+                # An error reply has no separate headers, so the cluster's id is in the trailers.
                 named = self._home.learn(node, cast("grpc.Call", error).trailing_metadata())
-                # Another cluster than the call names has done nothing: there is no need to wait for the next try.
+                # A node of another cluster refuses the call without doing anything, so try the next node at once.
                 if not meant or named in (None, meant) or not self._usable():
                     raise
             else:
@@ -269,7 +284,7 @@ def _open(address: str, ca_pem: bytes | None, tls_name: str | None) -> grpc.Chan
 
 
 class _Time:
-    """The time that is left for a call, and the pauses between its tries."""
+    """Tracks the deadline of a call and the pauses between its attempts."""
 
     def __init__(self, deadline_s: float) -> None:
         self._until = time.monotonic() + deadline_s
@@ -277,15 +292,15 @@ class _Time:
         self._pause_s = FIRST_PAUSE_S
 
     def s(self) -> float:
-        """All of it."""
+        """Returns the seconds that remain until the deadline."""
         return max(0.0, self._until - time.monotonic())
 
     def share_s(self) -> float:
-        """What one try may take."""
+        """Returns the timeout for one attempt, in seconds."""
         return min(self.s(), max(SHORTEST_TRY_S, SHARE_OF_A_TRY * self.s()))
 
     def pause(self) -> bool:
-        """Waits before another try; False, at once, if no time would be left for it."""
+        """Waits before the next attempt. Returns False without waiting if there is no time for another one."""
         pause_s = self._pause_s * (1 + random.random())
         if self.s() <= max(pause_s, self._last_s):
             return False

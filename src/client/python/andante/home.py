@@ -1,7 +1,8 @@
-"""The cluster that a client knows.
+"""Keeps a client with one cluster.
 
-A node whose volume is not mounted may form another cluster at its old address, which knows none of the campaigns and
-tokens. Each answer names its cluster, and each call the one that it is meant for: another one carries out nothing.
+A node that restarts without its data volume may form a new cluster at its old address. That cluster knows none of the
+campaigns and tokens. Every reply therefore names its cluster, and every call names the cluster that it is meant for.
+A node refuses a call that is meant for another cluster.
 """
 
 from __future__ import annotations
@@ -16,29 +17,30 @@ CLUSTER = "andante-cluster"
 
 
 class Home:
-    """The client's cluster: the first one that it meets.
+    """Decides which cluster the client belongs to.
 
-    If more addresses began in another one, it is that: the node that was met first may be the one that is wrong.
+    The client adopts the cluster of the first reply. That reply may come from the faulty node, so the client switches
+    if more addresses name another cluster in their own first reply.
     """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._first: dict[grpc.Channel, str] = {}
         self._latest: dict[grpc.Channel, str] = {}
-        # What calls name as theirs, once it is known.
+        # The cluster that calls are meant for. It is None until a node has replied.
         self.cluster: str | None = None
 
     def lacks(self, node: grpc.Channel) -> bool:
-        """Whether a node named another cluster last."""
+        """Returns whether the node's latest reply named another cluster."""
         return self._latest.get(node, self.cluster) != self.cluster
 
     def forget(self, node: grpc.Channel) -> None:
-        """A node may have found its data when it connects again."""
+        """Forgets the node's latest reply. A node that reconnects may have its data again."""
         with self._lock:
             self._latest.pop(node, None)
 
     def learn(self, node: grpc.Channel, head: Iterable[tuple[str, str | bytes]] | None) -> str | None:
-        """The cluster that the head of an answer names. A broken connection has none, an old node names none."""
+        """Records and returns the cluster that a reply names. Broken connections and older nodes name none."""
         cluster = next((str(value) for key, value in head or () if key == CLUSTER), None)
         if cluster:
             with self._lock:

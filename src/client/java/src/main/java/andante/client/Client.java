@@ -40,33 +40,33 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 
 /**
- * A client of one cluster, for any number of threads.
+ * A thread-safe client for one cluster.
  *
- * <p>Any node answers any call. One channel leads to all nodes; calls go round, past nodes that can't be reached.
+ * <p>Any node answers any call. The client has one channel, which uses the nodes in turn and skips unreachable ones.
  */
 public final class Client implements AutoCloseable {
-    /** A score that comes later is of no use to the listener. */
+    /** The default deadline of a score request. A later reply would keep the listener waiting. */
     public static final Duration SCORE_DEADLINE = Duration.ofMillis(250);
-    /** For all tries of a report together. */
+    /** The default deadline of a report. It covers all attempts together. */
     public static final Duration REPORT_DEADLINE = Duration.ofSeconds(5);
 
-    /** In the certificates that a cluster issues to its nodes. */
+    /** The name in every certificate that a cluster issues to its nodes. */
     private static final String TLS_NAME = "andante";
-    /** For the first call, which loads gRPC and connects. */
+    /** The deadline of the first call, which has to load gRPC and connect. */
     private static final long FIRST_CALL_S = 5;
-    /** Events that a node takes at once. */
+    /** The largest number of events that a node accepts in one report. */
     private static final int EVENTS_MAX = 1_000;
-    /** Before the second try of a call; doubled each time, with up to as much again by chance. */
+    /** The first pause between attempts. It doubles after each attempt, and jitter adds up to 100 %. */
     private static final long FIRST_PAUSE_MS = 10;
     private static final long LONGEST_PAUSE_MS = 500;
-    /** A shorter try of a report would fail on a slow answer. */
+    /** An attempt of a report gets at least this long, so that a reply that is merely slow can still arrive. */
     private static final long SHORTEST_TRY_MS = 100;
-    /** gRPC itself waits for up to two minutes before it connects to a node again. */
+    /** How often the client resets gRPC's backoff, which would otherwise delay a reconnect by up to two minutes. */
     private static final long RECONNECT_EVERY_MS = 1_000;
     private static final long KEEPALIVE_S = 10;
     private static final long KEEPALIVE_TIMEOUT_S = 3;
 
-    /** With these codes the answer is lost, or nothing was done: another try may succeed. */
+    /** These codes mean that the reply was lost or that nothing was done, so another attempt may succeed. */
     private static final Set<Status.Code> REPEATED = EnumSet.of(
         Status.Code.CANCELLED,
         Status.Code.DEADLINE_EXCEEDED,
@@ -81,14 +81,14 @@ public final class Client implements AutoCloseable {
         "maxBackoff", "2s",
         "backoffMultiplier", 3.0,
         "retryableStatusCodes", List.of("CANCELLED", "INTERNAL", "RESOURCE_EXHAUSTED", "UNAVAILABLE", "UNKNOWN"));
-    /** Its reads can be repeated, and its changes with a request id. */
+    /** Calls of the campaign service are retried. That is safe for reads and for changes with a request id. */
     private static final Map<String, Object> CAMPAIGNS = Map.of(
         "name", List.of(Map.of("service", "andante.v1.CampaignService")),
         "waitForReady", true,
         "retryPolicy", RETRY_POLICY);
     private static final Map<String, Object> SERVICE_CONFIG = Map.of(
         "loadBalancingConfig", List.of(Map.of("round_robin", Map.of())),
-        // Nodes that start or stop say so.
+        // The health check avoids nodes that are starting or stopping.
         "healthCheckConfig", Map.of("serviceName", ""),
         "methodConfig", List.of(CAMPAIGNS));
 
@@ -104,7 +104,7 @@ public final class Client implements AutoCloseable {
             .defaultServiceConfig(SERVICE_CONFIG)
             .enableRetry()
             .intercept(new Home())
-            // A machine that vanishes closes no connection.
+            // Keepalive pings detect a machine that has disappeared without closing its connections.
             .keepAliveTime(KEEPALIVE_S, TimeUnit.SECONDS)
             .keepAliveTimeout(KEEPALIVE_TIMEOUT_S, TimeUnit.SECONDS)
             .build();
@@ -118,7 +118,7 @@ public final class Client implements AutoCloseable {
         warmUp();
     }
 
-    /** A new process takes longer for its first call than a score has time. If no node answers, later calls may. */
+    /** Makes a first call, because in a new process that takes longer than the deadline of a score request. */
     private void warmUp() {
         try {
             var unused = ServerServiceGrpc.newBlockingStub(channel)
@@ -126,28 +126,29 @@ public final class Client implements AutoCloseable {
                 .withDeadlineAfter(FIRST_CALL_S, TimeUnit.SECONDS)
                 .getServerInfo(GetServerInfoRequest.getDefaultInstance());
         } catch (StatusRuntimeException e) {
-            // Calls say why.
+            // A node may come up later. Until then, the caller's own calls fail with the reason.
         }
     }
 
     /**
-     * A client with TLS. It waits until a node answers, for five seconds at most.
+     * Creates a client that uses TLS. Waits up to five seconds for a node to answer.
      *
-     * @param addresses of some nodes, {@code host:port}
+     * @param addresses the addresses of some nodes, each as {@code host:port}
      * @param caPem the certificate of the cluster's authority
-     * @param token an access token; null: the nodes need none
+     * @param token the access token, or null if the nodes do not require one
      */
     public static Client connect(List<String> addresses, byte[] caPem, String token) {
         return connect(addresses, caPem, token, TLS_NAME);
     }
 
     /**
-     * As {@link #connect(List, byte[], String)}, for nodes with certificates of another authority.
+     * Like {@link #connect(List, byte[], String)}, for nodes whose certificates come from another authority.
      *
-     * @param tlsName a name that the certificates of all nodes hold
+     * @param tlsName the name that every node's certificate must contain
      */
     public static Client connect(List<String> addresses, byte[] caPem, String token, String tlsName) {
-        // Files end with a line end. gRPC would drop a wrong token, and log it.
+        // A token that was read from a file usually ends with a newline. An invalid token is rejected here, because
+        // gRPC would drop the header and write the token to the log.
         String sent = token == null ? "" : token.strip();
         if (!sent.matches("[!-~]*")) {
             throw new IllegalArgumentException(
@@ -168,21 +169,21 @@ public final class Client implements AutoCloseable {
             .intercept(MetadataUtils.newAttachHeadersInterceptor(headers)));
     }
 
-    /** A client without TLS and token, for nodes on this machine. */
+    /** Creates a client without TLS or an access token, for nodes on this machine. */
     public static Client connectPlain(List<String> addresses) {
         return new Client(Grpc.newChannelBuilder(Nodes.target(addresses), InsecureChannelCredentials.create()));
     }
 
-    /** As {@link #score(ScoreRequest, Duration)}, within {@link #SCORE_DEADLINE}. */
+    /** Calls {@link #score(ScoreRequest, Duration)} with {@link #SCORE_DEADLINE}. */
     public ScoreResponse score(ScoreRequest request) {
         return score(request, SCORE_DEADLINE);
     }
 
     /**
-     * Scores and placements.
+     * Returns a score for each candidate and at most {@code slots} placements.
      *
-     * <p>If an answer is lost, a node may have handed out tokens. Then the request is repeated without slots: the reply
-     * has scores, but no placements.
+     * <p>If a reply is lost, the node may already have handed out tokens. The client therefore retries without slots,
+     * and the result then has scores but no placements.
      *
      * @throws StatusRuntimeException if no node answers in time, or the request is refused
      */
@@ -191,7 +192,7 @@ public final class Client implements AutoCloseable {
         ScoreRequest asked = request;
         while (true) {
             try {
-                // What was not sent yet waits for a node that is ready, and keeps its slots.
+                // Wait for a ready node instead of failing. A request that was never sent can keep its slots.
                 return ScoreServiceGrpc.newBlockingStub(channel)
                     .withWaitForReady()
                     .withDeadline(left.until)
@@ -207,19 +208,21 @@ public final class Client implements AutoCloseable {
         }
     }
 
-    /** As {@link #report(List, Duration)}, within {@link #REPORT_DEADLINE}. */
+    /** Calls {@link #report(List, Duration)} with {@link #REPORT_DEADLINE}. */
     public List<OutcomeResult> report(List<OutcomeEvent> events) {
         return report(events, REPORT_DEADLINE);
     }
 
     /**
-     * Reports events until the fate of each is known; one result for each, in order.
+     * Reports events and returns one result for each, in order.
      *
-     * <p>An event counts once per token and kind, however often it is reported. If the time was too short, UNAVAILABLE
-     * says that an event does not count, and UNKNOWN that it may: report it again later. {@code retried} is also set if
-     * an earlier try of this call may have counted the event.
+     * <p>The client retries until every event has a final status or the deadline has passed. Report an event again
+     * later if its status is UNAVAILABLE (it was not counted) or UNKNOWN (it may have been counted). That is safe,
+     * because an event counts only once for each token and kind.
      *
-     * @param deadline for each 1,000 events
+     * <p>A result has {@code retried} set if an earlier attempt of this call may have counted the event.
+     *
+     * @param deadline the deadline for each batch of 1,000 events
      * @throws StatusRuntimeException if the report is refused
      */
     public List<OutcomeResult> report(List<OutcomeEvent> events, Duration deadline) {
@@ -230,12 +233,15 @@ public final class Client implements AutoCloseable {
         return results;
     }
 
-    /** For the stubs of other services. Calls of {@code CampaignService} are repeated: give changes a request id. */
+    /**
+     * Returns the channel, for the stubs of other services. It retries the calls of {@code CampaignService}, so give
+     * every change a request id.
+     */
     public Channel channel() {
         return channel;
     }
 
-    /** Accepts no more calls; those that run may finish. */
+    /** Stops accepting calls. Calls that are already running may finish. */
     @Override
     public void close() {
         reconnects.shutdown();
@@ -249,7 +255,7 @@ public final class Client implements AutoCloseable {
             results.add(OutcomeResult.newBuilder().setStatus(OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE).build());
             pending.add(i);
         }
-        // Events that a try without an answer may have counted.
+        // The positions of the events that an earlier attempt may have counted.
         Set<Integer> maybe = new HashSet<>();
         Time left = new Time(deadline);
         do {
@@ -280,14 +286,14 @@ public final class Client implements AutoCloseable {
         return results;
     }
 
-    /** With the reason why no node can be reached, if so: a call that waits for one only tells that time is over. */
+    /** If no node is reachable, adds the cause to the error. gRPC itself reports only that the deadline passed. */
     private StatusRuntimeException explained(StatusRuntimeException error) {
         if (error.getStatus().getCode() != Status.Code.DEADLINE_EXCEEDED
                 || channel.getState(false) != ConnectivityState.TRANSIENT_FAILURE) {
             return error;
         }
         try {
-            // Without a node this fails at once, and says why.
+            // This call does not wait for a ready node, so it fails at once with the connection error.
             var unused = ServerServiceGrpc.newBlockingStub(channel)
                 .withDeadlineAfter(FIRST_PAUSE_MS, TimeUnit.MILLISECONDS)
                 .getServerInfo(GetServerInfoRequest.getDefaultInstance());
@@ -304,7 +310,7 @@ public final class Client implements AutoCloseable {
         }
     }
 
-    /** The result of an event after this answer: once unknown, only a final one tells more. */
+    /** Combines a reply with earlier attempts. An event that was UNKNOWN stays so until it gets a final status. */
     private static OutcomeResult judge(OutcomeResult answer, Integer event, Set<Integer> maybe) {
         OutcomeResult.Builder result = answer.toBuilder().setRetried(answer.getRetried() || maybe.contains(event));
         if (answer.getStatus() == OutcomeStatus.OUTCOME_STATUS_UNKNOWN) {
@@ -319,10 +325,10 @@ public final class Client implements AutoCloseable {
         return status == OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE || status == OutcomeStatus.OUTCOME_STATUS_UNKNOWN;
     }
 
-    /** The time that is left for a call, and the pauses between its tries. */
+    /** Tracks the deadline of a call and the pauses between its attempts. */
     private static final class Time {
         private final Deadline until;
-        /** There is no further try in the last tenth. */
+        /** A tenth of the deadline. No retry starts when less time than this remains. */
         private final long lastMs;
         private long pauseMs = FIRST_PAUSE_MS;
 
@@ -331,13 +337,13 @@ public final class Client implements AutoCloseable {
             lastMs = deadline.toMillis() / 10;
         }
 
-        /** What one try may take: half of it, so that a node without an answer leaves time for another. */
+        /** Returns the timeout for one attempt. Half of the remaining time is kept for trying another node. */
         long shareMs() {
             long leftMs = until.timeRemaining(TimeUnit.MILLISECONDS);
             return Math.min(leftMs, Math.max(SHORTEST_TRY_MS, leftMs / 2));
         }
 
-        /** Waits before another try; false, at once, if no time would be left for it. */
+        /** Waits before the next attempt. Returns false without waiting if there is no time for another one. */
         boolean pause() {
             long waitMs = pauseMs + ThreadLocalRandom.current().nextLong(pauseMs);
             if (until.timeRemaining(TimeUnit.MILLISECONDS) <= Math.max(waitMs, lastMs)) {

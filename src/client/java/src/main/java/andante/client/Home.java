@@ -16,21 +16,24 @@ import java.util.HashMap;
 import java.util.Map;
 
 /**
- * The cluster that a client knows: the first one that it meets. If more nodes began in another one, it is that: the node
- * that was met first may be the one that is wrong.
+ * Keeps a client with one cluster.
  *
- * <p>A node whose volume is not mounted may form another cluster at its old address, which knows none of the campaigns
- * and tokens. Each answer names its cluster, and each call the one that it is meant for: another one carries out nothing.
+ * <p>A node that restarts without its data volume may form a new cluster at its old address. That cluster knows none of
+ * the campaigns and tokens. Every reply therefore names its cluster, and every call names the cluster that it is meant
+ * for. A node refuses a call that is meant for another cluster.
+ *
+ * <p>The client adopts the cluster of the first reply. That reply may come from the faulty node, so the client switches
+ * if more nodes name another cluster in their own first reply.
  */
 final class Home implements ClientInterceptor {
     private static final Metadata.Key<String> CLUSTER =
         Metadata.Key.of("andante-cluster", Metadata.ASCII_STRING_MARSHALLER);
 
     private final Map<SocketAddress, String> first = new HashMap<>();
-    /** Null: none is known yet. */
+    /** The cluster that calls are meant for. It is null until a node has replied. */
     private volatile String cluster;
 
-    /** Why a call was refused that was meant for another cluster: nothing was done. */
+    /** Marks the error of a call that reached a node of another cluster. That node did nothing. */
     static final class OtherCluster extends Exception {
         private static final long serialVersionUID = 1;
     }
@@ -65,7 +68,7 @@ final class Home implements ClientInterceptor {
                         super.onHeaders(head);
                     }
 
-                    /** The head of a refusal is its end. */
+                    /** An error reply has no separate headers, so the cluster's id is in the trailers. */
                     @Override
                     public void onClose(Status status, Metadata trailers) {
                         String named = trailers.get(CLUSTER);

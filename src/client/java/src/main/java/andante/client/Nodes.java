@@ -16,11 +16,11 @@ import java.util.List;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/** Resolves several names and IP addresses for one channel. gRPC's own resolvers take one name. */
+/** Resolves several names and IP addresses for one channel. gRPC's own resolvers accept only one name. */
 final class Nodes extends NameResolverProvider {
     private static final String SCHEME = "andante";
 
-    /** A channel's target with these addresses, each {@code host:port}. */
+    /** Returns a channel target for these addresses, each given as {@code host:port}. */
     static String target(List<String> addresses) {
         if (addresses.isEmpty()) {
             throw new IllegalArgumentException("no address is given");
@@ -39,7 +39,7 @@ final class Nodes extends NameResolverProvider {
         return true;
     }
 
-    /** The lowest: other channels of the program keep their default. */
+    /** Returns the lowest priority, so that the program's other channels keep their default resolver. */
     @Override
     protected int priority() {
         return 0;
@@ -84,7 +84,7 @@ final class Nodes extends NameResolverProvider {
             refresh();
         }
 
-        /** The channel asks for this whenever a connection fails. */
+        /** Resolves the addresses again. The channel calls this whenever a connection fails. */
         @Override
         public void refresh() {
             if (resolving.compareAndSet(false, true)) {
@@ -105,12 +105,12 @@ final class Nodes extends NameResolverProvider {
                         found.add(new EquivalentAddressGroup(new InetSocketAddress(ip, port(address))));
                     }
                 } catch (UnknownHostException e) {
-                    // The other nodes answer, too.
+                    // One unknown name is not an error, because any other node can answer.
                     unknown = e;
                 }
             }
             if (found.isEmpty()) {
-                String text = "no node can be found: " + String.join(", ", addresses);
+                String text = "could not resolve any of these addresses: " + String.join(", ", addresses);
                 listener.onError(Status.UNAVAILABLE.withDescription(text).withCause(unknown));
             } else {
                 listener.onAddresses(found, Attributes.EMPTY);
