@@ -1,12 +1,9 @@
-//! Andante: promotion scores for music personalization, with budgets paced by a replicated actor cluster.
+//! Andante scores promoted tracks for music recommendation services and paces the budget of every campaign.
 //!
-//! This crate is the program `andante`, and what other programs use: [`client`] and [`v1`]. With `default-features = false`
-//! these two are built alone, without the server.
+//! This crate contains the program `andante`, the [`client`] library, the API's messages in [`v1`], and the user's
+//! guide in [`docs`]. Set `default-features = false` to build the library without the server.
+
+pub mod docs;
 
 pub use andante_api::v1;
 pub use andante_client as client;
-
-/// The manual's examples must compile.
-#[cfg(doctest)]
-#[doc = include_str!("client/README.md")]
-struct Manual;

@@ -1,0 +1,16 @@
+//! The user's guide. Start with [`concepts`], and then read [`ranker`] or [`campaigns`].
+//!
+//! Each page is a Markdown file in `src/docs/`. Its diagrams and its links to other files are written for a Markdown
+//! viewer. In rustdoc, use the list below to move between the pages.
+
+#[doc = include_str!("concepts.md")]
+pub mod concepts {}
+
+#[doc = include_str!("ranker.md")]
+pub mod ranker {}
+
+#[doc = include_str!("campaigns.md")]
+pub mod campaigns {}
+
+#[doc = include_str!("clients.md")]
+pub mod clients {}
