@@ -32,6 +32,8 @@ mod runbook;
 #[cfg(target_os = "linux")]
 mod service;
 mod tidy;
+#[cfg(unix)]
+mod tour;
 #[cfg(target_os = "linux")]
 mod traces;
 mod upgrade;
