@@ -1,12 +1,12 @@
-//! Tools beside a cluster: load with verification, backtests, backups.
+//! Tools that put load on a cluster, check it from the outside, or run the pacing code offline.
 //!
-//! - [`trace`] reads recorded traffic. [`backtest`] runs the pacing code on it, offline; [`replay`] plays it against a running
-//!   cluster.
-//! - [`market`] plays many campaigns on the pacing code, offline.
-//! - [`bench`] sends requests at a constant rate, and measures latency and cost.
-//! - [`demo`] plays a synthetic day against its own cluster.
+//! - [`trace`] reads recorded traffic. [`backtest`] runs the pacing code on it offline, and [`replay`] plays it against a
+//!   running cluster.
+//! - [`market`] runs many competing campaigns on the pacing code, offline.
+//! - [`bench`](mod@bench) sends requests at a constant rate and measures latency and CPU time.
+//! - [`demo`] plays a synthetic day against a cluster of its own.
+//! - [`load`] is the driver that decides when each request of `bench`, `demo` and `replay` starts.
 //! - [`verify`] compares acknowledged events with the ledgers, for `replay` and `demo`.
-//! - [`backup`] saves all campaigns in a directory, and restores them into a new cluster.
 
 pub mod backtest;
 pub mod backup;
@@ -14,6 +14,7 @@ pub mod bench;
 mod chance;
 mod chart;
 pub mod demo;
+pub mod load;
 pub mod market;
 pub mod recover;
 pub mod replay;
