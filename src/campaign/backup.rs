@@ -9,27 +9,27 @@ use super::{book::CampaignState, proto::CampaignBackup};
 /// Bytes of a digest.
 pub const DIGEST_BYTES: usize = 16;
 
-/// A hash over the ledgers of some campaigns, with everything that belongs to them except their incarnation. It is the
-/// sum of one hash per campaign: neither their order nor their shards matter.
+/// A hash of a set of campaigns, covering everything in their backup entries. It is the sum of one hash for each
+/// campaign, so neither their order nor their shards matter.
 ///
-/// It detects mistakes, not forgeries: chosen campaigns can collide.
+/// It detects accidental damage but not forgery, because an attacker can construct campaigns whose sums collide.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LedgersDigest(u128);
 
 impl LedgersDigest {
-    /// Of one campaign, encoded as a backup has it.
+    /// Returns the digest of one encoded `CampaignBackup`.
     pub fn of(campaign: &[u8]) -> Self {
         let hash = blake3::hash(campaign);
         let (first, _) = hash.as_bytes().split_first_chunk().expect("a hash is longer");
         Self(u128::from_be_bytes(*first))
     }
 
-    /// Its bytes.
+    /// Returns the digest in big-endian byte order.
     pub fn to_bytes(self) -> [u8; DIGEST_BYTES] {
         self.0.to_be_bytes()
     }
 
-    /// From its bytes; `None` if they are no digest.
+    /// Reads a digest. Returns `None` if the length is wrong.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Some(Self(u128::from_be_bytes(bytes.try_into().ok()?)))
     }
@@ -65,10 +65,10 @@ impl FromStr for LedgersDigest {
     }
 }
 
-/// The campaign in these bytes of a backup, if it can be restored.
+/// Decodes a campaign of a backup and checks that it can be restored.
 ///
 /// # Errors
-/// What is wrong with it.
+/// A description of the defect.
 pub fn decode(bytes: &[u8]) -> Result<CampaignBackup, String> {
     let backup = CampaignBackup::decode(bytes).map_err(|error| format!("it can't be decoded: {error}"))?;
     CampaignState::from_backup(&backup)?;

@@ -18,9 +18,9 @@ use super::{
     output::Output,
     time, typed,
 };
-use andante_tools::backup::{self, BackupError, Manifest, ReadShard, Restored};
+use andante_backup::{self as backup, BackupError, Manifest, ReadShard, Restored};
 
-/// Back up a cluster to a directory, verify a backup, restore one into a new cluster.
+/// Back up a cluster, verify a backup, or restore a backup into a new cluster.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     #[command(subcommand)]
@@ -29,27 +29,65 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Back up all campaigns with their ledgers while the cluster serves, or from the disk of a stopped node.
-    #[command(after_help = "Exit codes: 0 done, 1 the stopped node had no replica of some shards, 4 the directory is \
-                            not empty, 5 a shard does not answer.")]
+    /// Back up all campaigns and their ledgers to a directory.
+    ///
+    /// The cluster keeps serving during the backup. With --from-directory, the command reads the disk of a stopped node
+    /// instead and needs no cluster.
+    #[command(after_help = CREATE_HELP)]
     Create(Create),
-    /// Read a whole backup and verify it; needs no cluster.
-    #[command(after_help = "Exit codes: 0 complete, 1 damaged or incomplete, 3 no such directory.")]
+    /// Check that a backup is complete and undamaged.
+    ///
+    /// The command reads every file of the backup. It needs no cluster.
+    #[command(after_help = VERIFY_HELP)]
     Verify(Verify),
-    /// Restore a backup into a running cluster without campaigns, with any number of nodes and shards. Safe to repeat.
-    #[command(after_help = "Exit codes: 0 restored and verified, 1 the backup is damaged, 3 no such directory, \
-                            4 it does not fit this cluster, 5 or 6 interrupted: repeat the command.")]
+    /// Restore a backup into a running cluster that has no campaigns.
+    ///
+    /// The cluster may have any number of nodes and shards. Stop the old cluster first, or both will spend the same
+    /// budgets. If the command is interrupted, it is safe to repeat it.
+    #[command(after_help = RESTORE_HELP)]
     Restore(Restore),
     #[command(flatten)]
     Scheduled(backup_schedule::Command),
 }
 
+const CREATE_HELP: &str = "\
+Examples:
+  andante backup create /var/backups/andante
+  andante backup create --from-directory /var/lib/andante /var/backups/andante
+
+Exit codes:
+  0  The backup is complete.
+  1  The backup failed, or the stopped node had no replica of some shards.
+  4  The directory is not empty, or the node in --from-directory is running.
+  5  A shard did not answer.";
+
+const VERIFY_HELP: &str = "\
+Examples:
+  andante backup verify /var/backups/andante
+
+Exit codes:
+  0  The backup is complete.
+  1  The backup is damaged or incomplete.
+  3  The directory does not exist.";
+
+const RESTORE_HELP: &str = "\
+Examples:
+  andante backup restore /var/backups/andante --dry-run
+  andante backup restore /var/backups/andante
+
+Exit codes:
+  0     The backup was restored and verified.
+  1     The backup is damaged or incomplete.
+  3     The directory does not exist.
+  4     The cluster cannot accept this backup.
+  5, 6  The restore was interrupted. Repeat the command.";
+
 #[derive(Debug, clap::Args)]
 struct Create {
-    /// A directory that is empty or does not exist.
+    /// The directory for the backup (required). It must be empty or must not exist yet.
     #[arg(value_parser = typed::directory())]
     dir: PathBuf,
-    /// Needs no cluster: back up what a stopped node knows, from its data directory, which stays as it is.
+    /// Read the data directory of this stopped node instead of a running cluster. The data directory is not changed.
     #[arg(long, value_name = "DATA_DIR")]
     from_directory: Option<PathBuf>,
     #[command(flatten)]
@@ -58,20 +96,20 @@ struct Create {
 
 #[derive(Debug, clap::Args)]
 struct Verify {
-    /// The backup.
+    /// The directory that contains the backup (required).
     #[arg(value_parser = typed::directory())]
     dir: PathBuf,
-    /// Write JSON, for scripts.
+    /// Print the result as JSON.
     #[arg(long)]
     json: bool,
 }
 
 #[derive(Debug, clap::Args)]
 struct Restore {
-    /// The backup.
+    /// The directory that contains the backup (required).
     #[arg(value_parser = typed::directory())]
     dir: PathBuf,
-    /// Verify the backup and check that it fits the cluster, but change nothing.
+    /// Verify the backup and check that the cluster can accept it, but change nothing.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -105,7 +143,7 @@ impl From<BackupError> for Failure {
 
 /// Summary of a backup.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct Summary {
     cluster_id: String,
     incarnation: u64,
     begun_ms: u64,
@@ -117,16 +155,16 @@ struct Shown {
 
 /// Summary of a backup from the disk of a stopped node.
 #[derive(Debug, Serialize)]
-struct ShownStopped {
+struct OfflineSummary {
     #[serde(flatten)]
-    backup: Shown,
-    /// How far the node knew each shard.
+    backup: Summary,
+    /// How much of each shard the node had.
     read: Vec<ReadShard>,
 }
 
-impl From<&Manifest> for Shown {
+impl From<&Manifest> for Summary {
     fn from(manifest: &Manifest) -> Self {
-        Shown {
+        Summary {
             cluster_id: manifest.cluster_id.clone(),
             incarnation: manifest.incarnation,
             begun_ms: manifest.begun_ms,
@@ -140,8 +178,8 @@ impl From<&Manifest> for Shown {
 
 /// Result of a restore, or of a dry run.
 #[derive(Debug, Serialize)]
-struct ShownRestore {
-    backup: Shown,
+struct RestoreSummary {
+    backup: Summary,
     /// Incarnation of the restored cluster.
     incarnation: u64,
     shards: u32,
@@ -149,7 +187,7 @@ struct ShownRestore {
     repeated: bool,
 }
 
-/// The number of campaigns is not known in advance.
+/// The progress display has no bar, because the number of campaigns is not known in advance.
 const COUNTED: &str = "{spinner} {pos} campaigns {per_sec} {elapsed}";
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -159,11 +197,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let bar = bar(common.json, None, COUNTED);
             let (to, shown) = (dir.clone(), bar.clone());
             let create =
-                move || backup::create_from(&Env::production(), &data_dir, &to, |campaigns| shown.inc(campaigns));
+                move || backup::create_offline(&Env::production(), &data_dir, &to, |campaigns| shown.inc(campaigns));
             let created = tokio::task::spawn_blocking(create).await?;
             bar.finish_and_clear();
             let (manifest, read) = created.map_err(Failure::from)?;
-            let shown = ShownStopped { backup: Shown::from(&manifest), read };
+            let shown = OfflineSummary { backup: Summary::from(&manifest), read };
             output.result(&shown, |shown| {
                 let remarks = remarks(&shown.read).into_iter().map(|remark| format!("\n{remark}"));
                 format!("{}{}", describe(&dir, &shown.backup), remarks.collect::<String>())
@@ -175,11 +213,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Create(Create { dir, from_directory: None, common }) => {
             let bar = bar(common.json, None, COUNTED);
             let client = common.client()?;
-            let say = |reason: &str| bar.suspend(|| output.note(format!("waits     {reason}")));
-            let created = backup::create_and_say(&client, &dir, &|campaigns| bar.inc(campaigns), &say).await;
+            let on_stall = |reason: &str| bar.suspend(|| output.note(format!("waiting   {reason}")));
+            let created =
+                backup::create_and_report_stalls(&client, &dir, &|campaigns| bar.inc(campaigns), &on_stall).await;
             bar.finish_and_clear();
             let manifest = created.map_err(Failure::from)?;
-            output.result(&Shown::from(&manifest), |shown| describe(&dir, shown))?;
+            output.result(&Summary::from(&manifest), |shown| describe(&dir, shown))?;
         }
         Command::Verify(Verify { dir, json }) => {
             let bar = bar(json, None, COUNTED);
@@ -187,7 +226,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let verified = tokio::task::spawn_blocking(move || backup::verify(&read, |seen| shown.inc(seen))).await?;
             bar.finish_and_clear();
             let manifest = verified.map_err(Failure::from)?;
-            output.result(&Shown::from(&manifest), |shown| format!("{}\ncomplete", describe(&dir, shown)))?;
+            output.result(&Summary::from(&manifest), |shown| {
+                format!("{}\nThe backup is complete.", describe(&dir, shown))
+            })?;
         }
         Command::Restore(Restore { dir, dry_run, common }) => {
             let bar = bar(common.json, None, COUNTED);
@@ -196,22 +237,30 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let restored = backup::restore(&client, &dir, dry_run, move |campaigns| shown.inc(campaigns)).await;
             bar.finish_and_clear();
             let Restored { manifest, incarnation, shards, repeated } = restored.map_err(Failure::from)?;
-            let backup = Shown::from(&manifest);
-            output.result(&ShownRestore { backup, incarnation, shards, dry_run, repeated }, describe_restore)?;
+            let backup = Summary::from(&manifest);
+            output.result(&RestoreSummary { backup, incarnation, shards, dry_run, repeated }, describe_restore)?;
         }
         Command::Scheduled(command) => return backup_schedule::run(command).await,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn describe(dir: &Path, shown: &Shown) -> String {
-    let Shown { cluster_id, incarnation, begun_ms, campaigns, shards, bytes, digest } = shown;
+fn describe(dir: &Path, shown: &Summary) -> String {
+    let Summary { cluster_id, incarnation, begun_ms, campaigns, shards, bytes, digest } = shown;
+    let (dir, started) = (dir.display(), time::show(*begun_ms));
+    let (campaigns, shards) = (counted(*campaigns, "campaign"), counted(*shards as u64, "shard"));
     format!(
-        "backup    {}\nof        cluster {cluster_id}, incarnation {incarnation}, {}\nholds     {campaigns} campaigns of \
-         {shards} shards, {bytes} bytes\ndigest    {digest}",
-        dir.display(),
-        time::show(*begun_ms)
+        "backup    {dir}\n\
+         cluster   {cluster_id}, incarnation {incarnation}\n\
+         started   {started}\n\
+         holds     {campaigns} in {shards}, {bytes} bytes\n\
+         digest    {digest}"
     )
+}
+
+/// A number with its noun: `1 shard`, `2 shards`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// What may be missing in a backup from the disk of a stopped node.
@@ -222,27 +271,33 @@ fn remarks(read: &[ReadShard]) -> Vec<String> {
             remarks.push(format!("MISSING   shard {shard}: the node had no replica of it"));
         } else if *left_out > 0 {
             remarks.push(format!(
-                "left out  shard {shard}: the last {left_out} entries of its log; the node did not know whether the \
-                 others had accepted them"
+                "left out  shard {shard}: the last {left_out} of its log entries, because the node did not know \
+                 whether they were committed"
             ));
         }
     }
     let more_on: BTreeSet<u64> = read.iter().flat_map(|shard| &shard.more_on).copied().collect();
     if !more_on.is_empty() {
         let nodes: Vec<String> = more_on.iter().map(u64::to_string).collect();
-        remarks.push(format!("unknown   what nodes {} accepted without this one", nodes.join(", ")));
+        remarks.push(format!(
+            "warning   nodes {} may have accepted later writes, which this backup lacks",
+            nodes.join(", ")
+        ));
     }
     remarks
 }
 
-fn describe_restore(shown: &ShownRestore) -> String {
-    let ShownRestore { backup: Shown { campaigns, digest, .. }, incarnation, shards, dry_run, repeated } = shown;
+fn describe_restore(shown: &RestoreSummary) -> String {
+    let RestoreSummary { backup: Summary { campaigns, digest, .. }, incarnation, shards, dry_run, repeated } = shown;
+    let (campaigns, shards) = (counted(*campaigns, "campaign"), counted(u64::from(*shards), "shard"));
     match (dry_run, repeated) {
-        (_, true) => format!("{campaigns} campaigns were restored before: nothing to do"),
-        (true, _) => format!("{campaigns} campaigns can be restored into {shards} shards; nothing was changed"),
+        (_, true) => format!("This backup of {campaigns} has already been restored. Nothing was changed."),
+        (true, _) => format!("{campaigns} can be restored into {shards}. Nothing was changed."),
         (false, _) => format!(
-            "restored  {campaigns} campaigns into {shards} shards\ndigest    {digest}, verified\ncluster   incarnation \
-             {incarnation}: tokens issued before the restore bill nothing"
+            "restored  {campaigns} into {shards}\n\
+             digest    {digest}, verified\n\
+             cluster   incarnation {incarnation}\n\
+             Tokens that the old cluster issued cannot be billed in this cluster."
         ),
     }
 }
@@ -252,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_stopped_node_did_not_know_is_said() {
+    fn the_output_says_what_may_be_missing_from_a_stopped_node() {
         let read = |shard, applied_index, left_out, more_on: &[u64]| ReadShard {
             shard,
             applied_index,
@@ -262,7 +317,7 @@ mod tests {
         assert_eq!(remarks(&[read(0, Some(7), 0, &[])]), Vec::<String>::new());
         let some = [read(0, Some(7), 3, &[1, 2]), read(1, None, 0, &[]), read(2, Some(9), 0, &[2])];
         let text = remarks(&some).join("\n");
-        for part in ["shard 0: the last 3 entries", "shard 1: the node had no replica", "nodes 1, 2 accepted"] {
+        for part in ["shard 0: the last 3 of its log", "shard 1: the node had no replica", "nodes 1, 2 may have"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

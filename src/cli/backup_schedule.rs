@@ -1,4 +1,4 @@
-//! `andante backup run`, `list`, `fetch` and `unschedule`: backups by themselves.
+//! The commands for scheduled backups: `andante backup run`, `list`, `fetch` and `unschedule`.
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -6,51 +6,94 @@ use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 
 use super::{
+    backup::counted,
     connect::Common,
     failure::{FAILED, Failure, NOT_FOUND, REFUSED, UNAVAILABLE, USAGE},
     look::{bar, table},
     output::Output,
     time, typed,
 };
-use andante_tools::backup::{
-    BackupKeeper, Kept, Manifest, News, S3Options, Schedule, Target, TargetError, end_schedule,
+use andante_backup::{
+    Manifest, S3Options, Schedule, ScheduleEvent, Scheduler, StoredBackup, Target, TargetError, end_schedule,
 };
 
-/// Shortest interval: the cluster hears of backups once a minute.
+/// The shortest interval between backups. A scheduler reports to the cluster only once a minute.
 const EVERY_MIN_MS: u64 = 60_000;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Make backups on a schedule: verify each, then remove old ones. It may run on several machines: one makes them.
-    #[command(after_help = "Exit codes: 0 made (--once), 2 wrong usage, 4 refused by the storage or the cluster, 5 \
-                            unavailable.")]
+    /// Make backups on a schedule and remove old ones.
+    ///
+    /// Each new backup is verified before an old one is removed. You can run the command on several machines with the
+    /// same target. The cluster then chooses one of them to make the backups, and the others stand by.
+    #[command(after_help = RUN_HELP)]
     Run(Run),
-    /// List the backups in a target, the oldest first.
+    /// List the backups in a target, oldest first.
+    #[command(after_help = LIST_HELP)]
     List(List),
-    /// Copy a backup from S3-compatible storage to a directory, and verify it there.
-    #[command(after_help = "Exit codes: 0 complete, 1 damaged, 3 no such backup, 4 the directory is not empty.")]
+    /// Download a backup from S3-compatible storage and verify it.
+    #[command(after_help = FETCH_HELP)]
     Fetch(Fetch),
-    /// Expect no further backups in a target. The backups stay.
-    #[command(after_help = "Exit codes: 0 done, 3 none were expected there.")]
+    /// Tell the cluster to stop expecting backups in a target.
+    ///
+    /// This ends the alert about overdue backups for the target. Stop `andante backup run` first. Existing backups are
+    /// not removed.
+    #[command(after_help = UNSCHEDULE_HELP)]
     Unschedule(Unschedule),
 }
 
-/// Where backups are kept.
+const RUN_HELP: &str = "\
+Examples:
+  andante backup run /var/backups/andante --every 6h --keep 28
+  andante backup run s3://music/andante --staging /var/lib/andante-backup --once
+
+Exit codes:
+  0  With --once: the backup was made, or another process makes the backups.
+  2  An option is invalid or missing.
+  4  The storage service or the cluster refused a request, or the directory is in use.
+  5  The storage service or the cluster is unavailable.";
+
+const LIST_HELP: &str = "\
+Examples:
+  andante backup list /var/backups/andante
+  andante backup list s3://music/andante --endpoint https://minio.example:9000";
+
+const FETCH_HELP: &str = "\
+Examples:
+  andante backup fetch s3://music/andante /var/backups/andante
+  andante backup fetch s3://music/andante ./backup --name 20270115T080000.123Z-5f3a90c1
+
+Exit codes:
+  0  The backup was downloaded and is complete.
+  1  The backup is damaged.
+  3  The target has no such backup.
+  4  The directory is not empty, or the storage service refused a request.";
+
+const UNSCHEDULE_HELP: &str = "\
+Examples:
+  andante backup unschedule s3://music/andante
+
+Exit codes:
+  0  The schedule was removed.
+  3  The cluster has no schedule for this target.";
+
+/// The options that select a target.
 #[derive(Debug, clap::Args)]
-struct Place {
-    /// A directory, or s3://BUCKET/PREFIX.
+struct TargetArgs {
+    /// Where the backups are kept: a directory or s3://BUCKET/PREFIX (required).
     target: String,
-    /// URL of S3-compatible storage, such as https://minio.example:9000. Default: Amazon's in the region.
+    /// The URL of the S3-compatible service, such as https://minio.example:9000. The default is Amazon S3 in --region.
     #[arg(long, env = "AWS_ENDPOINT_URL_S3", value_name = "URL")]
     endpoint: Option<String>,
-    /// Region of the bucket.
+    /// The region of the S3 bucket.
     #[arg(long, env = "AWS_REGION", default_value = "us-east-1")]
     region: String,
-    /// Where requests name the bucket. Default: in the host at Amazon, in the path elsewhere.
+    /// Whether the bucket's name goes into the path or the host name of S3 requests. The default is `host` for Amazon
+    /// S3, and `path` with --endpoint or if the name contains a dot.
     #[arg(long, value_enum)]
     addressing: Option<Addressing>,
-    /// File with `aws_access_key_id = ...` and `aws_secret_access_key = ...` below `[default]`. Default: the variables
-    /// AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
+    /// An AWS credentials file with a `[default]` profile. By default the credentials come from the environment
+    /// variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
     #[arg(long, value_name = "FILE")]
     credentials: Option<PathBuf>,
 }
@@ -66,18 +109,19 @@ enum Addressing {
 #[derive(Debug, clap::Args)]
 pub(super) struct Run {
     #[command(flatten)]
-    place: Place,
-    /// Time between two backups, at least 1m.
-    #[arg(long, default_value = "1h", value_parser = every)]
+    target_args: TargetArgs,
+    /// The time between two backups, such as 30m or 6h. The minimum is 1m.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = every)]
     every: u64,
-    /// Backups of this cluster that stay.
-    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..))]
+    /// How many backups of this cluster to keep. Older ones are removed.
+    #[arg(long, value_name = "COUNT", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..))]
     keep: u32,
-    /// Make one backup now, then end: for timers, which should run it as often as --every says.
+    /// Make one backup now and exit. If a timer runs the command, set --every to the timer's interval, so that the
+    /// cluster knows when a backup is overdue.
     #[arg(long)]
     once: bool,
-    /// Directory with room for one backup, for S3-compatible storage: it is made there first. After an interruption the
-    /// next run goes on with what is there.
+    /// A local directory with enough space for one backup (required for an s3:// target). Each backup is written there
+    /// before its upload. An interrupted upload resumes from there.
     #[arg(long, value_name = "DIR", value_parser = typed::directory())]
     staging: Option<PathBuf>,
     #[command(flatten)]
@@ -87,8 +131,8 @@ pub(super) struct Run {
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
     #[command(flatten)]
-    place: Place,
-    /// Write JSON, for scripts.
+    target_args: TargetArgs,
+    /// Print the result as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -96,14 +140,14 @@ pub(super) struct List {
 #[derive(Debug, clap::Args)]
 pub(super) struct Fetch {
     #[command(flatten)]
-    place: Place,
-    /// A directory that is empty or does not exist.
+    target_args: TargetArgs,
+    /// The directory for the download (required). It must be empty or must not exist yet.
     #[arg(value_parser = typed::directory())]
     dir: PathBuf,
-    /// Which backup, as `andante backup list` shows it. Default: the newest.
+    /// The name of the backup, as `andante backup list` shows it. The default is the newest backup.
     #[arg(long)]
     name: Option<String>,
-    /// Write JSON, for scripts.
+    /// Print the result as JSON.
     #[arg(long)]
     json: bool,
 }
@@ -111,14 +155,14 @@ pub(super) struct Fetch {
 #[derive(Debug, clap::Args)]
 pub(super) struct Unschedule {
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
     #[command(flatten)]
     common: Common,
 }
 
 fn every(typed: &str) -> Result<u64, String> {
     match time::duration(typed)? {
-        too_short @ ..EVERY_MIN_MS => Err(format!("{too_short} ms are too short: at least 1m")),
+        ..EVERY_MIN_MS => Err("the time between backups must be at least 1m".to_owned()),
         ms => Ok(ms),
     }
 }
@@ -134,7 +178,7 @@ impl Command {
     }
 }
 
-impl Place {
+impl TargetArgs {
     fn target(self) -> Result<Target, Failure> {
         let Self { target, endpoint, region, addressing, credentials } = self;
         let bucket_in_host = addressing.map(|addressing| addressing == Addressing::Host);
@@ -167,9 +211,9 @@ struct Made<'a> {
 }
 
 impl<'a> Made<'a> {
-    fn new(kept: &'a Kept, manifest: &'a Manifest) -> Self {
+    fn new(stored: &'a StoredBackup, manifest: &'a Manifest) -> Self {
         let (campaigns, bytes) = (manifest.campaigns, manifest.bytes());
-        Self { name: &kept.name, begun_ms: kept.begun_ms, campaigns, bytes, digest: &manifest.digest }
+        Self { name: &stored.name, begun_ms: stored.begun_ms, campaigns, bytes, digest: &manifest.digest }
     }
 }
 
@@ -177,57 +221,66 @@ pub(super) async fn run(command: Command) -> anyhow::Result<ExitCode> {
     let output = Output::new(command.json());
     match command {
         Command::Run(args) => return make(args, output).await,
-        Command::List(List { place, .. }) => {
-            let kept = place.target()?.list().await.map_err(Failure::from)?;
-            output.result(&kept, |kept| describe(kept))?;
+        Command::List(List { target_args, .. }) => {
+            let stored = target_args.target()?.list().await.map_err(Failure::from)?;
+            output.result(&stored, |stored| describe(stored))?;
         }
-        Command::Fetch(Fetch { place, dir, name, .. }) => {
-            let manifest = place.target()?.fetch(name.as_deref(), &dir).await.map_err(Failure::from)?;
+        Command::Fetch(Fetch { target_args, dir, name, .. }) => {
+            let manifest = target_args.target()?.fetch(name.as_deref(), &dir).await.map_err(Failure::from)?;
             output.result(&manifest, |manifest| {
                 let (dir, begun) = (dir.display(), time::show(manifest.begun_ms));
-                format!("fetched   {} campaigns of {begun}\ncomplete  in {dir}", manifest.campaigns)
+                let campaigns = counted(manifest.campaigns, "campaign");
+                format!("fetched   {campaigns}, backed up at {begun}\nverified  {dir}")
             })?;
         }
-        Command::Unschedule(Unschedule { place, common }) => {
-            let target = place.target()?;
+        Command::Unschedule(Unschedule { target_args, common }) => {
+            let target = target_args.target()?;
             end_schedule(&common.client()?, &target).await.map_err(Failure::from)?;
-            output.note(format!("no further backups are expected in {target}"));
+            output.note(format!("The cluster no longer expects backups in {target}."));
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 async fn make(args: Run, output: Output) -> anyhow::Result<ExitCode> {
-    let Run { place, every, keep, once, staging, common } = args;
+    let Run { target_args, every, keep, once, staging, common } = args;
     let schedule = Schedule { every: Duration::from_millis(every), keep: keep as usize };
-    let keeper = BackupKeeper::new(common.client()?, place.target()?, staging, schedule).map_err(Failure::from)?;
+    let scheduler =
+        Scheduler::new(common.client()?, target_args.target()?, staging, schedule).map_err(Failure::from)?;
     let bar = bar(common.json, None, "{spinner} {pos} campaigns {msg} {elapsed}");
-    // Nobody has to read what a service says.
-    let tell = |news: News<'_>| match news {
-        News::Read(campaigns) => bar.inc(campaigns),
-        News::Stored(_) => bar.set_message("stored"),
-        News::Waits(reason) => bar.suspend(|| output.note(format!("waits     {reason}"))),
-        News::Made(kept, manifest) => bar.suspend(|| {
-            let _unread = output.next(&Made::new(kept, manifest), |made| {
-                format!("made      {}: {} campaigns, {} bytes, verified", made.name, made.campaigns, made.bytes)
+    // A service keeps running even if its output is closed, so write errors are ignored.
+    let notify = |event: ScheduleEvent<'_>| match event {
+        ScheduleEvent::Read(campaigns) => bar.inc(campaigns),
+        ScheduleEvent::Stored(_) => bar.set_message("stored"),
+        ScheduleEvent::Stalled(reason) => bar.suspend(|| output.note(format!("waiting   {reason}"))),
+        ScheduleEvent::Made(stored, manifest) => bar.suspend(|| {
+            let _unread = output.next(&Made::new(stored, manifest), |made| {
+                format!(
+                    "made      {}: {}, {} bytes, verified",
+                    made.name,
+                    counted(made.campaigns, "campaign"),
+                    made.bytes
+                )
             });
         }),
-        News::Removed(name) => bar.suspend(|| output.note(format!("removed   {name}"))),
-        News::Failed(error) => bar.suspend(|| output.note(format!("failed    {error}; trying again"))),
-        News::Stands(other) => bar.suspend(|| output.note(format!("stands by: {other} makes the backups"))),
+        ScheduleEvent::Removed(name) => bar.suspend(|| output.note(format!("removed   {name}"))),
+        ScheduleEvent::Failed(error) => bar.suspend(|| output.note(format!("failed    {error} (will be retried)"))),
+        ScheduleEvent::StandingBy(other) => {
+            bar.suspend(|| output.note(format!("standby   the scheduler {other} makes the backups")))
+        }
     };
     if once {
-        let made = keeper.once(&tell).await;
+        let made = scheduler.once(&notify).await;
         bar.finish_and_clear();
         made.map_err(Failure::from)?;
         return Ok(ExitCode::SUCCESS);
     }
-    match keeper.run(&tell).await.map_err(Failure::from)? {}
+    match scheduler.run(&notify).await.map_err(Failure::from)? {}
 }
 
-fn describe(kept: &[Kept]) -> String {
-    let mut table = table(["backup", "begun", "cluster", ""]);
-    for Kept { name, begun_ms, cluster, complete } in kept {
+fn describe(stored: &[StoredBackup]) -> String {
+    let mut table = table(["backup", "started", "cluster", ""]);
+    for StoredBackup { name, begun_ms, cluster, complete } in stored {
         let remark = if *complete { "" } else { "incomplete" };
         table.add_row([name.as_str(), &time::show(*begun_ms), cluster, remark]);
     }
@@ -252,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_is_typed_as_people_say_it() {
+    fn the_interval_is_a_duration_of_at_least_a_minute() {
         let Ok(Command::Run(run)) = parse(&["run", "/backups", "--every", "1d 12h", "--keep", "7"]) else {
             panic!("it is right");
         };

@@ -9,14 +9,12 @@
 //! - [`verify`] compares acknowledged events with the ledgers, for `replay` and `demo`.
 
 pub mod backtest;
-pub mod backup;
 pub mod bench;
 mod chance;
 mod chart;
 pub mod demo;
 pub mod load;
 pub mod market;
-pub mod recover;
 pub mod replay;
 pub mod trace;
 pub mod verify;

@@ -1,208 +1,27 @@
-//! Backups of a cluster under load, and restores into another one. `tests/program/failover/backup.rs` does it with real
-//! processes.
+//! `andante backup create` against a cluster that does not answer.
+#![cfg(target_os = "linux")]
 
 use std::{
-    fs,
-    path::Path,
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    io::{BufRead as _, BufReader},
+    process::Stdio,
 };
 
-use andante_api::{
-    reason,
-    v1::{self, OutcomeStatus},
-};
-use andante_client::{CallError, Client, ClientConfig};
-use andante_testkit::served;
-use andante_testkit::served::Served;
-use andante_testkit::{
-    campaign::spec,
-    trio::{NODES, Trio, request, streamed},
-};
-use andante_tools::backup::{self, BackupError, MANIFEST, Manifest};
-use tonic_types::StatusExt as _;
+use andante_testkit::cluster::{Cluster, Setup};
 
-const SHARDS: u32 = 5;
-/// Campaigns that do not change during the backup.
-const QUIET: usize = 12;
+use crate::backup_schedule::{Killed, andante};
 
-fn client(addresses: impl IntoIterator<Item = std::net::SocketAddr>) -> Client {
-    Client::production(ClientConfig::new(addresses.into_iter().map(|addr| addr.to_string()))).expect("a client")
-}
+const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
 
-fn quiet(i: usize) -> String {
-    format!("quiet-{i}")
-}
-
-async fn report(node: &Served, token: &[u8]) -> OutcomeStatus {
-    let answer = node.outcome().report(streamed(token)).await.expect("answers").into_inner();
-    answer.results[0].status()
-}
-
-/// The reason of a refusal.
-fn why(error: BackupError) -> String {
-    match error {
-        BackupError::Call(CallError::Refused(status)) => status.get_details_error_info().expect("has details").reason,
-        other => panic!("{other}"),
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_tokens_bill_nothing() {
-    let trio = Trio::start(SHARDS).await;
-    for i in 0..QUIET {
-        let name = quiet(i);
-        trio.node(i % NODES).router().create(&name, spec(&name), trio.deadline()).await.expect("creates");
-    }
-    // Each campaign has one billed stream and one unused token.
-    let mut out = Vec::new();
-    for i in 0..QUIET {
-        let billed = trio.place(i % NODES, &quiet(i)).await;
-        let results = trio.node(i % NODES).router().report(&streamed(&billed.token), trio.deadline()).await;
-        assert_eq!(results[0].status(), OutcomeStatus::Billed);
-        out.push(trio.place(i % NODES, &quiet(i)).await.token);
-    }
-
-    let (dir, apis) = (tempfile::tempdir().expect("a folder"), [trio.serve(0).await, trio.serve(1).await]);
-    let old = client(apis.iter().map(|api| api.addr));
-    let (done, busy) = (AtomicBool::new(false), AtomicU64::new(0));
-    let load = async {
-        while !done.load(Ordering::Relaxed) {
-            let name = format!("busy-{}", busy.fetch_add(1, Ordering::Relaxed));
-            trio.node(2).router().create(&name, spec(&name), trio.deadline()).await.expect("creates");
-            let placement = trio.place(2, &name).await;
-            trio.node(1).router().report(&streamed(&placement.token), trio.deadline()).await;
-        }
-    };
-    let backed_up = async {
-        // The backup starts under load.
-        trio.until("campaigns are created", |_| busy.load(Ordering::Relaxed) > 2).await;
-        let created = backup::create(&old, dir.path(), &|_| {}).await;
-        done.store(true, Ordering::Relaxed);
-        created.expect("backs up")
-    };
-    let ((), manifest) = tokio::join!(load, backed_up);
-    assert_eq!((manifest.shards.len(), manifest.incarnation), (SHARDS as usize, 1));
-    assert!(manifest.campaigns >= QUIET as u64 + 2, "{manifest:?}");
-    assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
-    assert_eq!(why(backup::restore(&old, dir.path(), true, |_| {}).await.unwrap_err()), reason::NOT_RESTORABLE);
-
-    let new = Served::start().await;
-    let to = client([new.grpc]);
-    assert!(!backup::restore(&to, dir.path(), true, |_| {}).await.expect("fits").repeated);
-    assert_eq!(new.node.incarnation(), 1, "a dry run changes nothing");
-    begun_and_broken_off(&to, &new, &manifest).await;
-    let restored = backup::restore(&to, dir.path(), false, |_| {}).await.expect("restores");
-    assert_eq!((restored.incarnation, restored.shards, restored.repeated), (2, 2, false));
-    assert!(backup::restore(&to, dir.path(), false, |_| {}).await.expect("is done").repeated);
-
-    for (i, token) in out.iter().enumerate() {
-        let campaign = to.get_campaign(&quiet(i)).await.expect("is there");
-        let (ledger, budget) = (campaign.ledger.expect("a ledger"), campaign.spec.expect("settings").budget_micros);
-        assert_eq!((ledger.billed, ledger.settled_micros), (1, 1_000));
-        assert!(ledger.open_micros >= 1_000 && ledger.settled_micros + ledger.open_micros <= budget);
-        assert_eq!(report(&new, token).await, OutcomeStatus::InvalidToken);
-        let results = trio.node(0).router().report(&streamed(token), trio.deadline()).await;
-        assert_eq!(results[0].status(), OutcomeStatus::Billed, "a token bills in its own cluster");
-    }
-    let fresh = new.place(&format!("track-{}", quiet(0))).await.token;
-    let results = trio.node(0).router().report(&streamed(&fresh), trio.deadline()).await;
-    assert_ne!(results[0].status(), OutcomeStatus::Billed, "a token of the new cluster does not bill in the old one");
-    assert_eq!(report(&new, &fresh).await, OutcomeStatus::Billed);
-
-    // A second restore is refused: the cluster already has campaigns.
-    let later = tempfile::tempdir().expect("a folder");
-    backup::create(&old, later.path(), &|_| {}).await.expect("backs up");
-    assert_eq!(why(backup::restore(&to, later.path(), false, |_| {}).await.unwrap_err()), reason::NOT_RESTORABLE);
-    new.stop().await;
-}
-
-/// A client abandons its restore after the first step: nothing delivers in the cluster.
-async fn begun_and_broken_off(client: &Client, node: &Served, manifest: &Manifest) {
-    let begin = v1::BeginRestoreRequest {
-        backup_id: manifest.id().to_vec(),
-        incarnation: manifest.incarnation,
-        feature_level: manifest.feature_level,
-        settings: client.describe_cluster().await.expect("answers").settings,
-        next_incarnation: 100,
-        campaigns: manifest.campaigns,
-        dry_run: false,
-    };
-    client.begin_restore(&begin).await.expect("begins");
-    let create = v1::CreateCampaignRequest { request_id: "early".into(), spec: Some(served::spec("early")) };
-    let (code, why) = served::why(node.campaign().create_campaign(create).await);
-    assert_eq!((code, &*why), (tonic::Code::Unavailable, reason::UNAVAILABLE));
-    let finish = v1::FinishRestoreRequest {
-        backup_id: manifest.id().to_vec(),
-        campaigns: manifest.campaigns,
-        digest: vec![0; 16],
-    };
-    let refused = client.finish_restore(&finish).await.unwrap_err().to_string();
-    assert!(refused.contains("0 campaigns with the digest"), "{refused}");
-    let answer = node.score().score(request(&quiet(0), 1)).await.expect("answers").into_inner();
-    assert_eq!(answer.placements, []);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn verify_names_everything_that_is_wrong_with_a_backup() {
-    let node = Served::start().await;
-    for i in 0..8 {
-        node.create(served::spec(&format!("c{i}"))).await;
-    }
-    let whole = tempfile::tempdir().expect("a folder");
-    let client = client([node.grpc]);
-    backup::create(&client, whole.path(), &|_| {}).await.expect("backs up");
-    let again = backup::create(&client, whole.path(), &|_| {}).await.unwrap_err().to_string();
-    assert!(again.ends_with("already has a backup"), "{again}");
-    fs::remove_file(whole.path().join(MANIFEST)).expect("is there");
-    backup::create(&client, whole.path(), &|_| {}).await.expect("takes the place of one that was interrupted");
-    node.stop().await;
-
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stories/backup/damage.txt");
-    let expected = fs::read_to_string(&path).expect("a story");
-    let played: String = expected.split_inclusive("\n\n").map(|block| play(block, whole.path())).collect();
-    if std::env::var_os("ANDANTE_REWRITE_STORIES").is_some() {
-        fs::write(&path, &played).expect("writes");
-    }
-    assert_eq!(expected, played);
-}
-
-/// A block of damages, with the output of `verify` for a copy of the backup that has them all.
-fn play(block: &str, whole: &Path) -> String {
-    let Some((damages, _)) = block.split_once("----\n") else { return block.to_owned() };
-    let copy = tempfile::tempdir().expect("a folder");
-    for entry in fs::read_dir(whole).expect("lists") {
-        let entry = entry.expect("an entry");
-        fs::copy(entry.path(), copy.path().join(entry.file_name())).expect("copies");
-    }
-    for line in damages.lines().filter(|line| !line.starts_with('#')) {
-        let words: Vec<&str> = line.split(' ').collect();
-        let path = copy.path().join(words[1]);
-        let mut bytes = fs::read(&path).expect("is there");
-        match words[0] {
-            "look-at" => {}
-            "remove" => {
-                fs::remove_file(&path).expect("is there");
-                continue;
-            }
-            "cut" => bytes.truncate(bytes.len() - words[2].parse::<usize>().expect("a number")),
-            "grow" => bytes.push(0),
-            "flip" => bytes[words[2].parse::<usize>().expect("a number")] ^= 1,
-            "copy-from" => bytes = fs::read(copy.path().join(words[2])).expect("is there"),
-            "replace" => {
-                let text = String::from_utf8(bytes).expect("text");
-                let [from, to] = [words[2], words[3]].map(|word| word.replace('·', " "));
-                assert!(text.contains(&from), "{text}");
-                bytes = text.replacen(&from, &to, 1).into_bytes();
-            }
-            other => panic!("no such damage: {other}"),
-        }
-        fs::write(&path, bytes).expect("writes");
-    }
-    let said = match backup::verify(copy.path(), |_| {}) {
-        Ok(_) => "whole".to_owned(),
-        Err(error) => error.to_string(),
-    };
-    // Lengths differ from run to run.
-    let masked = said.split(' ').map(|word| if word.parse::<u64>().is_ok() { "N" } else { word });
-    format!("{damages}----\n{}\n\n", masked.collect::<Vec<_>>().join(" "))
+#[test]
+fn a_backup_says_what_it_waits_for() {
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 2));
+    cluster.until_healthy();
+    cluster.kill(1);
+    cluster.kill(2);
+    let folder = cluster.dir().join("backup");
+    let mut create = andante(&cluster, &["backup", "create", folder.to_str().expect("a name")]);
+    let mut creating = Killed(create.stderr(Stdio::piped()).spawn().expect("starts"));
+    let said = BufReader::new(creating.0.stderr.take().expect("is piped")).lines().next();
+    let said = said.expect("it says something").expect("text");
+    assert!(said.starts_with("waiting   the cluster status is: "), "{said}");
 }

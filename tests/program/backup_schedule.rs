@@ -1,11 +1,11 @@
-//! Backups by themselves: in a directory, and in storage like Amazon's S3, for which `moto` stands here.
+//! Scheduled backups in a directory and in S3-compatible storage. The program `moto` plays the storage service.
 //!
-//! Without Python or a package index the latter is skipped with a note; with `CI=true` that is a failure.
+//! Without Python or a package index, the S3 test is skipped with a note. With `CI=true` it fails instead.
 
 use std::{
     fmt::Write as _,
     fs::{self, File},
-    io::{BufRead as _, BufReader, Read as _, Write as _},
+    io::{Read as _, Write as _},
     net::{SocketAddr, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
@@ -17,13 +17,13 @@ use crate::clients::{or_skip, repository, succeed};
 use andante_testkit::cluster::{Cluster, Setup, until};
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
-/// Campaigns that make a shard's file larger than what is sent at once: each has 500 tracks with ids of 64 bytes.
+/// This many campaigns make a shard's file larger than one upload part. Each has 500 tracks with ids of 64 bytes.
 const LARGE_CAMPAIGNS: usize = 280;
 const PART_BYTES: u64 = 8 << 20;
 const SECRET: &str = "a-secret-that-nobody-sees";
 
 /// A process that ends with its test.
-struct Killed(Child);
+pub(crate) struct Killed(pub(crate) Child);
 
 impl Drop for Killed {
     fn drop(&mut self) {
@@ -34,7 +34,7 @@ impl Drop for Killed {
 }
 
 /// A client command, with credentials for storage.
-fn andante(cluster: &Cluster, args: &[&str]) -> Command {
+pub(crate) fn andante(cluster: &Cluster, args: &[&str]) -> Command {
     let mut command = Command::new(ANDANTE);
     command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).stdin(Stdio::null());
     command.env("AWS_ACCESS_KEY_ID", "key").env("AWS_SECRET_ACCESS_KEY", SECRET).env_remove("AWS_ENDPOINT_URL_S3");
@@ -82,12 +82,12 @@ fn the_newest_backups_stay_in_a_directory_and_the_cluster_knows_their_age() {
     assert_eq!(made.len(), 3);
     assert_eq!(listed(&cluster, &[target]), made[1..]);
 
-    // As if it had been interrupted before the backup was in its place.
+    // Simulate an interruption after the backup was finished but before it was stored.
     fs::rename(folder.join(&made[2]), folder.join("making")).expect("renames");
     let finished = names(&results(&cluster, &once));
     assert_eq!((finished.len(), &finished[0]), (2, &made[2]));
     assert_eq!(listed(&cluster, &[target]), finished);
-    // As if it had been interrupted while it was made.
+    // Simulate an interruption while the backup was being written.
     fs::create_dir(folder.join("making")).expect("creates");
     fs::write(folder.join("making/shard-000.part"), "half").expect("writes");
     let made = names(&results(&cluster, &once));
@@ -104,7 +104,10 @@ fn the_newest_backups_stay_in_a_directory_and_the_cluster_knows_their_age() {
     assert!(age < 3_600.0, "{age}");
     let mistyped = run(&cluster, &["backup", "unschedule", "/backps"]);
     let told = String::from_utf8_lossy(&mistyped.stderr);
-    assert!(mistyped.status.code() == Some(3) && told.contains(&format!("but in {target}")), "{told}");
+    assert!(
+        mistyped.status.code() == Some(3) && told.contains(&format!("Backups are scheduled for {target}")),
+        "{told}"
+    );
     assert!(run(&cluster, &["backup", "unschedule", target]).status.success());
     interval(0.0);
 }
@@ -121,21 +124,7 @@ fn one_process_makes_the_backups_of_a_directory() {
     });
     let second = run(&cluster, &["backup", "run", path(&folder), "--once"]);
     let said = String::from_utf8_lossy(&second.stderr).into_owned();
-    assert!(second.status.code() == Some(4) && said.contains("another process makes backups in"), "{said}");
-}
-
-#[test]
-fn a_backup_says_what_it_waits_for() {
-    let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 2));
-    cluster.until_healthy();
-    cluster.kill(1);
-    cluster.kill(2);
-    let folder = cluster.dir().join("backup");
-    let mut create = andante(&cluster, &["backup", "create", path(&folder)]);
-    let mut creating = Killed(create.stderr(Stdio::piped()).spawn().expect("starts"));
-    let said = BufReader::new(creating.0.stderr.take().expect("is piped")).lines().next();
-    let said = said.expect("it says something").expect("text");
-    assert!(said.starts_with("waits     the cluster says: "), "{said}");
+    assert!(second.status.code() == Some(4) && said.contains("another process is already making backups in"), "{said}");
 }
 
 /// A server with storage, on this machine only.
@@ -163,7 +152,7 @@ impl Storage {
         storage
     }
 
-    /// As somebody else would do it. The server checks no credentials, but wants some.
+    /// Sends a request without Andante. The server requires credentials but does not check them.
     fn request(&self, method: &str, path: &str) {
         let mut stream = TcpStream::connect(self.address).expect("connects");
         let end = "authorization: AWS4-HMAC-SHA256 Credential=any/20260101/us-east-1/s3/aws4_request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
@@ -186,7 +175,7 @@ fn once<'a>(place: &[&'a str], staging: &'a Path) -> Vec<&'a str> {
     [&["backup", "run"][..], place, &["--keep", "1", "--once", "--staging", path(staging)]].concat()
 }
 
-/// The server's program, in an environment in the target folder; or why there is none.
+/// Installs the server into a virtual environment in the target folder. Returns its path, or why that failed.
 fn install() -> Result<PathBuf, String> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("storage");
     let (versions, installed) = (repository("tests/backups/requirements.txt"), folder.join("installed"));

@@ -1,4 +1,4 @@
-//! The majority of a cluster is gone for good: one node goes on, and a backup comes from its disk. Real processes.
+//! Recovers one node after the majority of its cluster is lost, and backs up a stopped node, with real processes.
 
 use std::{
     collections::BTreeMap,
@@ -26,8 +26,8 @@ const WORKERS: usize = 4;
 const DEADLINE: Duration = Duration::from_secs(15);
 /// Exit code of a node that was removed from its cluster.
 const FORGOTTEN: i32 = 71;
-/// The node that is left.
-const LEFT: usize = 2;
+/// The node that survives.
+const SURVIVOR: usize = 2;
 
 /// Two clusters at once would be too slow.
 fn alone() -> MutexGuard<'static, ()> {
@@ -60,27 +60,27 @@ fn client(runtime: &Runtime, addresses: Vec<String>) -> Client {
     Client::production(config).expect("a client")
 }
 
-/// How many streams of each campaign clients were told to be billed.
-type Told = Arc<Mutex<BTreeMap<String, u64>>>;
+/// The number of billed streams that were acknowledged to clients, for each campaign.
+type Acknowledged = Arc<Mutex<BTreeMap<String, u64>>>;
 
-/// Scores, each with the end of its streams.
+/// Workers that request placements and report a stream for each.
 struct Load {
-    told: Told,
+    acknowledged: Acknowledged,
     // Aborted when dropped.
     _workers: JoinSet<()>,
 }
 
 impl Load {
-    fn start(runtime: &Runtime, client: &Client, told: &Told) -> Self {
+    fn start(runtime: &Runtime, client: &Client, acknowledged: &Acknowledged) -> Self {
         let mut workers = JoinSet::new();
         for worker in 0..WORKERS {
-            workers.spawn_on(work(client.clone(), told.clone(), worker), runtime.handle());
+            workers.spawn_on(work(client.clone(), acknowledged.clone(), worker), runtime.handle());
         }
-        Self { told: told.clone(), _workers: workers }
+        Self { acknowledged: acknowledged.clone(), _workers: workers }
     }
 
     fn billed(&self) -> u64 {
-        self.told.lock().expect("no panic").values().sum()
+        self.acknowledged.lock().expect("no panic").values().sum()
     }
 
     fn until_billed(&self, more: u64) {
@@ -89,7 +89,7 @@ impl Load {
     }
 }
 
-async fn work(client: Client, told: Told, worker: usize) {
+async fn work(client: Client, acknowledged: Acknowledged, worker: usize) {
     for turn in 0.. {
         let request = v1::ScoreRequest {
             listener_id: format!("listener-{worker}-{turn}"),
@@ -112,23 +112,24 @@ async fn work(client: Client, told: Told, worker: usize) {
             stream_ms: 60_000,
         };
         let Ok(reported) = client.report(reply.placements.iter().map(event).collect()).await else { continue };
-        let mut told = told.lock().expect("no panic");
+        let mut acknowledged = acknowledged.lock().expect("no panic");
         for (placement, _) in reply.placements.into_iter().zip(reported).filter(|(_, fate)| fate.acknowledged()) {
-            *told.entry(placement.campaign).or_default() += 1;
+            *acknowledged.entry(placement.campaign).or_default() += 1;
         }
     }
 }
 
-/// No money that paid for a billed stream can pay for another one: it is settled or set aside.
-fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, told: &Told) -> Vec<v1::Campaign> {
-    let told = told.lock().expect("no panic").clone();
+/// Checks that the money of every acknowledged stream is settled or reserved, so that it cannot be spent again.
+fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, acknowledged: &Acknowledged) -> Vec<v1::Campaign> {
+    let acknowledged = acknowledged.lock().expect("no panic").clone();
     let campaigns = (0..CAMPAIGNS).map(|i| {
         let campaign = runtime.block_on(client.get_campaign(&name(i))).expect("answers");
         let ledger = campaign.ledger.unwrap_or_default();
         let budget_micros = campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros);
-        let (used_micros, told) = (ledger.settled_micros + ledger.open_micros, told.get(&name(i)).copied());
-        let told = told.unwrap_or(0);
-        assert!(told * PRICE_MICROS <= used_micros, "{}: {told} were billed, but {ledger:?}", name(i));
+        let (used_micros, acknowledged) =
+            (ledger.settled_micros + ledger.open_micros, acknowledged.get(&name(i)).copied());
+        let acknowledged = acknowledged.unwrap_or(0);
+        assert!(acknowledged * PRICE_MICROS <= used_micros, "{}: {acknowledged} were billed, but {ledger:?}", name(i));
         assert!(used_micros <= budget_micros, "{}: overspent: {ledger:?}", name(i));
         campaign
     });
@@ -136,24 +137,24 @@ fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, told: &Told) -> Ve
 }
 
 fn recover(cluster: &Cluster, more: &[&str]) -> Value {
-    let dir = cluster.members[LEFT].data_dir.display().to_string();
+    let dir = cluster.members[SURVIVOR].data_dir.display().to_string();
     let args = ["cluster", "recover", "--data-dir", &dir, "--yes", "--json"];
-    let said = cluster.command(LEFT, &[&args[..], more].concat());
+    let said = cluster.command(SURVIVOR, &[&args[..], more].concat());
     let said: Value = serde_json::from_slice(&said.stdout).expect("JSON");
     assert_eq!((&said["recovered"], said["removed"].as_array().map(Vec::len)), (&Value::from(true), Some(2)));
-    assert!(cluster.members[LEFT].data_dir.join("recovered.json").is_file());
+    assert!(cluster.members[SURVIVOR].data_dir.join("recovered.json").is_file());
     said
 }
 
 #[test]
-fn one_node_of_three_goes_on_and_spends_nothing_twice() {
+fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
     let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
     cluster.until_healthy();
-    let (runtime, told) = (Runtime::new().expect("a runtime"), Told::default());
+    let (runtime, acknowledged) = (Runtime::new().expect("a runtime"), Acknowledged::default());
     let all = client(&runtime, cluster.addresses());
     runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
-    let load = Load::start(&runtime, &all, &told);
+    let load = Load::start(&runtime, &all, &acknowledged);
     load.until_billed(150);
     (0..3).for_each(|i| cluster.kill(i));
     drop(load);
@@ -161,16 +162,16 @@ fn one_node_of_three_goes_on_and_spends_nothing_twice() {
 
     let said = recover(&cluster, &["--lost-at", "latest"]);
     assert!(said["held_back"].as_array().is_some_and(|held_back| !held_back.is_empty()), "{said}");
-    cluster.run(LEFT);
-    cluster.until_ready(LEFT);
-    let left = client(&runtime, vec![cluster.members[LEFT].grpc.to_string()]);
-    nothing_is_spent_twice(&runtime, &left, &told);
-    let load = Load::start(&runtime, &left, &told);
+    cluster.run(SURVIVOR);
+    cluster.until_ready(SURVIVOR);
+    let left = client(&runtime, vec![cluster.members[SURVIVOR].grpc.to_string()]);
+    nothing_is_spent_twice(&runtime, &left, &acknowledged);
+    let load = Load::start(&runtime, &left, &acknowledged);
     load.until_billed(30);
     drop(load);
-    nothing_is_spent_twice(&runtime, &left, &told);
+    nothing_is_spent_twice(&runtime, &left, &acknowledged);
 
-    // A disk that was thought to be lost.
+    // A node that was believed to be lost comes back.
     cluster.run(0);
     assert_eq!(cluster.until_ended(0).code(), Some(FORGOTTEN));
 }
@@ -180,12 +181,12 @@ fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
     let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
     cluster.until_healthy();
-    let (runtime, told) = (Runtime::new().expect("a runtime"), Told::default());
+    let (runtime, acknowledged) = (Runtime::new().expect("a runtime"), Acknowledged::default());
     let all = client(&runtime, cluster.addresses());
     runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
-    let load = Load::start(&runtime, &all, &told);
+    let load = Load::start(&runtime, &all, &acknowledged);
     load.until_billed(100);
-    cluster.kill(LEFT);
+    cluster.kill(SURVIVOR);
     load.until_billed(100);
     (0..2).for_each(|i| cluster.kill(i));
     drop(load);
@@ -193,10 +194,10 @@ fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
     let said = recover(&cluster, &["--lost-at", "now"]);
     let was_behind = |shard: &Value| shard["was_behind"] == true;
     assert!(said["shards"].as_array().is_some_and(|shards| shards.iter().all(was_behind)), "{said}");
-    cluster.run(LEFT);
-    cluster.until_ready(LEFT);
-    let left = client(&runtime, vec![cluster.members[LEFT].grpc.to_string()]);
-    for campaign in nothing_is_spent_twice(&runtime, &left, &told) {
+    cluster.run(SURVIVOR);
+    cluster.until_ready(SURVIVOR);
+    let left = client(&runtime, vec![cluster.members[SURVIVOR].grpc.to_string()]);
+    for campaign in nothing_is_spent_twice(&runtime, &left, &acknowledged) {
         let (ledger, spec) = (campaign.ledger.unwrap_or_default(), campaign.spec.unwrap_or_default());
         assert_eq!(ledger.settled_micros + ledger.open_micros, spec.budget_micros, "{}", spec.name);
     }
@@ -220,7 +221,7 @@ fn a_backup_from_a_stopped_nodes_disk_equals_one_of_the_running_node() {
     let runtime = Runtime::new().expect("a runtime");
     let node = client(&runtime, cluster.addresses());
     runtime.block_on(node.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
-    // Nothing is delivered: money that is set aside would return meanwhile.
+    // The test makes no placements, because reserved money would become free between the two backups.
 
     let data_dir = cluster.members[0].data_dir.clone();
     let (from, stopped, running) = (data_dir.display().to_string(), cluster.dir().join("a"), cluster.dir().join("b"));

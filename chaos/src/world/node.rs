@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use andante_backup::recover::{Options, Recovery};
 use andante_cluster::{
     env::Env,
     host::{FatalReason, Join},
@@ -20,7 +21,6 @@ use andante_server::{
     node::{Node, NodeConfig, PeerConfig},
     settings::Settings,
 };
-use andante_tools::recover::{Options, Recovery};
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -271,7 +271,7 @@ impl NodeSlot {
         let new = Arc::new(Disks::new(old.dir.clone(), self.observer()));
         let env = self.env(&self.name, Arc::new(Recovering { old: old.clone(), new: new.clone() }));
         let options = Options { data_dir: old.dir.clone(), others: Vec::new(), lost_ms: Some(lost_ms) };
-        Recovery::look(&env, options, || ())?.go_on()?;
+        Recovery::inspect(&env, options, || ())?.force_single_node()?;
         self.mount(new);
         Ok(())
     }

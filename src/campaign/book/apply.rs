@@ -1,4 +1,4 @@
-//! Commands of owners: create, update, pause, resume, end (feature level 1), with what was asked for (level 3).
+//! Dispatches commands, and applies those that create a campaign, update it or set its state.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +39,7 @@ impl Book {
     /// Applies one command. A command that is not allowed changes nothing; the reply is a refusal.
     ///
     /// # Panics
-    /// If the ledger's invariants are broken: going on could overspend.
+    /// If an invariant of a ledger is broken, because continuing could overspend a budget.
     pub fn apply(&mut self, command: &Command) -> Reply {
         self.effects.clear();
         match &command.kind {
@@ -76,15 +76,15 @@ impl Book {
         }
         let key = campaign_key(&spec.name);
         let asked = Asked { id: &create.request_id, content };
-        if let Some(reply) = self.answered_before_deletion(key, asked, Operation::Create) {
+        if let Some(reply) = self.reply_to_retry_after_deletion(key, asked, Operation::Create) {
             return reply;
         }
         if let Some(at) = self.by_key.get(&key).copied() {
             let state = self.state(at);
             if state.spec.name != spec.name {
-                return refused(Refusal::NameCollision, "the hash of this name is taken: choose another name");
+                return refused(Refusal::NameCollision, "another name has the same hash. Choose a different name");
             }
-            return answered_before(state, asked, Operation::Create).unwrap_or_else(|| {
+            return reply_to_retry(state, asked, Operation::Create).unwrap_or_else(|| {
                 let campaign = Some(state.to_proto());
                 Reply { campaign, ..refused(Refusal::AlreadyExists, "a campaign of this name exists") }
             });
@@ -93,7 +93,7 @@ impl Book {
             return refused(Refusal::Invalid, format!("{field} is invalid"));
         }
         if self.len() >= CAMPAIGNS_PER_SHARD_MAX || self.next_incarnation == u32::MAX {
-            return refused(Refusal::ShardFull, "the shard has reached its limit of campaigns");
+            return refused(Refusal::ShardFull, "the shard has reached its maximum number of campaigns");
         }
 
         let now_ms = self.time(create.now_ms);
@@ -123,15 +123,15 @@ impl Book {
         self.next_incarnation += 1;
         self.changes.meta = true;
         let at = self.insert(state);
-        self.owner_changed(at)
+        self.after_change(at)
     }
 
     fn create_many(&mut self, many: &CreateMany) -> Reply {
         let create = |(position, create)| {
             let reply = self.create(create, None);
             let refusal = reply.refusal;
-            let is_there = refusal == Refusal::Unspecified as i32 && reply.campaign.is_some();
-            (!is_there).then_some(NotCreated { position, refusal, detail: reply.detail })
+            let is_created = refusal == Refusal::Unspecified as i32 && reply.campaign.is_some();
+            (!is_created).then_some(NotCreated { position, refusal, detail: reply.detail })
         };
         Reply { not_created: (0..).zip(&many.campaigns).filter_map(create).collect(), ..Reply::default() }
     }
@@ -164,7 +164,7 @@ impl Book {
         check_safe(spec).map_err(|field| Refused::new(Refusal::Invalid, format!("{field} is invalid")))?;
 
         let now_ms = self.time(update.now_ms);
-        self.change_owned(at, |state| {
+        self.change_indexed(at, |state| {
             state.ledger.set_budget(spec.budget_micros).expect("checked above");
             state.spec = Arc::new(spec.clone());
             state.changed(asked, Operation::Update, now_ms);
@@ -198,7 +198,7 @@ impl Book {
             }
             if from != to {
                 let now_ms = book.time(set.now_ms);
-                book.change_owned(at, |state| {
+                book.change_indexed(at, |state| {
                     state.state = to;
                     if to == State::Ended {
                         // 0 means "not ended".
@@ -217,8 +217,8 @@ impl Book {
         })
     }
 
-    /// The common part of update, set state and delete: finds the campaign, recognises a retry, checks the version,
-    /// makes the reply.
+    /// Does the work that update, set state and delete have in common. It finds the campaign, recognises a retry,
+    /// checks the expected version, runs `change` and builds the reply.
     pub(super) fn owner_command(
         &mut self,
         name: &str,
@@ -230,7 +230,7 @@ impl Book {
         if asked.id.len() > REQUEST_ID_BYTES_MAX {
             return refused(Refusal::Invalid, "the request id is too long");
         }
-        if let Some(reply) = self.answered_before_deletion(campaign_key(name), asked, operation) {
+        if let Some(reply) = self.reply_to_retry_after_deletion(campaign_key(name), asked, operation) {
             return reply;
         }
         let Some(at) = self.by_name.get(name).copied() else {
@@ -238,7 +238,7 @@ impl Book {
             return Reply { campaign, ..refused(Refusal::NotFound, "no campaign of this name") };
         };
         let state = self.state(at);
-        if let Some(reply) = answered_before(state, asked, operation) {
+        if let Some(reply) = reply_to_retry(state, asked, operation) {
             return reply;
         }
         let revision = state.revision;
@@ -246,7 +246,7 @@ impl Book {
         let done = if expected.admits(current) {
             change(self, at)
         } else if (Version { revision: 0, ..expected }).admits(current) {
-            let detail = format!("its revision is {revision}, not {}", expected.revision);
+            let detail = format!("the campaign has changed: its revision is {revision}, not {}", expected.revision);
             Err(Refused::new(Refusal::StaleRevision, detail))
         } else {
             let (current, expected) = (current.incarnation, expected.incarnation);
@@ -258,7 +258,7 @@ impl Book {
             Ok(()) if self.state(at).revision == revision => {
                 Reply { campaign: Some(self.state(at).to_proto()), ..Reply::default() }
             }
-            Ok(()) => self.owner_changed(at),
+            Ok(()) => self.after_change(at),
             Err(Refused { refusal, detail, lowest_budget_micros }) => {
                 let campaign = Some(self.state(at).to_proto());
                 Reply { campaign, lowest_budget_micros, ..refused(refusal, detail) }
@@ -266,8 +266,8 @@ impl Book {
         }
     }
 
-    /// The answer to a request whose id was used for a campaign of this key that is deleted.
-    fn answered_before_deletion(&self, key: u64, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
+    /// Returns the reply to a request whose id was already used for a deleted campaign with this key.
+    fn reply_to_retry_after_deletion(&self, key: u64, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
         match self.deletions.knows(key, asked, operation) {
             Known::New => None,
             Known::Applied => Some(Reply { repeated: true, ..Reply::default() }),
@@ -276,14 +276,15 @@ impl Book {
     }
 
     /// Changes a campaign's settings or state, with the indexes that depend on them.
-    pub(super) fn change_owned(&mut self, at: u32, change: impl FnOnce(&mut CampaignState)) {
+    pub(super) fn change_indexed(&mut self, at: u32, change: impl FnOnce(&mut CampaignState)) {
         self.unindex(at);
         change(self.state_mut(at));
         self.index(at);
     }
 
-    /// Settings or state changed: marks the records, adds the effect, and removes a deleted campaign.
-    fn owner_changed(&mut self, at: u32) -> Reply {
+    /// Finishes a change of settings or state. It marks the records, adds the effect, and removes the campaign if it is
+    /// deleted and has no open allowance.
+    fn after_change(&mut self, at: u32) -> Reply {
         self.mark(at, Part::Ledger);
         let state = self.state(at);
         let (key, incarnation) = (state.key, state.incarnation);
@@ -304,8 +305,8 @@ impl Book {
     }
 }
 
-/// The answer to a request whose id was used for this campaign.
-fn answered_before(state: &CampaignState, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
+/// Returns the reply to a request whose id was already used for this campaign.
+fn reply_to_retry(state: &CampaignState, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
     let reply = match state.knows(asked, operation) {
         Known::New => return None,
         Known::Applied => Reply { repeated: true, ..Reply::default() },
@@ -314,12 +315,12 @@ fn answered_before(state: &CampaignState, asked: Asked<'_>, operation: Operation
     Some(Reply { campaign: Some(state.to_proto()), ..reply })
 }
 
-/// The answer to what a later version may understand.
+/// Returns the reply to a command that only a later version understands.
 fn unknown() -> Reply {
     refused(Refusal::UnknownCommand, "the command is unknown to this version")
 }
 
-/// A refusal.
+/// Builds the reply for a refused command.
 pub(super) fn refused(refusal: Refusal, detail: impl Into<String>) -> Reply {
     Reply { refusal: refusal as i32, detail: detail.into(), ..Reply::default() }
 }

@@ -1,7 +1,8 @@
-//! Campaigns out of a book for a backup, and from a backup into the book of another cluster.
+//! Exports the campaigns of a book for a backup, and imports them into the book of another cluster.
 //!
-//! A restore has three steps: begin, campaigns, finish. In between the book does nothing else, so that the operator can
-//! compare everything with the backup before the first token is handed out, and can start over at any point.
+//! A restore has three steps: begin, add campaigns, and finish. Until it is finished, the book refuses other changes.
+//! The cluster can therefore compare everything with the backup before the first token is issued, and the operator can
+//! start again at any point.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,26 +27,27 @@ use super::{
 
 /// Bytes of a backup's id.
 const BACKUP_ID_BYTES: usize = 16;
-/// Counts and revisions of a restored campaign must be lower, so that none of them ever overflows.
+/// The counters and the revision of a restored campaign must be below this, so that they never overflow.
 const COUNT_MAX: u64 = MICROS_MAX;
 
-/// The holder of open allowances in a backup; no node has the id 0. Their real holder's ids may exist in the cluster
-/// they are restored into: that holder would hand out their tokens again.
+/// The holder of all open allowances in a backup. No node has the id 0. The real holder's ids may also exist in the new
+/// cluster, and that holder would issue the same tokens again.
 const NO_HOLDER: Holder = Holder { node_id: 0, boot_id: 0, cell_epoch: 0 };
 
-/// All campaigns of a book as of one moment. Costs one reference per campaign; later commands copy what they change.
+/// All campaigns of a book at one moment. It costs one reference for each campaign, because later commands copy a
+/// campaign before they change it.
 #[derive(Debug, Clone)]
 pub struct ShardBackup {
     /// The campaigns.
     pub campaigns: Vec<StoredCampaign>,
     /// The incarnation that the next campaign would get.
     pub next_incarnation: u32,
-    /// The backup that the book itself was restored from, finished or not.
+    /// The backup from which the book itself is being restored, or was restored.
     pub restoration: Option<Restoration>,
 }
 
 impl CampaignState {
-    /// Its entry in a backup: equal for equal ledgers, whatever their cluster, shard and incarnation.
+    /// Returns the campaign's entry in a backup. The entry does not depend on the cluster, shard or incarnation.
     pub fn to_backup(&self) -> CampaignBackup {
         let control = self.control.as_deref().cloned();
         let open =
@@ -56,10 +58,10 @@ impl CampaignState {
         }
     }
 
-    /// The campaign of a backup, without an incarnation yet.
+    /// Reads a campaign from a backup. It has no incarnation yet.
     ///
     /// # Errors
-    /// What is wrong with it. Nothing that passes breaks an invariant of a book.
+    /// A description of the defect. A campaign that passes cannot break an invariant of a book.
     pub fn from_backup(backup: &CampaignBackup) -> Result<Self, String> {
         let mut record = backup.campaign.clone().ok_or("it is empty")?;
         let spec = record.spec.take().ok_or("it has no settings")?;
@@ -108,28 +110,28 @@ impl Book {
         }
     }
 
-    /// Whether a restore has begun and is not finished: the book does nothing else.
+    /// Returns whether a restore has begun and is not finished. The book refuses other changes during that time.
     pub fn is_restoring(&self) -> bool {
         self.restoration.as_ref().is_some_and(|restoration| !restoration.finished)
     }
 
     pub(super) fn restore_backup(&mut self, restore: &Restore) -> Reply {
         let Some(step) = &restore.step else {
-            return refused(Refusal::UnknownCommand, "the step is unknown to this version");
+            return refused(Refusal::UnknownCommand, "this version of Andante does not know the restore step");
         };
         if restore.backup_id.len() != BACKUP_ID_BYTES {
             return refused(Refusal::Invalid, "the id of the backup is invalid");
         }
         match (&self.restoration, step) {
-            (Some(there), _) if there.backup_id != restore.backup_id => {
-                refused(Refusal::WrongState, "another backup was restored here, at least in part")
+            (Some(existing), _) if existing.backup_id != restore.backup_id => {
+                refused(Refusal::WrongState, "a different backup has already been restored here, fully or in part")
             }
-            (Some(there), _) if there.finished => Reply { repeated: true, ..Reply::default() },
+            (Some(existing), _) if existing.finished => Reply { repeated: true, ..Reply::default() },
             (Some(_), Step::Begin(_)) => Reply { repeated: true, ..Reply::default() },
             (Some(_), Step::Campaigns(campaigns)) => self.restore_campaigns(campaigns),
             (Some(_), Step::Finish(finish)) => self.finish_restore(&restore.backup_id, finish),
             (None, Step::Begin(_)) if !self.is_empty() => {
-                refused(Refusal::WrongState, "there are campaigns already; a backup is restored into a new cluster")
+                refused(Refusal::WrongState, "the cluster already has campaigns. Restore into a new cluster")
             }
             (None, Step::Begin(begin)) => {
                 self.next_incarnation = self.next_incarnation.max(begin.next_incarnation);
@@ -138,11 +140,11 @@ impl Book {
                 self.changes.meta = true;
                 Reply::default()
             }
-            (None, _) => refused(Refusal::WrongState, "the restore was not begun"),
+            (None, _) => refused(Refusal::WrongState, "no restore has been started"),
         }
     }
 
-    /// Adds campaigns; those that exist already, from an earlier try, stay.
+    /// Adds campaigns. Those that an earlier attempt has already added are left as they are.
     fn restore_campaigns(&mut self, restore: &RestoreCampaigns) -> Reply {
         let mut states = BTreeMap::new();
         let mut keys = BTreeSet::new();
@@ -151,17 +153,21 @@ impl Book {
                 Ok(state) => state,
                 Err(why) => return refused(Refusal::Invalid, format!("campaign {}: {why}", name_of(backup))),
             };
-            let there = self.campaign(state.key);
-            if !keys.insert(state.key) || there.is_some_and(|there| there.to_backup() != *backup) {
-                return refused(Refusal::AlreadyExists, format!("campaign {} exists twice", name_of(backup)));
+            let existing = self.campaign(state.key);
+            if !keys.insert(state.key) || existing.is_some_and(|existing| existing.to_backup() != *backup) {
+                return refused(
+                    Refusal::AlreadyExists,
+                    format!("campaign {} occurs twice in the backup", name_of(backup)),
+                );
             }
-            if there.is_none() {
+            if existing.is_none() {
                 states.insert(state.key, state);
             }
         }
         let free = CAMPAIGNS_PER_SHARD_MAX.saturating_sub(self.len());
         if states.len() > free || self.next_incarnation.checked_add(states.len() as u32).is_none() {
-            let detail = format!("a shard has at most {CAMPAIGNS_PER_SHARD_MAX} campaigns: restore into more shards");
+            let detail =
+                format!("a shard holds at most {CAMPAIGNS_PER_SHARD_MAX} campaigns. Use a cluster with more shards");
             return refused(Refusal::ShardFull, detail);
         }
         for mut state in states.into_values() {
@@ -184,7 +190,10 @@ impl Book {
 
     fn finish_restore(&mut self, backup_id: &[u8], finish: &RestoreFinish) -> Reply {
         if finish.campaigns != self.len() as u64 {
-            return refused(Refusal::WrongState, format!("there are {} campaigns", self.len()));
+            return refused(
+                Refusal::WrongState,
+                format!("the shard has {} campaigns, which is not the expected number", self.len()),
+            );
         }
         let RestoreFinish { campaigns, digest } = finish.clone();
         self.restoration = Some(Restoration { backup_id: backup_id.to_vec(), finished: true, campaigns, digest });
@@ -198,8 +207,8 @@ fn name_of(backup: &CampaignBackup) -> &str {
     spec.map_or("without a name", |spec| &spec.name)
 }
 
-/// The answer to commands that must wait until a restore is finished. Outcomes need not wait: no token of a campaign
-/// that is being restored was ever handed out.
+/// Returns the reply to a command that must wait until a restore is finished. Outcomes need not wait, because no token
+/// of a campaign that is being restored has been issued.
 pub(super) fn refuse_while_restoring(kind: &Kind) -> Reply {
     let grants = match kind {
         Kind::Tick(tick) => &tick.grants[..],

@@ -14,39 +14,40 @@ use super::super::{
 /// A campaign with its ledger and allowances. Only the book changes it.
 #[derive(Debug, Clone)]
 pub struct CampaignState {
-    /// Settings.
+    /// The settings that the owner chose.
     pub spec: Arc<Spec>,
     /// Hash of the name.
     pub key: u64,
-    /// Unique per shard, never reused.
+    /// Distinguishes campaigns that had the same name at different times. It is never reused within a shard.
     pub incarnation: u32,
     /// Grows with each change of settings or state.
     pub revision: u64,
-    /// As set by its owner.
+    /// The state that the owner set.
     pub state: State,
-    /// Creation.
+    /// When the campaign was created.
     pub created_ms: u64,
-    /// Latest change of settings or state, or request to delete it.
+    /// When its settings or state last changed, or its deletion was last requested.
     pub updated_ms: u64,
-    /// When it was ended; 0 before.
+    /// When it was ended, or 0 if it has not been ended.
     pub ended_ms: u64,
-    /// The latest change of settings or state: planned spend goes on from here. 0: from the flight's start.
+    /// The time from which the spending plan runs, which is the latest change of settings or state. 0 means the start
+    /// of the flight.
     pub plan_from_ms: u64,
-    /// The money that was settled then.
+    /// The money that was settled at `plan_from_ms`.
     pub plan_from_micros: u64,
-    /// Money.
+    /// The budget, and the money that is settled and reserved.
     pub ledger: Ledger,
     /// Number the next allowance gets, from 1.
     pub next_allowance: u32,
-    /// Counts.
+    /// The numbers of tokens and outcomes.
     pub counters: Counters,
-    /// Pacing state, once there was a checkpoint.
+    /// The pacing state of the latest checkpoint.
     pub control: Option<Arc<Control>>,
     /// Open allowances by number.
     pub open: BTreeMap<u32, Arc<Allowance>>,
     /// Closed allowances that are still kept, by number.
     pub closed: BTreeMap<u32, Arc<Allowance>>,
-    /// Who heard it, if it has a frequency cap.
+    /// The recent plays of each listener, if the campaign has a frequency cap.
     pub heard: Heard,
     /// Whether its requests are remembered after its removal.
     pub(super) deleted_once: bool,
@@ -72,8 +73,8 @@ impl CampaignState {
         self.is_eligible(self.spec.start_ms.clamp(now_ms, now_ms.saturating_add(ahead_ms)))
     }
 
-    /// Whether it has neither allowances nor listeners.
-    pub(super) fn is_at_rest(&self) -> bool {
+    /// Returns whether it has neither allowances nor recorded plays.
+    pub(super) fn can_be_packed(&self) -> bool {
         self.open.is_empty() && self.closed.is_empty() && self.heard.is_empty()
     }
 
@@ -82,7 +83,8 @@ impl CampaignState {
         self.open.is_empty() && self.ledger.free_micros() < self.spec.price_micros
     }
 
-    /// Whether a token that was handed out has no outcome yet, and may still get one. What is not applied here yet counts.
+    /// Returns whether an issued token has no outcome yet and may still get one. This is also true for a token whose
+    /// allowance has not been applied on this replica yet.
     pub fn awaits_outcome(&self, number: u32, sequence: u32) -> bool {
         match self.open.get(&number) {
             Some(allowance) => !allowance.is_heard(sequence) && allowance.token(sequence) == TokenState::Outstanding,
@@ -90,19 +92,20 @@ impl CampaignState {
         }
     }
 
-    /// The purge age counts from here: from when it was ended, or else from its flight's end.
+    /// Returns the time from which the purge age counts. It is when the campaign was ended, or else the end of its
+    /// flight.
     pub fn over_since_ms(&self) -> u64 {
         if self.ended_ms > 0 { self.ended_ms } else { self.spec.end_ms }
     }
 
-    /// When its latest listener leaves the frequency window, rounded up to a minute, so that it seldom changes. `None`:
-    /// nobody is remembered.
+    /// Returns when the latest play leaves the frequency window, or `None` if no play is recorded. The time is rounded
+    /// up to a minute, so that the index by time rarely changes.
     pub(super) fn forgets_listeners_ms(&self) -> Option<u64> {
         let minutes = self.heard.latest_ms()? / 60_000 + 1;
         Some((minutes * 60_000).saturating_add(self.spec.frequency_window_ms))
     }
 
-    /// Planned spend goes on from now, and from what is settled.
+    /// Restarts the spending plan from the current time and the money settled so far.
     pub(super) fn replan(&mut self, now_ms: u64) {
         (self.plan_from_ms, self.plan_from_micros) = (now_ms, self.ledger.settled_micros());
     }
@@ -133,12 +136,12 @@ impl CampaignState {
         }
     }
 
-    /// As replies carry it: without allowances and pacing state.
+    /// Returns the campaign as replies contain it, without allowances and pacing state.
     pub fn to_proto(&self) -> proto::Campaign {
         proto::Campaign { spec: Some((*self.spec).clone()), ..self.to_record() }
     }
 
-    /// Its record; settings and pacing state have records of their own.
+    /// Returns its ledger record. The settings and the pacing state have records of their own.
     pub(super) fn to_record(&self) -> proto::Campaign {
         proto::Campaign {
             spec: None,

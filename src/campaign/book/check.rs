@@ -1,4 +1,4 @@
-//! The invariants, checked from scratch.
+//! Checks the invariants of a book from scratch.
 
 use super::{
     super::{ledger::Totals, limits::*, proto::State, spec::check_safe, token::campaign_key},
@@ -6,7 +6,7 @@ use super::{
 };
 
 impl Book {
-    /// Checks every invariant over the whole book. Walks everything: for tests.
+    /// Checks every invariant. It reads the whole book, so it is meant for tests.
     ///
     /// # Errors
     /// The invariant that is broken, and where.
@@ -32,8 +32,13 @@ impl Book {
             found[3] += usize::from(self.purges.contains(&(state.over_since_ms(), state.key)));
             found[4] += usize::from(!state.heard.is_empty());
         }
-        let indexed =
-            [self.by_key.len(), self.closings.len(), self.forgettings.len(), self.purges.len(), self.lapses.len()];
+        let indexed = [
+            self.by_key.len(),
+            self.closings.len(),
+            self.closed_expiries.len(),
+            self.purges.len(),
+            self.listener_expiries.len(),
+        ];
         if found != indexed || self.by_name.len() != found[0] || found[0] + self.free_slots.len() != self.slots.len() {
             return Err(format!("indexes hold {indexed:?} entries, not {found:?}"));
         }
@@ -43,7 +48,7 @@ impl Book {
         self.check_deleted()
     }
 
-    /// The invariants of what deleted campaigns have left.
+    /// Checks the deletions and the final ledgers.
     pub(super) fn check_deleted(&self) -> Result<(), String> {
         self.deletions.check()?;
         self.final_ledgers.check()?;
@@ -58,35 +63,35 @@ impl Book {
         Ok(())
     }
 
-    /// The invariants of one of its campaigns.
+    /// Checks one campaign and its entries in the indexes.
     pub(super) fn check_campaign(&self, state: &CampaignState) -> Result<(), String> {
-        let checked = state.check().and_then(|()| self.check_known(state));
+        let checked = state.check().and_then(|()| self.check_indexed(state));
         checked.map_err(|broken| format!("campaign {}: {broken}", state.spec.name))
     }
 
-    fn check_known(&self, state: &CampaignState) -> Result<(), String> {
+    fn check_indexed(&self, state: &CampaignState) -> Result<(), String> {
         for (number, allowance) in &state.open {
             if !self.closings.contains(&Due::closing(state.key, allowance)) {
                 return Err(format!("allowance {number} is not due to close"));
             }
         }
         for (number, allowance) in &state.closed {
-            if !self.forgettings.contains(&Due::forgetting(state.key, allowance)) {
+            if !self.closed_expiries.contains(&Due::forgetting(state.key, allowance)) {
                 return Err(format!("allowance {number} is not due to be forgotten"));
             }
         }
-        if state.forgets_listeners_ms().is_some_and(|at_ms| !self.lapses.contains(&(at_ms, state.key))) {
+        if state.forgets_listeners_ms().is_some_and(|at_ms| !self.listener_expiries.contains(&(at_ms, state.key))) {
             return Err("its listeners are not due to be forgotten".into());
         }
         if !(1..self.next_incarnation).contains(&state.incarnation) {
-            return Err("broken: its incarnation was given out".into());
+            return Err("its incarnation has not been assigned yet".into());
         }
         Ok(())
     }
 }
 
 impl CampaignState {
-    /// Its own invariants, from scratch.
+    /// Checks the invariants that concern only this campaign.
     pub(super) fn check(&self) -> Result<(), String> {
         self.heard.check()?;
         let mut outstanding = 0_u64;
@@ -110,26 +115,32 @@ impl CampaignState {
             (self.open.values().all(|allowance| allowance.is_open()), "open allowances are open"),
             (!self.closed.values().any(|allowance| allowance.is_open()), "closed allowances are closed"),
             (self.ledger.holds(), "settled + open <= budget"),
-            (self.ledger.open_micros() == open_micros, "open is what its allowances hold"),
-            (self.ledger.budget_micros() == self.spec.budget_micros, "ledger and settings have one budget"),
+            (self.ledger.open_micros() == open_micros, "the reserved money equals that of the open allowances"),
+            (self.ledger.budget_micros() == self.spec.budget_micros, "ledger and settings have the same budget"),
             (
                 u128::from(counters.granted) == accounted.iter().map(|n| u128::from(*n)).sum(),
                 "each token granted is accounted for",
             ),
-            (self.open.len() <= OPEN_ALLOWANCES_MAX, "not too many open allowances"),
-            (self.closed.len() <= CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_MAX, "not too many closed allowances"),
-            (self.requests.len() <= REQUESTS_REMEMBERED, "not too many requests"),
+            (self.open.len() <= OPEN_ALLOWANCES_MAX, "the open allowances are within their limit"),
+            (
+                self.closed.len() <= CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_MAX,
+                "the closed allowances are within their limit",
+            ),
+            (self.requests.len() <= REQUESTS_REMEMBERED, "the remembered requests are within their limit"),
             (self.key == campaign_key(&self.spec.name), "the key is the name's hash"),
-            (self.next_allowance >= 1 && self.revision >= 1, "numbers from 1"),
-            (check_safe(&self.spec).is_ok(), "safe settings"),
-            (self.state != State::Unspecified, "a state"),
-            (self.state != State::Ended || self.ended_ms > 0, "an ended one knows when"),
-            (self.plan_from_ms <= TIME_MAX_MS, "a sane time of its latest change"),
-            (self.plan_from_micros <= self.ledger.settled_micros(), "the plan goes on from money that is settled"),
-            (self.state != State::Deleting || !self.open.is_empty(), "a deleted one goes with its last allowance"),
+            (self.next_allowance >= 1 && self.revision >= 1, "allowance numbers and revisions start at 1"),
+            (check_safe(&self.spec).is_ok(), "the settings are safe"),
+            (self.state != State::Unspecified, "the state is set"),
+            (self.state != State::Ended || self.ended_ms > 0, "an ended campaign has an end time"),
+            (self.plan_from_ms <= TIME_MAX_MS, "the time of the latest change is in range"),
+            (self.plan_from_micros <= self.ledger.settled_micros(), "the plan starts from settled money"),
+            (
+                self.state != State::Deleting || !self.open.is_empty(),
+                "a deleted campaign is removed with its last allowance",
+            ),
         ] {
             if !holds {
-                return Err(format!("broken: {broken}"));
+                return Err(format!("an invariant is broken: {broken}"));
             }
         }
         Ok(())

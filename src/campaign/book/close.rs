@@ -1,4 +1,4 @@
-//! Closing allowances, forgetting them, purging campaigns, and shard time, on which all of that depends.
+//! Closes and forgets allowances, purges campaigns, and moves shard time, on which all of these depend.
 
 use std::sync::Arc;
 
@@ -16,9 +16,8 @@ impl Book {
         self.move_shard_time(self.time(close.now_ms));
         let now_ms = self.shard_time_ms;
         let keep_ms = close.skew_margin_ms.saturating_add(close.retry_window_ms);
-        self.deletions.forget(&mut self.changes, |at_ms| at_ms.saturating_add(keep_ms) <= now_ms);
-        let purge_after_ms = close.purge_after_ms;
-        self.final_ledgers.forget(&mut self.changes, |at_ms| at_ms.saturating_add(purge_after_ms) <= now_ms);
+        self.deletions.expire(now_ms, keep_ms, &mut self.changes);
+        self.final_ledgers.expire(now_ms, close.purge_after_ms, &mut self.changes);
 
         let mut closed = 0;
         while closed < CLOSINGS_PER_COMMAND_MAX
@@ -32,7 +31,7 @@ impl Book {
 
         self.forget_listeners();
         for _ in 0..CLOSINGS_PER_COMMAND_MAX {
-            match self.forgettings.first().copied() {
+            match self.closed_expiries.first().copied() {
                 Some(due) if due.at_ms.saturating_add(keep_ms) <= now_ms => self.forget(due),
                 _ => break,
             }
@@ -52,7 +51,7 @@ impl Book {
         Reply { closed: closed as u64, ..Reply::default() }
     }
 
-    /// Closes an open allowance: the money of outstanding tokens is free again, the bitmaps are kept for a retry
+    /// Closes an open allowance, which frees the money of its outstanding tokens. Its bitmaps are kept for the retry
     /// window.
     pub(super) fn close(&mut self, at: u32, number: u32) {
         // 0 means "open".
@@ -68,7 +67,7 @@ impl Book {
         state.closed.insert(number, allowance);
         self.change_ledger(at, |ledger| ledger.give_back(expired, price_micros));
         assert!(self.closings.remove(&closing), "open allowances are due to close");
-        self.forgettings.insert(forgetting);
+        self.closed_expiries.insert(forgetting);
         self.mark_allowance(at, number);
         self.effects.events.push(Effect::Closed { key, incarnation, number, expired, price_micros });
         self.remove_if_deleted(at);
@@ -76,17 +75,17 @@ impl Book {
 
     /// Drops a closed allowance with its bitmaps.
     fn forget(&mut self, due: Due) {
-        self.forgettings.remove(&due);
+        self.closed_expiries.remove(&due);
         let at = self.by_key[&due.campaign];
         let state = self.state_mut(at);
         state.closed.remove(&due.number).expect("only closed allowances are forgotten");
         let incarnation = state.incarnation;
         self.changes.remove_allowance(due.campaign, incarnation, due.number);
-        self.may_rest(at);
+        self.queue_for_packing(at);
     }
 
-    /// An operator sets shard time. Times after it came from a clock that was ahead; they move back. Otherwise money
-    /// would stay stranded, bitmaps kept and campaigns unpurged for as long as the clock was ahead.
+    /// Sets shard time at an operator's request. Later times in the book came from a clock that was ahead, so they are
+    /// moved back. Otherwise money would stay reserved, and old data would be kept, for as long as the clock was ahead.
     pub(super) fn set_shard_time(&mut self, now_ms: u64) -> Reply {
         let now_ms = now_ms.min(TIME_MAX_MS);
         self.move_shard_time(now_ms);
@@ -96,7 +95,8 @@ impl Book {
             }
         }
         self.deletions.move_back(now_ms);
-        self.final_ledgers.move_back(now_ms);
+        // 0 means "not deleted".
+        self.final_ledgers.move_back(now_ms.max(1));
         self.effects.events.push(Effect::TimeSet);
         Reply::default()
     }
@@ -107,7 +107,7 @@ impl Book {
         let latest_ms = state.ended_ms.max(state.plan_from_ms).max(state.heard.latest_ms().unwrap_or(0));
         if latest_ms > now_ms {
             let mut groups = Vec::new();
-            self.change_owned(at, |state| {
+            self.change_indexed(at, |state| {
                 state.ended_ms = state.ended_ms.min(now_ms.max(1));
                 state.plan_from_ms = state.plan_from_ms.min(now_ms.max(1));
                 groups = state.heard.move_back(now_ms);
@@ -141,8 +141,8 @@ impl Book {
                 self.closings.remove(&closing);
                 self.closings.insert(closing_now);
             } else {
-                self.forgettings.remove(&forgetting);
-                self.forgettings.insert(forgetting_now);
+                self.closed_expiries.remove(&forgetting);
+                self.closed_expiries.insert(forgetting_now);
             }
             self.mark_allowance(at, number);
         }

@@ -1,4 +1,4 @@
-//! What the latest command changed: actors and cells follow the book by it.
+//! Describes what the latest command changed. Actors and cells use this to follow the book.
 
 use std::sync::Arc;
 
@@ -10,27 +10,27 @@ use super::{
 /// What one command changed.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Effects {
-    /// In the order in which it happened.
+    /// The changes, in the order in which they happened.
     pub events: Vec<Effect>,
     /// Outcomes, one entry per campaign, in the order of their first outcome.
     pub outcomes: Vec<OutcomeDelta>,
-    /// Tokens with their first outcome, of campaigns with a frequency cap.
+    /// The tokens that got their first outcome, for campaigns with a frequency cap only.
     pub reported: Vec<Reported>,
 }
 
-/// One change. `key` is the campaign's.
+/// One change to a campaign.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
     /// The campaign is new, or its settings or state changed.
     Changed {
-        /// The campaign.
+        /// The key of the campaign.
         key: u64,
         /// Its incarnation.
         incarnation: u32,
     },
     /// The campaign was removed.
     Removed {
-        /// The campaign.
+        /// The key of the campaign.
         key: u64,
         /// Its incarnation.
         incarnation: u32,
@@ -39,79 +39,80 @@ pub enum Effect {
     },
     /// An allowance was granted.
     Granted {
-        /// The campaign.
+        /// The key of the campaign.
         key: u64,
         /// Its incarnation.
         incarnation: u32,
-        /// The allowance.
+        /// The number of the allowance.
         number: u32,
     },
-    /// An allowance gave unissued tokens back.
+    /// An allowance was shrunk, which frees the money of its unissued tokens.
     Shrunk {
-        /// The campaign.
+        /// The key of the campaign.
         key: u64,
         /// Its incarnation.
         incarnation: u32,
-        /// The allowance.
+        /// The number of the allowance.
         number: u32,
-        /// Tokens given back.
+        /// The number of tokens that were removed.
         tokens: u32,
     },
     /// An allowance closed.
     Closed {
-        /// The campaign.
+        /// The key of the campaign.
         key: u64,
         /// Its incarnation.
         incarnation: u32,
-        /// The allowance.
+        /// The number of the allowance.
         number: u32,
         /// Tokens that were neither settled nor released; 0 if it closed early.
         expired: u32,
-        /// Their price.
+        /// The price of each token.
         price_micros: u64,
     },
-    /// All listeners of a campaign have left its frequency window: none is remembered.
+    /// All recorded plays of a campaign have left its frequency window and were removed.
     ListenersForgotten {
-        /// The campaign.
+        /// The key of the campaign.
         key: u64,
         /// Its incarnation.
         incarnation: u32,
     },
-    /// An operator set shard time: allowances may end earlier than their cells believe; start holders anew. Plays may
-    /// have earlier times.
+    /// An operator set shard time. Allowances may now end earlier than their cells assume, so all holders must be
+    /// restarted. Recorded plays may have earlier times too.
     TimeSet,
 }
 
 /// What outcomes of one command changed for one campaign.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct OutcomeDelta {
-    /// The campaign.
+    /// The key of the campaign.
     pub key: u64,
     /// Its incarnation.
     pub incarnation: u32,
-    /// Billed.
+    /// The money that was billed.
     pub settled_micros: u64,
-    /// Freed by NOT_USED.
+    /// The money that NOT_USED outcomes released.
     pub released_micros: u64,
     /// The increase of each counter (`granted`, `expired` and `shrunk` stay 0).
     pub counters: Counters,
-    /// The decrease: plays that were reported as short or skipped before they counted as a stream.
+    /// The decrease of each counter. A play that was reported as short or skipped is uncounted when it becomes a
+    /// stream.
     pub taken_back: Counters,
 }
 
-/// A token that no longer counts as handed out for its campaign's frequency cap.
+/// A token that got its first outcome, so that the frequency cap no longer counts it as pending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reported {
-    /// The campaign.
+    /// The key of the campaign.
     pub key: u64,
     /// Its incarnation.
     pub incarnation: u32,
-    /// The allowance.
+    /// The number of the allowance.
     pub number: u32,
     /// The token's sequence number within it.
     pub sequence: u32,
-    /// It was heard, and counts in this group of [`CampaignState::heard`](super::CampaignState::heard) from now on.
-    /// `None`: it was released.
+    /// The group of [`CampaignState::heard`](super::CampaignState::heard) in which the play now counts. `None` means
+    /// that the token was released.
     pub heard: Option<u16>,
 }
 
@@ -124,7 +125,7 @@ impl Effects {
 }
 
 impl Book {
-    /// The latest command's outcomes of the campaign at this position.
+    /// Returns the entry that sums the latest command's outcomes for the campaign at this position.
     pub(super) fn delta(&mut self, at: u32) -> &mut OutcomeDelta {
         let (key, incarnation) = (self.state(at).key, self.state(at).incarnation);
         let slot = self.slots[at as usize].as_mut().expect("indexes point at campaigns");

@@ -1,39 +1,28 @@
-//! The final ledgers of deleted campaigns, for owners who look at a bill afterwards: of each name the latest. They are
-//! kept for the purge age.
+//! Keeps the final ledgers of deleted campaigns, so that an owner can still check a bill. For each name, the ledger of
+//! the most recently deleted campaign is kept for the purge age.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use super::{
     super::{
         ledger::Ledger,
-        limits::{FINAL_LEDGERS_KEPT, PURGES_PER_COMMAND_MAX, TIME_MAX_MS},
+        limits::{FINAL_LEDGERS_KEPT, TIME_MAX_MS},
         proto::Campaign,
         spec::check_safe,
         token::campaign_key,
     },
     Book, CampaignState,
+    expiring::{Expiring, ExpiringMap},
     records::Changes,
 };
 
-/// Deleted campaigns, as they were when they went.
-#[derive(Debug, Default)]
-pub(super) struct FinalLedgers {
-    /// By key.
-    kept: BTreeMap<u64, Arc<Campaign>>,
-    /// By the time of their deletion.
-    by_age: BTreeSet<(u64, u64)>,
-    /// New or changed since the last [`FinalLedgers::take_changes`].
-    changed: BTreeSet<u64>,
-}
+/// Deleted campaigns by key, each in the state in which it was removed.
+pub(super) type FinalLedgers = ExpiringMap<Campaign>;
 
 impl Book {
-    /// The campaign of this name that was deleted last, as it was when it went, if that is still kept.
+    /// Returns the final state of the most recently deleted campaign with this name, if it is still kept.
     pub fn deleted_campaign(&self, name: &str) -> Option<&Arc<Campaign>> {
-        let kept = self.final_ledgers.kept.get(&campaign_key(name))?;
+        let kept = self.final_ledgers.get(campaign_key(name))?;
         kept.spec.as_ref().is_some_and(|spec| spec.name == name).then_some(kept)
     }
 }
@@ -44,98 +33,50 @@ impl FinalLedgers {
         if !state.leaves_ledger {
             return;
         }
-        // Shard time does not advance while nothing is due.
+        // Shard time does not advance while nothing is due, so the delete request may be later.
         let deleted_ms = state.updated_ms.max(shard_time_ms).clamp(1, TIME_MAX_MS);
-        self.insert(Campaign { deleted_ms, requests: Vec::new(), ..state.to_proto() });
-        self.changed.insert(state.key);
-        if self.kept.len() > FINAL_LEDGERS_KEPT {
-            self.forget_oldest(changes);
-        }
-    }
-
-    /// The time of the oldest one.
-    pub(super) fn oldest_ms(&self) -> Option<u64> {
-        self.by_age.first().map(|(deleted_ms, _)| *deleted_ms)
-    }
-
-    /// Forgets those that are due, up to the limit of one command.
-    pub(super) fn forget(&mut self, changes: &mut Changes, is_due: impl Fn(u64) -> bool) {
-        for _ in 0..PURGES_PER_COMMAND_MAX {
-            if !self.oldest_ms().is_some_and(&is_due) {
-                break;
-            }
-            self.forget_oldest(changes);
-        }
-    }
-
-    fn forget_oldest(&mut self, changes: &mut Changes) {
-        if let Some((_, key)) = self.by_age.pop_first() {
-            self.kept.remove(&key);
-            changes.remove_final_ledger(key);
-        }
-    }
-
-    /// Moves later times, which came from a clock that was ahead, back to `now_ms`.
-    pub(super) fn move_back(&mut self, now_ms: u64) {
-        let now_ms = now_ms.max(1);
-        for (_, key) in self.by_age.split_off(&(now_ms + 1, 0)) {
-            if let Some(campaign) = self.kept.get_mut(&key) {
-                Arc::make_mut(campaign).deleted_ms = now_ms;
-            }
-            self.by_age.insert((now_ms, key));
-            self.changed.insert(key);
-        }
-    }
-
-    /// In the order of their keys.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Campaign>> {
-        self.kept.values()
-    }
-
-    /// Those that are new or changed since the last call.
-    pub(super) fn take_changes(&mut self) -> Vec<Arc<Campaign>> {
-        mem::take(&mut self.changed).iter().filter_map(|key| self.kept.get(key).cloned()).collect()
-    }
-
-    /// Adds one in place of an earlier one of the same key, without marking it as a change to store.
-    pub(super) fn insert(&mut self, campaign: Campaign) {
-        let (deleted_ms, key) = (campaign.deleted_ms, campaign.key);
-        if let Some(earlier) = self.kept.insert(key, Arc::new(campaign)) {
-            self.by_age.remove(&(earlier.deleted_ms, key));
-        }
-        self.by_age.insert((deleted_ms, key));
-    }
-
-    pub(super) fn check(&self) -> Result<(), String> {
-        for (key, campaign) in &self.kept {
-            let is_indexed = *key == campaign.key && self.by_age.contains(&(campaign.deleted_ms, *key));
-            if !is_indexed || !holds(campaign) {
-                return Err(format!("campaign {key:016x}: its final ledger is broken"));
-            }
-        }
-        let (kept, indexed) = (self.kept.len(), self.by_age.len());
-        if kept != indexed || kept > FINAL_LEDGERS_KEPT {
-            let most = FINAL_LEDGERS_KEPT;
-            return Err(format!("{kept} final ledgers are kept, {indexed} of them by age, at most {most}"));
-        }
-        Ok(())
+        self.add(Campaign { deleted_ms, requests: Vec::new(), ..state.to_proto() }, changes);
     }
 }
 
-/// The invariants of one.
-fn holds(campaign: &Campaign) -> bool {
-    let Campaign { key, deleted_ms, settled_micros, open_micros, .. } = *campaign;
-    (1..=TIME_MAX_MS).contains(&deleted_ms)
-        && open_micros == 0
-        && campaign.spec.as_ref().is_some_and(|spec| {
-            campaign_key(&spec.name) == key
-                && check_safe(spec).is_ok()
-                && Ledger::restore(spec.budget_micros, settled_micros, open_micros).is_some()
-        })
+impl Expiring for Campaign {
+    type Key = u64;
+
+    const NAME: &str = "final ledger";
+    const ENTRIES_MAX: usize = FINAL_LEDGERS_KEPT;
+
+    fn key(&self) -> u64 {
+        self.key
+    }
+
+    fn time_ms(&self) -> u64 {
+        self.deleted_ms
+    }
+
+    fn set_time_ms(&mut self, time_ms: u64) {
+        self.deleted_ms = time_ms;
+    }
+
+    fn remove_records(&self, changes: &mut Changes) {
+        changes.remove_final_ledger(self.key);
+    }
+
+    fn is_valid(&self) -> bool {
+        let Self { key, deleted_ms, settled_micros, open_micros, .. } = *self;
+        (1..=TIME_MAX_MS).contains(&deleted_ms)
+            && open_micros == 0
+            && self.spec.as_ref().is_some_and(|spec| {
+                campaign_key(&spec.name) == key
+                    && check_safe(spec).is_ok()
+                    && Ledger::restore(spec.budget_micros, settled_micros, open_micros).is_some()
+            })
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use andante_machine::Record;
 
     use super::*;
@@ -208,7 +149,7 @@ mod tests {
             self.apply(command::Kind::CloseExpired(close));
         }
 
-        /// Budget, money billed, and the time of the deletion.
+        /// Returns the budget, the billed money and the time of the deletion.
         fn bill(&self, name: &str) -> Option<(u64, u64, u64)> {
             let deleted = self.book.deleted_campaign(name)?;
             let budget_micros = deleted.spec.as_ref().map_or(0, |spec| spec.budget_micros);
@@ -224,7 +165,7 @@ mod tests {
         let campaign = campaign_key("a");
         let grant = Grant { campaign, incarnation: 1, number: 1, n: 2, holder, issue_until_ms: 5_000 };
         stage.apply(command::Kind::Tick(Tick { now_ms: 1_000, grants: vec![grant], ..Tick::default() }));
-        assert!(stage.delete("a", 2_000).campaign.is_some(), "money is set aside");
+        assert!(stage.delete("a", 2_000).campaign.is_some(), "money is reserved");
         assert_eq!(stage.bill("a"), None, "it is still there");
 
         let kind = Kind::Stream.into();
@@ -251,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_name_the_latest_is_kept_beside_a_campaign_that_is_there() {
+    fn the_latest_ledger_of_a_name_is_kept_while_a_new_campaign_has_that_name() {
         let mut stage = Stage::default();
         for (budget_micros, now_ms) in [(1_000, 5), (2_000, 7)] {
             stage.create("a", budget_micros);
@@ -292,6 +233,6 @@ mod tests {
             let state = CampaignState { key, leaves_ledger: true, ..state.clone() };
             ledgers.campaign_removed(&state, key + 1, &mut changes);
         }
-        assert_eq!((ledgers.kept.len(), ledgers.oldest_ms()), (FINAL_LEDGERS_KEPT, Some(6)));
+        assert_eq!((ledgers.iter().count(), ledgers.oldest_ms()), (FINAL_LEDGERS_KEPT, Some(6)));
     }
 }

@@ -1,28 +1,39 @@
-//! The book of a shard: all its campaigns with their ledgers, changed by commands alone.
+//! The book of a shard holds all its campaigns and their ledgers. Only commands change it.
 //!
-//! [`Book::apply`] is deterministic: equal commands in equal order give equal books, replies and digests on every
-//! replica and in every version (only the wording of a refusal may change). It does not rely on the proposer: a command
-//! that is not allowed changes nothing and is refused.
+//! [`Book::apply`] is deterministic. The same commands in the same order produce the same book, replies and digest on
+//! every replica and in every version of the program. Only the wording of a refusal may change. `apply` does not trust
+//! the proposer: a command that is not allowed is refused and changes nothing.
 //!
-//! - `apply`: create, update, set state. `delete`: delete, and remember it. `final_ledgers`: what deleted campaigns
-//!   leave for their owners. `tick`: shrinks, grants, checkpoints. `settle`: outcomes. `heard`: who heard campaigns
-//!   with a frequency cap. `close`: closing, forgetting, purging, shard time. `backup`: backup and restore of
-//!   campaigns.
-//! - `records`: what is persisted. `restore`: a book from it. `stored`: campaigns in memory. `check`: the invariants.
-//!   `effects`: what the latest command changed, for actors.
+//! | module | job |
+//! |---|---|
+//! | `apply` | Dispatches commands. Creates and updates campaigns and sets their state. |
+//! | `tick` | Shrinks and grants allowances, and stores pacing checkpoints. |
+//! | `settle` | Applies outcomes. |
+//! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
+//! | `heard` | Records plays for frequency caps. |
+//! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
+//! | `final_ledgers` | Keeps the ledgers of deleted campaigns. |
+//! | `expiring` | The bounded map in which deletions and final ledgers expire. |
+//! | `backup` | Exports campaigns for a backup and imports them into another cluster. |
+//! | `hold_back` | Reserves the money that lost replicas may have spent, for a recovery. |
+//! | `records`, `restore` | Write the book as records and read it back. |
+//! | `campaign`, `stored` | The state of one campaign, and its packed form in memory. |
+//! | `effects` | Tells actors and cells what the latest command changed. |
+//! | `check` | Checks the invariants. |
 //!
 //! # Duties of the caller
-//! 1. Propose only settings that [`normalise`](super::spec::normalise) and [`validate_new`](super::spec::validate_new)
-//!    or `validate_update` passed: `apply` checks no more than it needs to be safe.
-//! 2. Hand out only tokens of an allowance that was applied with the caller as its holder, each sequence number once,
-//!    before `issue_until`, and within the flight as it is *now*: an update may have moved it.
-//! 3. Seal an allowance for good before proposing its shrink.
-//! 4. Propose `CloseExpired` only with a clock that is trusted: it decides when promises end.
-//! 5. After [`Effect::TimeSet`] start all holders anew.
+//! 1. Propose only settings that have passed [`normalise`](super::spec::normalise) and either
+//!    [`validate_new`](super::spec::validate_new) or `validate_update`. `apply` checks only what it needs to be safe.
+//! 2. Issue only tokens of an allowance that was applied with the caller as its holder. Issue each sequence number
+//!    once, before `issue_until_ms`, and within the *current* flight, which an update may have moved.
+//! 3. Seal an allowance permanently before proposing to shrink it.
+//! 4. Propose `CloseExpired` only with a trusted clock, because this command decides when tokens expire.
+//! 5. Restart all holders after [`Effect::TimeSet`].
 //!
 //! # Shard time
-//! Commands carry their proposer's time. It says when something was created or granted, but counts as shard time if it
-//! is earlier. Only [`CloseExpired`](super::proto::CloseExpired) advances shard time.
+//! A command carries the time of its proposer, which records when something was created or granted. If that time is
+//! earlier than shard time, shard time is used instead. Only [`CloseExpired`](super::proto::CloseExpired) advances
+//! shard time.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -37,8 +48,10 @@ mod check;
 mod close;
 mod delete;
 mod effects;
+mod expiring;
 mod final_ledgers;
 mod heard;
+mod hold_back;
 mod records;
 mod restore;
 mod settle;
@@ -48,6 +61,7 @@ mod tick;
 pub use backup::ShardBackup;
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Reported};
+pub use hold_back::{HeldBack, Loss, RecoveredBook};
 pub use restore::RestoreError;
 pub use stored::StoredCampaign;
 
@@ -68,39 +82,39 @@ pub struct Book {
     // ---- persisted
     shard_time_ms: u64,
     next_incarnation: u32,
-    /// The backup that it was restored from, finished or not.
+    /// The backup from which the book is being restored, or was restored.
     restoration: Option<Restoration>,
-    /// The campaigns. A campaign keeps its position; a freed one is reused.
+    /// The campaigns. A campaign keeps its position, and a freed position is reused.
     slots: Vec<Option<Slot>>,
     /// What is remembered of deleted campaigns.
     deletions: delete::Deletions,
-    /// What deleted campaigns leave for their owners.
+    /// The ledgers of deleted campaigns.
     final_ledgers: final_ledgers::FinalLedgers,
 
     // ---- derived from it
     free_slots: Vec<u32>,
-    /// Position by key. Only looked up, never walked.
+    /// The position of each campaign by key. It is never iterated, because its order is not deterministic.
     by_key: HashMap<u64, u32, KeyState>,
-    /// Position by name, in the order of lists.
+    /// The position of each campaign by name, in the order in which campaigns are listed.
     by_name: BTreeMap<Arc<str>, u32>,
-    /// Open allowances by the end of their last promise.
+    /// Open allowances by the time at which their last token expires.
     closings: BTreeSet<Due>,
     /// Closed allowances by the time from which their retry window counts.
-    forgettings: BTreeSet<Due>,
-    /// Campaigns by the time since which they are over.
+    closed_expiries: BTreeSet<Due>,
+    /// Campaigns by the time at which they end.
     purges: BTreeSet<(u64, u64)>,
-    /// Campaigns whose listeners are remembered, by the time from which none of them counts.
-    lapses: BTreeSet<(u64, u64)>,
+    /// Campaigns with recorded plays, by the time at which the last play leaves the frequency window.
+    listener_expiries: BTreeSet<(u64, u64)>,
     totals: Totals,
 
     // ---- bookkeeping for the caller
     effects: Effects,
-    /// Positions of campaigns that are not packed, and may be at rest.
-    to_pack: Mutex<BTreeSet<u32>>,
+    /// The positions of unpacked campaigns that the next [`Book::pack`] examines.
+    pack_candidates: Mutex<BTreeSet<u32>>,
     changes: records::Changes,
 }
 
-/// An allowance and a time.
+/// An entry in an index of allowances by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Due {
     at_ms: u64,
@@ -128,12 +142,12 @@ impl Book {
             by_key: HashMap::default(),
             by_name: BTreeMap::new(),
             closings: BTreeSet::new(),
-            forgettings: BTreeSet::new(),
+            closed_expiries: BTreeSet::new(),
             purges: BTreeSet::new(),
-            lapses: BTreeSet::new(),
+            listener_expiries: BTreeSet::new(),
             totals: Totals::default(),
             effects: Effects::default(),
-            to_pack: Mutex::default(),
+            pack_candidates: Mutex::default(),
             changes: records::Changes::new(),
         }
     }
@@ -144,7 +158,7 @@ impl Book {
         Some(self.state(at))
     }
 
-    /// The same, as it is stored.
+    /// Returns the campaign with this key without unpacking it.
     pub fn stored(&self, key: u64) -> Option<StoredCampaign> {
         Some(self.slot(*self.by_key.get(&key)?).stored())
     }
@@ -155,7 +169,7 @@ impl Book {
         Some(self.state(at))
     }
 
-    /// Campaigns with their names, in the order of these, after `after` (all if `None`).
+    /// Returns the campaigns in the order of their names, starting after the name `after`.
     pub fn campaigns_after<'a>(
         &'a self,
         after: Option<&str>,
@@ -171,7 +185,7 @@ impl Book {
 
     /// What is remembered of deleted campaigns, in the order of their keys and incarnations.
     pub fn deletions(&self) -> impl Iterator<Item = &Deletion> {
-        self.deletions.iter().map(|remains| &remains.deletion)
+        self.deletions.iter().map(|deleted| &deleted.deletion)
     }
 
     /// The money of all its campaigns.
@@ -189,7 +203,7 @@ impl Book {
         self.by_key.is_empty()
     }
 
-    /// Shard time: the latest that was applied, or what an operator set.
+    /// Returns shard time, which is the time of the latest `CloseExpired` or the time that an operator set.
     pub fn shard_time_ms(&self) -> u64 {
         self.shard_time_ms
     }
@@ -211,11 +225,11 @@ impl Book {
             return None;
         }
         let keep_ms = skew_margin_ms.saturating_add(retry_window_ms);
-        let forget = self.forgettings.first().map(|due| due.at_ms.saturating_add(keep_ms));
+        let forget = self.closed_expiries.first().map(|due| due.at_ms.saturating_add(keep_ms));
         let purge = self.purges.first().map(|(since_ms, _)| since_ms.saturating_add(purge_after_ms));
         let deletion = self.deletions.oldest_ms().map(|at_ms| at_ms.saturating_add(keep_ms));
         let final_ledger = self.final_ledgers.oldest_ms().map(|at_ms| at_ms.saturating_add(purge_after_ms));
-        let lapse = self.lapses.first().map(|(at_ms, _)| *at_ms);
+        let lapse = self.listener_expiries.first().map(|(at_ms, _)| *at_ms);
         let close = self.next_close_due_ms(skew_margin_ms);
         [close, forget, purge, deletion, final_ledger, lapse].into_iter().flatten().min()
     }
@@ -233,12 +247,13 @@ impl Book {
         self.slots[at as usize].as_mut().expect("indexes point at campaigns")
     }
 
-    /// The time of a command: the proposer's, but not before shard time, and not so late that sums could overflow.
+    /// Returns the time of a command. It is the proposer's time, raised to shard time and capped so that sums cannot
+    /// overflow.
     fn time(&self, proposed_ms: u64) -> u64 {
         proposed_ms.min(TIME_MAX_MS).max(self.shard_time_ms)
     }
 
-    /// Moves money of a campaign.
+    /// Changes a campaign's ledger and keeps the book's totals up to date.
     fn change_ledger<T>(&mut self, at: u32, change: impl FnOnce(&mut Ledger) -> T) -> T {
         let ledger = &mut self.state_mut(at).ledger;
         let (before, result, after) = (*ledger, change(ledger), *ledger);
@@ -255,7 +270,7 @@ impl Book {
             self.closings.insert(Due::closing(key, allowance));
         }
         for allowance in state.closed.values() {
-            self.forgettings.insert(Due::forgetting(key, allowance));
+            self.closed_expiries.insert(Due::forgetting(key, allowance));
         }
         self.totals.add(state.ledger);
         let slot = Some(Slot::new(Arc::new(state)));
@@ -272,7 +287,7 @@ impl Book {
         let fresh = self.by_key.insert(key, at).is_none() && self.by_name.insert(name, at).is_none();
         assert!(fresh, "keys and names are unique");
         self.index(at);
-        self.may_rest(at);
+        self.queue_for_packing(at);
         at
     }
 
@@ -281,16 +296,16 @@ impl Book {
         let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
         self.purges.insert((over_since_ms, key));
-        self.lapses.extend(forgets_ms.map(|at_ms| (at_ms, key)));
+        self.listener_expiries.extend(forgets_ms.map(|at_ms| (at_ms, key)));
     }
 
-    /// Takes a campaign out of them, before something changes that they depend on.
+    /// Removes a campaign from the indexes by time. Call it before changing a value on which they depend.
     fn unindex(&mut self, at: u32) {
         let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
         self.purges.remove(&(over_since_ms, key));
         if let Some(at_ms) = forgets_ms {
-            self.lapses.remove(&(at_ms, key));
+            self.listener_expiries.remove(&(at_ms, key));
         }
     }
 
@@ -300,9 +315,9 @@ impl Book {
         let state = &self.state(at).clone();
         self.slots[at as usize] = None;
         self.totals.remove(state.ledger);
-        assert!(state.open.is_empty() && state.ledger.open_micros() == 0, "money that is set aside is not forgotten");
+        assert!(state.open.is_empty() && state.ledger.open_micros() == 0, "a removed campaign has no reserved money");
         for allowance in state.closed.values() {
-            self.forgettings.remove(&Due::forgetting(state.key, allowance));
+            self.closed_expiries.remove(&Due::forgetting(state.key, allowance));
         }
         self.by_key.remove(&state.key);
         self.by_name.remove(state.spec.name.as_str());

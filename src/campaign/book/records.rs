@@ -1,19 +1,19 @@
-//! What is persisted: the book as records, and their changes.
+//! Writes the book as records, and tracks which records have changed.
 //!
 //! | key | value |
 //! |---|---|
 //! | 1 | `ShardMeta` |
 //! | 2, campaign | `Spec` |
 //! | 3, campaign | `Campaign` without settings and pacing state |
-//! | 4, campaign | `Control`, once there was a checkpoint |
+//! | 4, campaign | `Control`, after the first checkpoint |
 //! | 5, campaign, incarnation, number | `Allowance` |
 //! | 6, campaign, incarnation | `Deletion`, from feature level 2 on |
 //! | 7, campaign, incarnation, number | `Allowance` of a deleted campaign, beside its `Deletion` |
 //! | 8, campaign, group | `HeardGroup`, from feature level 3 on |
-//! | 9, campaign | `Campaign` that was deleted last of its name, from feature level 3 on |
+//! | 9, campaign | `Campaign` with a final ledger, from feature level 3 on |
 //!
-//! Numbers in keys are big-endian, so that records are ordered as numbers are. Settings and pacing state are records of
-//! their own because they are long and seldom change, and the ledger changes with every outcome.
+//! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
+//! records because they are large and rarely change, while the ledger changes with every outcome.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,14 +32,15 @@ use super::{
         proto::{self, ShardMeta},
     },
     Book, CampaignState, StoredCampaign,
-    delete::{DeletionKey, Remains},
+    delete::{DeletedCampaign, DeletionKey},
+    expiring::Expiring as _,
     heard,
 };
 
 #[cfg(andante_mutants)]
 use super::{super::bitmap::Bitmap, Due};
 
-/// Version of the records' meaning; records of another one are refused.
+/// The version of the record format. Records of any other version are refused.
 pub(super) const FORMAT: u32 = 1;
 
 pub(super) const META: u8 = 1;
@@ -69,12 +70,12 @@ impl Part {
 /// What changed since the last [`Book::take_changes`].
 #[derive(Debug)]
 pub(super) struct Changes {
-    /// Grows with each [`Book::take_changes`]; marks of earlier generations are void.
+    /// Increases with each [`Book::take_changes`], which invalidates the marks of earlier generations.
     generation: u64,
     pub(super) meta: bool,
     /// Positions of changed campaigns, in the order of their first change.
     slots: Vec<u32>,
-    /// Keys of removed records. A record that was written again since is among the changed ones too.
+    /// The keys of removed records. A record that has been written again since is also listed as changed.
     removed: BTreeSet<Vec<u8>>,
 }
 
@@ -90,7 +91,8 @@ pub(super) struct DirtyCampaign {
 }
 
 impl DirtyCampaign {
-    /// The changed records. Allowances and listeners that were forgotten have none: their keys are among the removed ones.
+    /// Returns the changed records. Forgotten allowances and listeners are skipped, because their keys are listed as
+    /// removed.
     fn records(&self, campaign: &StoredCampaign) -> impl Iterator<Item = Record> {
         let parts = [self.settings, self.ledger, self.control].into_iter().zip(Part::ALL);
         let parts = parts.filter(|(is_dirty, _)| *is_dirty).filter_map(|(_, part)| campaign_record(part, campaign));
@@ -105,7 +107,7 @@ impl DirtyCampaign {
 }
 
 impl Changes {
-    /// Of an empty book, whose meta record is not written yet.
+    /// Returns the changes of an empty book, whose meta record has not been written yet.
     pub(super) fn new() -> Self {
         Self { generation: 1, meta: true, slots: Vec::new(), removed: BTreeSet::new() }
     }
@@ -132,10 +134,10 @@ impl Changes {
         self.removed.insert(campaign_record_key(FINAL_LEDGER, campaign));
     }
 
-    pub(super) fn remove_deletion(&mut self, remains: &Remains) {
-        self.removed.insert(deletion_record_key(remains.key()));
-        for number in remains.closed.keys() {
-            self.removed.insert(allowance_record_key(DELETED_ALLOWANCE, remains.key(), *number));
+    pub(super) fn remove_deletion(&mut self, deleted: &DeletedCampaign) {
+        self.removed.insert(deletion_record_key(deleted.key()));
+        for number in deleted.closed.keys() {
+            self.removed.insert(allowance_record_key(DELETED_ALLOWANCE, deleted.key(), *number));
         }
     }
 }
@@ -182,7 +184,8 @@ impl Book {
         self.cut_changes()()
     }
 
-    /// The same, to be encoded later. Costs one reference per changed campaign; later commands copy what they change.
+    /// Works like [`Book::take_changes`], but returns a function that encodes the records later. It costs one reference
+    /// for each changed campaign, because later commands copy a campaign before they change it.
     pub fn cut_changes(&mut self) -> impl FnOnce() -> Vec<RecordChange> + Send + use<> {
         let mut changes: BTreeMap<Vec<u8>, Option<Vec<u8>>> =
             mem::take(&mut self.changes.removed).into_iter().map(|key| (key, None)).collect();
@@ -191,13 +194,13 @@ impl Book {
         }
         self.changes.generation += 1;
         let changed = mem::take(&mut self.changes.slots).into_iter().filter_map(|at| {
-            // The campaign may be removed, or another one may have its position (and then is listed again).
+            // The campaign may have been removed. If another one has taken its position, that one is listed again.
             let slot = self.slots[at as usize].as_mut()?;
             Some((slot.dirty.take()?, slot.stored()))
         });
         let changed: Vec<_> = changed.collect();
-        for remains in self.deletions.take_changes() {
-            let records = std::iter::once(deletion_record(&remains)).chain(deleted_allowance_records(remains));
+        for deleted in self.deletions.take_changes() {
+            let records = std::iter::once(deletion_record(&deleted)).chain(deleted_allowance_records(deleted));
             changes.extend(records.map(|record| (record.key, Some(record.value))));
         }
         let final_ledgers = self.final_ledgers.take_changes();
@@ -211,14 +214,16 @@ impl Book {
         }
     }
 
-    /// All records in key order, as of now. Costs one reference per campaign; later commands copy what they change.
+    /// Returns all current records in key order. It costs one reference for each campaign, because later commands copy
+    /// a campaign before they change it.
     pub fn snapshot(&self) -> impl Iterator<Item = Record> + Send + 'static {
         let meta = Record { key: vec![META], value: self.meta().encode_to_vec() };
         let campaigns: Vec<StoredCampaign> = self.slots.iter().flatten().map(|slot| slot.stored()).collect();
-        let capped: Vec<_> = self.lapses.iter().map(|(_, key)| self.state(self.by_key[key]).clone()).collect();
-        let remains: Vec<Arc<Remains>> = self.deletions.iter().cloned().collect();
-        let deletions = remains.clone().into_iter().map(|remains| deletion_record(&remains));
-        let deleted_allowances = remains.into_iter().flat_map(deleted_allowance_records);
+        let capped: Vec<_> =
+            self.listener_expiries.iter().map(|(_, key)| self.state(self.by_key[key]).clone()).collect();
+        let deleted: Vec<Arc<DeletedCampaign>> = self.deletions.iter().cloned().collect();
+        let deletions = deleted.clone().into_iter().map(|deleted| deletion_record(&deleted));
+        let deleted_allowances = deleted.into_iter().flat_map(deleted_allowance_records);
         // Sorted on first use, on the reader's thread.
         let records = std::iter::once(campaigns).flat_map(|mut campaigns| {
             campaigns.sort_by_cached_key(StoredCampaign::key);
@@ -235,7 +240,7 @@ impl Book {
                 let numbers: BTreeSet<u32> = state.open.keys().chain(state.closed.keys()).copied().collect();
                 numbers.into_iter().map(move |number| {
                     let allowance = state.open.get(&number).or_else(|| state.closed.get(&number));
-                    let allowance = allowance.expect("numbers come from there");
+                    let allowance = allowance.expect("the number came from one of these maps");
                     allowance_record(ALLOWANCE, (state.key, state.incarnation), allowance)
                 })
             });
@@ -255,7 +260,7 @@ impl Book {
             .chain(final_ledgers)
     }
 
-    /// A hash over the complete state: over all records. Costs as much as reading a snapshot.
+    /// Returns a hash of all records. It costs as much as reading a snapshot.
     pub fn digest(&self) -> u64 {
         let mut hash = Xxh3Default::new();
         for record in self.snapshot() {
@@ -267,7 +272,7 @@ impl Book {
         hash.digest()
     }
 
-    /// A record in which the same number of tokens is settled, but always the first ones.
+    /// For a mutant: changes an allowance's record so that its first tokens are settled instead of the real ones.
     #[cfg(andante_mutants)]
     pub fn forget_which_settled(record: Record) -> Record {
         let Ok(mut allowance) = proto::Allowance::decode(&record.value[..]) else { return record };
@@ -283,7 +288,7 @@ impl Book {
         Record { value: allowance.encode_to_vec(), ..record }
     }
 
-    /// This book with what only the other one has: removed campaigns, forgotten allowances.
+    /// For a mutant: adds the campaigns and closed allowances that only the other book has.
     #[cfg(andante_mutants)]
     pub fn merged_with(mut self, other: &Self) -> Self {
         for state in other.campaigns() {
@@ -291,15 +296,15 @@ impl Book {
                 self.insert(state.clone());
                 continue;
             };
-            let (key, mut forgettings) = (state.key, Vec::new());
+            let (key, mut closed_expiries) = (state.key, Vec::new());
             let own = self.state_mut(at);
             for (number, allowance) in state.closed.iter().filter(|_| own.incarnation == state.incarnation) {
                 if !own.open.contains_key(number) && !own.closed.contains_key(number) {
                     own.closed.insert(*number, allowance.clone());
-                    forgettings.push(Due::forgetting(key, allowance));
+                    closed_expiries.push(Due::forgetting(key, allowance));
                 }
             }
-            self.forgettings.extend(forgettings);
+            self.closed_expiries.extend(closed_expiries);
         }
         self
     }
@@ -327,13 +332,13 @@ fn allowance_record(kind: u8, (campaign, incarnation): DeletionKey, allowance: &
     }
 }
 
-fn deletion_record(remains: &Remains) -> Record {
-    Record { key: deletion_record_key(remains.key()), value: remains.deletion.encode_to_vec() }
+fn deletion_record(deleted: &DeletedCampaign) -> Record {
+    Record { key: deletion_record_key(deleted.key()), value: deleted.deletion.encode_to_vec() }
 }
 
-fn deleted_allowance_records(remains: Arc<Remains>) -> impl Iterator<Item = Record> + Send {
-    let numbers: Vec<u32> = remains.closed.keys().copied().collect();
-    numbers.into_iter().map(move |number| allowance_record(DELETED_ALLOWANCE, remains.key(), &remains.closed[&number]))
+fn deleted_allowance_records(deleted: Arc<DeletedCampaign>) -> impl Iterator<Item = Record> + Send {
+    let numbers: Vec<u32> = deleted.closed.keys().copied().collect();
+    numbers.into_iter().map(move |number| allowance_record(DELETED_ALLOWANCE, deleted.key(), &deleted.closed[&number]))
 }
 
 fn final_ledger_record(campaign: &proto::Campaign) -> Record {

@@ -1,7 +1,7 @@
-//! A book from its [`records`](super::records).
+//! Reads a book from its [`records`](super::records).
 //!
-//! Campaigns are decoded, checked and packed one after the other: whole, all of a shard would take several times the memory
-//! of the book, and the allocator would keep it.
+//! Campaigns are decoded, checked and packed a few at a time. Unpacked, all campaigns of a shard would need several
+//! times as much memory, and the allocator would not return it.
 
 use std::{collections::BTreeMap, iter, mem, sync::Arc};
 
@@ -19,7 +19,7 @@ use super::{
         token::campaign_key,
     },
     Book, CampaignState,
-    delete::{DeletionKey, Remains},
+    delete::{DeletedCampaign, DeletionKey},
     heard,
     records::{
         ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FINAL_LEDGER, FORMAT, HEARD, LEDGER, META, SETTINGS,
@@ -27,17 +27,17 @@ use super::{
     },
 };
 
-/// Campaigns that are packed together: they are still in the processor's cache.
+/// How many campaigns are packed together. This many still fit in the processor's cache.
 const PACKED_AT_ONCE: usize = 32;
 const WRONG_LENGTH: &str = "its key has the wrong length";
 
-/// Why records are not a book: damaged, or of an unknown format.
+/// Why records cannot be read as a book. They are damaged or have an unknown format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RestoreError(pub String);
 
 impl Book {
-    /// The book of these records, in key order; an empty one if there are none.
+    /// Reads a book from records in key order. Without records, the book is empty.
     ///
     /// # Errors
     /// When they are damaged, incomplete, of an unknown format, or break an invariant.
@@ -45,7 +45,8 @@ impl Book {
         Self::restore_each(&mut records.into_iter(), &mut |_| {})
     }
 
-    /// The same; `each` sees every campaign before it is packed, even if a later one is refused.
+    /// Works like [`Book::restore`], and calls `each` for every campaign before it is packed. This happens even if a
+    /// later campaign causes an error.
     ///
     /// # Errors
     /// See [`Book::restore`].
@@ -66,20 +67,20 @@ impl Book {
 #[derive(Default)]
 struct Reader {
     meta: Option<ShardMeta>,
-    /// Those of campaigns, each with its campaign's key.
+    /// The records that belong to campaigns, each with its campaign's key.
     of_campaigns: Vec<(u64, Record)>,
-    deletions: BTreeMap<DeletionKey, Remains>,
+    deletions: BTreeMap<DeletionKey, DeletedCampaign>,
     final_ledgers: Vec<proto::Campaign>,
 }
 
 impl Reader {
     fn read(&mut self, record: Record) -> Result<(), String> {
         if let [SETTINGS | LEDGER | CONTROL | ALLOWANCE | HEARD, id @ ..] = &record.key[..] {
-            let campaign = id.first_chunk().ok_or_else(|| wrong(&record, WRONG_LENGTH))?;
+            let campaign = id.first_chunk().ok_or_else(|| record_error(&record, WRONG_LENGTH))?;
             self.of_campaigns.push((u64::from_be_bytes(*campaign), record));
             return Ok(());
         }
-        self.read_other(&record).map_err(|reason| wrong(&record, &reason))
+        self.read_other(&record).map_err(|reason| record_error(&record, &reason))
     }
 
     fn read_other(&mut self, record: &Record) -> Result<(), String> {
@@ -92,12 +93,12 @@ impl Reader {
                 if record.key != deletion_record_key(key) {
                     return Err("key and value don't match".into());
                 }
-                self.deletions.insert(key, Remains { deletion, closed: BTreeMap::new() });
+                self.deletions.insert(key, DeletedCampaign { deletion, closed: BTreeMap::new() });
             }
             DELETED_ALLOWANCE => {
                 let (key, allowance) = allowance_of(record)?;
-                let remains = self.deletions.get_mut(&key).ok_or("the deletion is missing")?;
-                remains.closed.insert(allowance.number, Arc::new(allowance));
+                let deleted = self.deletions.get_mut(&key).ok_or("the deletion is missing")?;
+                deleted.closed.insert(allowance.number, Arc::new(allowance));
             }
             FINAL_LEDGER => {
                 let campaign: proto::Campaign = decode(&record.value)?;
@@ -118,13 +119,13 @@ impl Reader {
         }
         let ShardMeta { shard_time_ms, next_incarnation, restoration, .. } = meta;
         let mut book = Book { shard_time_ms, next_incarnation, restoration, ..Book::new() };
-        for remains in self.deletions.into_values() {
-            book.deletions.insert(remains);
+        for deleted in self.deletions.into_values() {
+            book.deletions.load(deleted);
         }
         for campaign in self.final_ledgers {
-            book.final_ledgers.insert(campaign);
+            book.final_ledgers.load(campaign);
         }
-        // Stable: the records of a campaign keep their order.
+        // The sort is stable, so the records of a campaign keep their order.
         self.of_campaigns.sort_by_key(|(key, _)| *key);
         let campaigns = self.of_campaigns.chunk_by(|(one, _), (other, _)| one == other).count();
         book.slots.reserve_exact(campaigns);
@@ -141,7 +142,7 @@ impl Reader {
             }
         }
         book.pack();
-        // Trees that are built in one go have full nodes.
+        // A B-tree that is built at once has full nodes and needs less memory.
         book.by_name = mem::take(&mut book.by_name).into_iter().collect();
         book.purges = mem::take(&mut book.purges).into_iter().collect();
         book.changes.meta = false;
@@ -150,11 +151,11 @@ impl Reader {
     }
 }
 
-/// The campaign of these records.
+/// Builds a campaign from its records.
 fn campaign(key: u64, records: impl Iterator<Item = Record>) -> Result<CampaignState, String> {
     let mut parts = Parts::default();
     for record in records {
-        parts.read(&record).map_err(|reason| wrong(&record, &reason))?;
+        parts.read(&record).map_err(|reason| record_error(&record, &reason))?;
     }
     let state = parts.state.filter(|_| parts.settings.is_none());
     state.ok_or_else(|| format!("campaign {key:016x} has settings but no ledger"))
@@ -163,7 +164,7 @@ fn campaign(key: u64, records: impl Iterator<Item = Record>) -> Result<CampaignS
 /// What was read of one campaign.
 #[derive(Default)]
 struct Parts {
-    /// Until its ledger is read.
+    /// The settings, which are kept here until the ledger is read.
     settings: Option<Spec>,
     state: Option<CampaignState>,
 }
@@ -191,7 +192,7 @@ impl Parts {
                 let ((_, incarnation), allowance) = allowance_of(record)?;
                 let state = self.state()?;
                 if state.incarnation != incarnation {
-                    return Err("it is of another incarnation".into());
+                    return Err("it belongs to another incarnation".into());
                 }
                 let allowances = if allowance.is_open() { &mut state.open } else { &mut state.closed };
                 allowances.insert(allowance.number, Arc::new(allowance));
@@ -212,9 +213,9 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         return Err("key and value don't match".into());
     }
     if record.ended_ms > TIME_MAX_MS {
-        return Err("it ended too late".into());
+        return Err("its end time is out of range".into());
     }
-    // Decoding leaves room for more, which would stay for as long as the campaign delivers.
+    // Decoding leaves spare capacity, which would stay allocated for as long as the campaign delivers.
     [&mut spec.tracks, &mut spec.surfaces, &mut spec.markets].into_iter().for_each(Vec::shrink_to_fit);
     record.requests.shrink_to_fit();
     let ledger = Ledger::restore(spec.budget_micros, record.settled_micros, record.open_micros);
@@ -252,7 +253,7 @@ fn allowance_of(record: &Record) -> Result<(DeletionKey, Allowance), String> {
     Ok((of, Allowance::from_proto(allowance)?))
 }
 
-fn wrong(record: &Record, reason: &str) -> String {
+fn record_error(record: &Record, reason: &str) -> String {
     let key: String = record.key.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("record {key}: {reason}")
 }

@@ -1,4 +1,4 @@
-//! Outcomes: the hot path. Bits are set in place; nothing is allocated per outcome, except for frequency caps.
+//! Applies outcomes. This is a hot path, so bits are set in place and only frequency caps allocate memory.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{
     },
     Book,
     apply::refused,
-    delete::Remains,
+    delete::DeletedCampaign,
 };
 
 /// What an outcome does to its token.
@@ -21,23 +21,23 @@ use super::{
 enum Action {
     /// Debits the budget, and counts as this kind.
     Bill(Note),
-    /// Is recorded.
+    /// Records the outcome without billing.
     Note(Note),
     /// Frees the money.
     Release,
 }
 
-/// What a command says of all its outcomes.
+/// The rules that a command sets for all its outcomes.
 #[derive(Clone, Copy)]
 struct Rules {
-    /// Reports of one play count as one.
+    /// Whether several reports about the same play count as one play.
     one_play: bool,
-    /// When they were heard, if frequency caps count it.
+    /// The time at which the plays count for frequency caps. `None` means that they do not count.
     heard_ms: Option<u64>,
 }
 
-/// What speaks against a campaign, unless the play counts as a stream.
-const AGAINST: [Note; 2] = [Note::ShortStream, Note::Skip];
+/// The outcomes that count against a campaign's quality, unless the same play also counts as a stream.
+const NEGATIVE_NOTES: [Note; 2] = [Note::ShortStream, Note::Skip];
 
 impl Book {
     pub(super) fn settle(&mut self, settle: &Settle) -> Reply {
@@ -55,8 +55,8 @@ impl Book {
             return self.status_after_deletion(outcome, rules).unwrap_or(OutcomeStatus::UnknownCampaign);
         };
         let (number, sequence) = (outcome.number, outcome.sequence);
-        let is_other = self.state(at).incarnation != outcome.incarnation && !mutant!(IncarnationIgnored);
-        if is_other {
+        let is_other_incarnation = self.state(at).incarnation != outcome.incarnation && !mutant!(IncarnationIgnored);
+        if is_other_incarnation {
             return self.status_after_deletion(outcome, rules).unwrap_or(OutcomeStatus::InvalidToken);
         }
         if number == 0 || number >= self.state(at).next_allowance {
@@ -79,10 +79,10 @@ impl Book {
         }
         #[cfg(andante_mutants)]
         if matches!(action, Action::Bill(_)) && bills_again(allowance, sequence) {
-            return self.bill_anew(at, number);
+            return self.bill_again(at, number);
         }
         let was_stream = rules.one_play && is_stream(allowance, sequence, spec.billable);
-        if let Some(status) = settled_answer(allowance, sequence, action, was_stream) {
+        if let Some(status) = status_if_unchanged(allowance, sequence, action, was_stream) {
             if status == OutcomeStatus::RefusedClosed {
                 state.counters.refused_closed += 1;
                 self.mark(at, super::records::Part::Ledger);
@@ -92,10 +92,11 @@ impl Book {
         }
 
         let is_capped = FrequencyLimit::from(spec).is_set();
-        let is_first_heard = is_capped && !allowance.is_heard(sequence);
+        let is_first_play = is_capped && !allowance.is_heard(sequence);
         let becomes_stream = rules.one_play && action.note() == Some(Note::Stream);
-        let taken_back = AGAINST.map(|note| (becomes_stream && allowance.is_noted(note, sequence)).then_some(note));
-        let counted = action.note().filter(|note| !(was_stream && AGAINST.contains(note)));
+        let taken_back =
+            NEGATIVE_NOTES.map(|note| (becomes_stream && allowance.is_noted(note, sequence)).then_some(note));
+        let counted = action.note().filter(|note| !(was_stream && NEGATIVE_NOTES.contains(note)));
         let price_micros = allowance.price_micros;
         let allowance = Arc::make_mut(allowance);
         let status = match action {
@@ -149,7 +150,7 @@ impl Book {
         }
         if is_capped && action == Action::Release {
             self.count_for_cap(at, outcome, None);
-        } else if is_first_heard && rules.heard_ms.is_some() {
+        } else if is_first_play && rules.heard_ms.is_some() {
             self.count_for_cap(at, outcome, rules.heard_ms);
         }
         if is_complete {
@@ -158,10 +159,10 @@ impl Book {
         status
     }
 
-    /// The answer for a token whose campaign was deleted: as if the campaign still existed with all its allowances
-    /// closed, except that nothing new is recorded. `None` if the deletion is not remembered.
+    /// Returns the status for a token of a deleted campaign, or `None` if the deletion is no longer remembered. The
+    /// status is the same as if all the campaign's allowances were closed, except that nothing new is recorded.
     fn status_after_deletion(&self, outcome: &Outcome, rules: Rules) -> Option<OutcomeStatus> {
-        let Remains { deletion, closed } = self.deletions.get((outcome.campaign, outcome.incarnation))?;
+        let DeletedCampaign { deletion, closed } = &**self.deletions.get((outcome.campaign, outcome.incarnation))?;
         let (number, sequence) = (outcome.number, outcome.sequence);
         if number == 0 || number >= deletion.next_allowance {
             return Some(OutcomeStatus::InvalidToken);
@@ -178,14 +179,14 @@ impl Book {
             return Some(OutcomeStatus::InvalidToken);
         }
         let was_stream = rules.one_play && is_stream(allowance, sequence, deletion.billable);
-        Some(settled_answer(allowance, sequence, action, was_stream).unwrap_or(OutcomeStatus::UnknownCampaign))
+        Some(status_if_unchanged(allowance, sequence, action, was_stream).unwrap_or(OutcomeStatus::UnknownCampaign))
     }
 }
 
 #[cfg(andante_mutants)]
 impl Book {
-    /// Bills a token against its bitmaps, with free money, so that the sums still add up.
-    fn bill_anew(&mut self, at: u32, number: u32) -> OutcomeStatus {
+    /// For a mutant: bills a token despite its bitmaps. It uses free money, so that the totals still add up.
+    fn bill_again(&mut self, at: u32, number: u32) -> OutcomeStatus {
         let state = self.state_mut(at);
         let allowance = state.open.get(&number).or_else(|| state.closed.get(&number)).expect("it was just found");
         let price_micros = allowance.price_micros;
@@ -224,9 +225,14 @@ impl Action {
     }
 }
 
-/// The answer to an outcome that changes nothing, because of what is known of its token; `None` if it changes something.
-/// `was_stream`: the token's play counts as a stream already, whatever else is reported of it.
-fn settled_answer(allowance: &Allowance, sequence: u32, action: Action, was_stream: bool) -> Option<OutcomeStatus> {
+/// Returns the status of an outcome that changes nothing, or `None` if the outcome changes something. `was_stream` says
+/// whether the token's play already counts as a stream.
+fn status_if_unchanged(
+    allowance: &Allowance,
+    sequence: u32,
+    action: Action,
+    was_stream: bool,
+) -> Option<OutcomeStatus> {
     match (allowance.token(sequence), action) {
         (TokenState::Released, _) => Some(OutcomeStatus::Released),
         (TokenState::Settled, Action::Bill(_) | Action::Release) => Some(OutcomeStatus::Duplicate),
@@ -240,7 +246,7 @@ fn settled_answer(allowance: &Allowance, sequence: u32, action: Action, was_stre
     }
 }
 
-/// Whether the play of a token counts as a stream. Where streams bill, a settled token stands for it.
+/// Returns whether a token's play counts as a stream. If streams are billable, every settled token is one.
 fn is_stream(allowance: &Allowance, sequence: u32, billable: i32) -> bool {
     if billable == Kind::Stream as i32 {
         allowance.is_settled(sequence)
@@ -249,7 +255,7 @@ fn is_stream(allowance: &Allowance, sequence: u32, billable: i32) -> bool {
     }
 }
 
-/// What an outcome does; `None` for kinds that can't be reported.
+/// Returns what an outcome does, or `None` for a kind that callers cannot report.
 fn action(outcome: &Outcome, billable: i32, min_stream_ms: u64) -> Option<Action> {
     let note = match outcome.kind() {
         Kind::Impression => Note::Impression,

@@ -1,5 +1,6 @@
-//! How the book keeps a campaign in memory: whole while it has allowances or listeners, and at rest packed as its records,
-//! which take a third of the room. No reply, record or digest depends on the form.
+//! Keeps campaigns in memory in one of two forms. A campaign with allowances or recorded plays is kept whole. Any other
+//! campaign is packed as its encoded records, which need a third of the memory. No reply, record or digest depends on
+//! the form.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,7 @@ use super::{
 
 const OWN_BYTES: &str = "the book reads what it has packed";
 
-/// A campaign as of one moment. A copy costs one reference.
+/// A campaign at one moment. Cloning it copies only a reference.
 #[derive(Debug, Clone)]
 pub struct StoredCampaign(Form);
 
@@ -37,7 +38,7 @@ impl StoredCampaign {
         }
     }
 
-    /// All of it. A packed one is decoded for each call.
+    /// Returns the complete state. A packed campaign is decoded on each call.
     pub fn state(&self) -> Arc<CampaignState> {
         match &self.0 {
             Form::Whole(state) => state.clone(),
@@ -62,7 +63,7 @@ impl StoredCampaign {
         }
     }
 
-    /// `None`: it is packed, and so has neither allowances nor listeners.
+    /// Returns `None` for a packed campaign, which has neither allowances nor recorded plays.
     pub(super) fn whole(&self) -> Option<&Arc<CampaignState>> {
         match &self.0 {
             Form::Whole(state) => Some(state),
@@ -88,7 +89,7 @@ struct SpecHead {
     labels: BTreeMap<String, String>,
 }
 
-/// The same of [`proto::Campaign`].
+/// The field of [`proto::Campaign`] that lists are filtered by.
 #[derive(Message)]
 struct CampaignHead {
     #[prost(enumeration = "State", tag = "5")]
@@ -108,7 +109,7 @@ fn encode(state: &CampaignState, part: Part) -> Option<Vec<u8>> {
 struct Packed(Arc<[u8]>);
 
 impl Packed {
-    /// `bytes`: room to work in.
+    /// `bytes` is a scratch buffer.
     fn new(state: &CampaignState, bytes: &mut Vec<u8>) -> Self {
         bytes.clear();
         bytes.extend(state.key.to_le_bytes());
@@ -144,14 +145,14 @@ impl Packed {
     }
 }
 
-/// A campaign's place in the book, with what is not part of its state. It has at least one form; two are equal.
+/// A campaign and its bookkeeping. At least one of the two forms is present. If both are, they have the same content.
 #[derive(Debug)]
 pub(super) struct Slot {
     whole: OnceLock<Arc<CampaignState>>,
     packed: Option<Packed>,
-    /// Position of its outcomes in the effects of the latest command that had some.
+    /// The position of its entry in `Effects::outcomes`, as of the latest command with outcomes for it.
     pub(super) delta: u32,
-    /// Records to write.
+    /// The records that have changed and must be written.
     pub(super) dirty: Option<Box<DirtyCampaign>>,
 }
 
@@ -169,12 +170,12 @@ impl Slot {
 }
 
 impl Book {
-    /// Packs the campaigns at rest that were read or changed since the last call. It only saves memory.
+    /// Packs the idle campaigns that were read or changed since the last call. Its only effect is to save memory.
     pub fn pack(&mut self) {
         let mut bytes = Vec::new();
-        for at in mem::take(self.to_pack.get_mut().unwrap_or_else(PoisonError::into_inner)) {
+        for at in mem::take(self.pack_candidates.get_mut().unwrap_or_else(PoisonError::into_inner)) {
             if let Some(slot) = &mut self.slots[at as usize]
-                && let Some(state) = slot.whole.get().filter(|state| state.is_at_rest())
+                && let Some(state) = slot.whole.get().filter(|state| state.can_be_packed())
             {
                 slot.packed.get_or_insert_with(|| Packed::new(state, &mut bytes));
                 slot.whole.take();
@@ -182,26 +183,27 @@ impl Book {
         }
     }
 
-    /// The campaigns that are not packed, in no particular order. All with allowances or listeners are among them.
+    /// Returns the unpacked campaigns in no particular order. They include all campaigns with allowances or recorded
+    /// plays.
     pub fn unpacked(&self) -> impl Iterator<Item = &CampaignState> {
         self.slots.iter().flatten().filter_map(|slot| slot.whole.get()).map(|state| &**state)
     }
 
-    /// The campaign at this position may be at rest by the next [`Book::pack`].
-    pub(super) fn may_rest(&self, at: u32) {
-        self.to_pack.lock().unwrap_or_else(PoisonError::into_inner).insert(at);
+    /// Lets the next [`Book::pack`] check whether the campaign at this position can be packed.
+    pub(super) fn queue_for_packing(&self, at: u32) {
+        self.pack_candidates.lock().unwrap_or_else(PoisonError::into_inner).insert(at);
     }
 
     /// The campaign at this position.
     pub(super) fn state(&self, at: u32) -> &Arc<CampaignState> {
         let slot = self.slot(at);
         slot.whole.get_or_init(|| {
-            self.may_rest(at);
+            self.queue_for_packing(at);
             slot.packed.as_ref().expect("a campaign has a form").unpack()
         })
     }
 
-    /// The same, to change. Copies it if a snapshot still holds it.
+    /// Returns the campaign at this position for a change. It is copied first if a snapshot still refers to it.
     pub(super) fn state_mut(&mut self, at: u32) -> &mut CampaignState {
         self.state(at);
         let slot = self.slot_mut(at);

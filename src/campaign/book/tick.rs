@@ -1,4 +1,4 @@
-//! A shard's tick: shrinks first (they free money), then grants, then checkpoints.
+//! Applies a shard's tick. Shrinks come first because they free money, then grants, then checkpoints.
 
 use std::sync::Arc;
 
@@ -82,7 +82,7 @@ impl Book {
         Ok(reply)
     }
 
-    /// The open allowance of this number, if it was granted to the same holder: the answer to a retry.
+    /// Answers the retry of a grant. Returns the open allowance with this number if it has the same holder.
     fn granted_before(&self, grant: &Grant) -> Option<super::super::proto::Allowance> {
         let state = self.campaign(grant.campaign)?;
         let allowance = state.open.get(&grant.number)?;

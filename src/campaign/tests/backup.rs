@@ -195,19 +195,19 @@ fn a_step_out_of_place_is_refused_and_says_why() {
 
     let (refusal, why) = said(step(&mut old, 1, begin(1)));
     assert_eq!(refusal, Refusal::WrongState);
-    assert!(why.contains("there are campaigns already"), "{why}");
+    assert!(why.contains("already has campaigns"), "{why}");
 
     let mut book = Book::new();
     for (id, next, refusal, why) in [
-        (1, campaigns(&a), Refusal::WrongState, "was not begun"),
+        (1, campaigns(&a), Refusal::WrongState, "no restore has been started"),
         (1, begin(7), Refusal::Unspecified, ""),
-        (2, begin(7), Refusal::WrongState, "another backup"),
-        (1, campaigns(&[a.clone(), a.clone()].concat()), Refusal::AlreadyExists, "campaign a exists twice"),
+        (2, begin(7), Refusal::WrongState, "a different backup"),
+        (1, campaigns(&[a.clone(), a.clone()].concat()), Refusal::AlreadyExists, "campaign a occurs twice"),
         (1, campaigns(&a), Refusal::Unspecified, ""),
-        (1, campaigns(&changed), Refusal::AlreadyExists, "campaign a exists twice"),
+        (1, campaigns(&changed), Refusal::AlreadyExists, "campaign a occurs twice"),
         (1, campaigns(&[CampaignBackup::default()]), Refusal::Invalid, "it is empty"),
         (1, campaigns(&unnamed), Refusal::Invalid, "the id of a request does not have 1 to"),
-        (1, Step::Finish(RestoreFinish::default()), Refusal::WrongState, "there are 1 campaigns"),
+        (1, Step::Finish(RestoreFinish::default()), Refusal::WrongState, "the shard has 1 campaigns"),
     ] {
         let reply = said(step(&mut book, id, next));
         assert!(reply.0 == refusal && reply.1.contains(why), "{reply:?}, not {why}");

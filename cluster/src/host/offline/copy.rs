@@ -1,4 +1,5 @@
-//! Copies of a stopped node's data: to open a log or a state store is to change its files.
+//! Locks and copies the data of a stopped node. A copy is needed because opening a log or a state store changes its
+//! files.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -12,20 +13,21 @@ use tempfile::TempDir;
 use super::OfflineError;
 use crate::host::start::stores::{LOG_DIR, SNAPSHOT_DIR};
 
-/// Beginning of the names of folders with copies. After an interruption one may stay behind; the next use of the same
-/// place removes it.
+/// The prefix of the temporary folders that contain the copies. If an interruption leaves one behind, the next run in
+/// the same directory removes it.
 pub const COPIES: &str = "copies-of-stopped-nodes-";
 
 /// Files in a data directory. Their names never change.
 pub(super) const IDENTITY_FILE: &str = "identity";
 const LOCK_FILE: &str = "LOCK";
 
-/// Keeps a node from starting for as long as the file is open. `None`: its data is a copy without a lock file.
-pub(super) fn hold(dir: &Path) -> Result<Option<File>, OfflineError> {
+/// Prevents the node from starting for as long as the returned file is open. Returns `None` if the directory is a copy
+/// without a lock file.
+pub(super) fn lock(dir: &Path) -> Result<Option<File>, OfflineError> {
     if !dir.join(IDENTITY_FILE).is_file() {
         return Err(OfflineError::NoNode(dir.to_owned()));
     }
-    // For reading: the disk of a lost machine may be mounted so.
+    // The file is opened read-only, because the disk of a lost machine may be mounted read-only.
     let lock = match File::open(dir.join(LOCK_FILE)) {
         Ok(lock) => lock,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -38,7 +40,7 @@ pub(super) fn hold(dir: &Path) -> Result<Option<File>, OfflineError> {
     }
 }
 
-/// A new folder for copies.
+/// Creates a temporary folder for copies, and removes the folders that earlier runs left behind.
 pub(super) fn folder(within: &Path) -> io::Result<TempDir> {
     for entry in fs::read_dir(within)? {
         let entry = entry?;
@@ -49,7 +51,7 @@ pub(super) fn folder(within: &Path) -> io::Result<TempDir> {
     tempfile::Builder::new().prefix(COPIES).tempdir_in(within)
 }
 
-/// Copies identity and log. Snapshot files are never written to, so links to them are enough.
+/// Copies the identity and the log. Snapshot files are never modified, so links to them are enough.
 pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     fs::copy(from.join(IDENTITY_FILE), to.join(IDENTITY_FILE))?;
@@ -63,7 +65,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a folder recursively.
 pub(super) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

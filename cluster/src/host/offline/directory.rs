@@ -1,32 +1,33 @@
-//! The directory of a cluster that goes on with one of its nodes.
+//! Rewrites the cluster's directory so that it contains only one node.
 
 use std::{collections::BTreeMap, io};
 
 use prost::Message;
 
-use super::go_on::SKIPPED;
+use super::single_node::SKIPPED;
 use crate::{
     NodeId, Record, ShardId,
     proto::{ClusterRecord, NodeRecord, OperationRecord, ReplicaRecord},
     raft::{codec::damaged, types::LogId},
 };
 
-/// Kinds of the directory's records: the first byte of their keys, which never changes.
+/// The kinds of the directory's records. The kind is the first byte of a record's key and never changes.
 const CLUSTER: u8 = 1;
 const NODE: u8 = 3;
 const REPLICAS: u8 = 4;
 const OPERATION: u8 = 6;
 
-/// New nodes are numbered from the next multiple of this on. The lost ones may have admitted others, whose numbers must
-/// not come again; and operators see by the number which nodes are of the time before.
+/// The ids of new nodes start after the next multiple of this number. The lost nodes may have admitted other nodes,
+/// whose ids must not be reused. The gap also shows an operator which nodes joined after the recovery.
 const NODE_IDS: NodeId = 100;
 
-/// The directory's records with `node` as the only member of the cluster and of all shards. All other nodes count as
-/// removed: whichever of them comes back is told so and stops. `formed`: the entries with which the shards go on.
+/// Returns the directory's records with `node` as the only member of the cluster and of every shard. All other nodes
+/// count as removed, so one that comes back is told so and stops. `first_entries` has the log entry with which each
+/// shard continues.
 pub(super) fn with_one_node(
     records: &[Record],
     node: NodeId,
-    formed: &BTreeMap<ShardId, LogId>,
+    first_entries: &BTreeMap<ShardId, LogId>,
 ) -> io::Result<Vec<Record>> {
     let mut kept = Vec::new();
     for Record { key, value } in records {
@@ -34,7 +35,7 @@ pub(super) fn with_one_node(
             Some(&CLUSTER) => {
                 let mut cluster: ClusterRecord = decode(value)?;
                 cluster.last_node_id = (cluster.last_node_id / NODE_IDS + 1) * NODE_IDS;
-                // There is nothing to level before another node joins.
+                // There is nothing to rebalance until another node joins.
                 cluster.levelled_node_id = cluster.last_node_id;
                 cluster.placement_generation += SKIPPED;
                 cluster.encode_to_vec()
@@ -48,7 +49,7 @@ pub(super) fn with_one_node(
             }
             Some(&REPLICAS) => {
                 let ReplicaRecord { shard, .. } = decode(value)?;
-                let Some(id) = formed.get(&ShardId(shard)) else { continue };
+                let Some(id) = first_entries.get(&ShardId(shard)) else { continue };
                 let record = ReplicaRecord {
                     shard,
                     node_ids: vec![node],
@@ -60,7 +61,7 @@ pub(super) fn with_one_node(
                 };
                 record.encode_to_vec()
             }
-            // It would wait for lost nodes.
+            // An unfinished operation is dropped, because it would wait for the lost nodes.
             Some(&OPERATION) if decode::<OperationRecord>(value)?.ended_ms == 0 => continue,
             _ => value.clone(),
         };
@@ -108,14 +109,14 @@ mod tests {
         apply(&mut machine, 4, Command::PutSetting(PutSetting { name: "a".into(), value, expected_revision: None }));
 
         let id = LogId { leader_id: LeaderId { term: 9, node_id: 2 }, index: 70 };
-        let formed = BTreeMap::from([(ShardId(0), id), (ShardId(1), id)]);
+        let first_entries = BTreeMap::from([(ShardId(0), id), (ShardId(1), id)]);
         let records: Vec<Record> = machine.snapshot().collect();
-        let records = with_one_node(&records, 2, &formed).expect("the directory's own records");
+        let records = with_one_node(&records, 2, &first_entries).expect("the directory's own records");
         let (mut machine, directory) = DirectoryMachine::new();
         machine.restore(&mut records.into_iter()).expect("restores");
         let now = directory.borrow().clone();
         assert_eq!(now.nodes.keys().copied().collect::<Vec<_>>(), [2]);
-        // Node 4 may have joined without this one's hearing of it.
+        // Node 4 may have joined without this node's knowledge.
         assert!([1, 3, 4].iter().all(|node| now.has_forgotten(*node)));
         assert!(now.replicas.values().all(|here| here.nodes == [2] && here.settled() && here.membership_index == 70));
         assert_eq!(now.replicas.len(), 2);

@@ -1,17 +1,19 @@
-//! Reads the data of stopped nodes, and lets one of them go on without the others when the majority is lost for good.
+//! Reads the data of stopped nodes, and can turn one of them into a single-node cluster after the majority is lost.
 //!
-//! - `copy`: works on copies, because opening a log changes its files; keeps the nodes from starting meanwhile.
-//! - `node`: one stopped node: restores the machine of a group from its snapshot and log.
-//! - `directory`: the directory without the lost nodes.
-//! - `go_on`: makes a node the only member of every group.
+//! - `stores` opens a stopped node's log and snapshots, and replays the log.
+//! - `copy` locks a data directory and copies it, because opening a log changes its files.
+//! - `node` reads one stopped node from such a copy.
+//! - `directory` removes the lost nodes from the cluster's directory.
+//! - `single_node` makes one node the only member of every Raft group.
 //!
-//! Going on breaks what consensus promises: acknowledged entries may be missing. [`Standing::is_complete`] says where
-//! that can't be so. Whatever follows from the rest is for the layer above to decide.
+//! Forcing a single node breaks Raft's guarantees, because acknowledged entries may be missing.
+//! [`ReplicaSummary::is_complete`] says for which groups this cannot happen. The caller must handle the others.
 
 mod copy;
 mod directory;
-mod go_on;
 mod node;
+mod single_node;
+mod stores;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,9 +25,10 @@ use std::{
 use tempfile::TempDir;
 
 use self::node::StoppedNode;
+pub(super) use self::stores::StoppedStores;
 pub use self::{
     copy::COPIES,
-    go_on::{finish, is_interrupted},
+    single_node::{finish, is_interrupted},
 };
 use crate::{
     GroupId, Machine, NodeId, Record, ShardId,
@@ -36,37 +39,37 @@ use crate::{
     raft::types::LogId,
 };
 
-/// Why the data of stopped nodes can't be used. The nodes' data is as it was, unless the variant says so.
+/// Why the data of stopped nodes cannot be used. The data is unchanged unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
     /// The folder is not the data directory of a node.
-    #[error("there is no node's data in {}", .0.display())]
+    #[error("{} is not the data directory of a node", .0.display())]
     NoNode(PathBuf),
     /// A process uses the data directory. Stop the node first.
-    #[error("the node in {} is running: stop it first", .0.display())]
+    #[error("the node in {} is still running. Stop it first", .0.display())]
     Running(PathBuf),
     /// The node has no data yet.
-    #[error("the node in {} has not joined its cluster yet", .0.display())]
+    #[error("the node in {} has no data, because it has not joined a cluster yet", .0.display())]
     NotJoined(PathBuf),
     /// The data directories are of different clusters.
-    #[error("the node in {} belongs to another cluster", .0.display())]
+    #[error("the node in {} belongs to a different cluster than the node in --data-dir", .0.display())]
     OtherCluster(PathBuf),
-    /// Two data directories are of the same node: one of them is a copy. Leave the older one out.
-    #[error("the data in {} is of node {node} as well: leave the older copy out", dir.display())]
+    /// Two data directories belong to the same node, so one is a copy. Leave out the older one.
+    #[error("{} is a second copy of the data of node {node}. Pass only the newer copy", dir.display())]
     SameNode {
-        /// The second one.
+        /// The directory that was named second.
         dir: PathBuf,
-        /// The node.
+        /// The node to which both belong.
         node: NodeId,
     },
-    /// The cluster has removed the node that is to go on. Choose another one.
-    #[error("node {0} was taken out of the cluster: it can't go on")]
-    TakenOut(NodeId),
-    /// A file can't be read or written, or is damaged. If new data was being put in the place of the old, [`finish`]
-    /// goes on with that.
+    /// The node that should become the new cluster had been removed from the old one. Choose another node.
+    #[error("node {0} had been removed from the cluster. Pass the data directory of another node as --data-dir")]
+    Removed(NodeId),
+    /// A file is damaged or cannot be read or written. If this interrupted the replacement of a node's data, [`finish`]
+    /// completes it.
     #[error("{}: {why}", path.display())]
     Failed {
-        /// Where.
+        /// The directory in which the error occurred.
         path: PathBuf,
         /// The error.
         why: String,
@@ -74,49 +77,50 @@ pub enum OfflineError {
 }
 
 impl OfflineError {
-    /// For `map_err`.
+    /// Returns a function for `map_err` that adds the path to an error.
     fn at<E: Display>(path: &Path) -> impl FnOnce(E) -> Self {
         let path = path.to_owned();
         move |error| Self::Failed { path, why: error.to_string() }
     }
 }
 
-/// How far logs are applied.
+/// How much of a log is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum HowFar {
+pub enum ReplayLimit {
     /// Only entries that are known to be committed.
     Committed,
-    /// All entries: none of those that were acknowledged is left out, but there may be some that never were.
+    /// All entries. This includes every acknowledged entry in the log, and possibly some that were never acknowledged.
     End,
 }
 
-/// What is left of a group.
+/// The surviving replicas of a Raft group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct ReplicaSummary {
     /// The nodes with a replica, each with its last log index.
     pub replicas: BTreeMap<NodeId, u64>,
-    /// Those of them whose data is an old copy, as another node shows: it has forgotten entries that it had accepted.
+    /// The nodes whose data is an old copy, according to the data of another node. An old copy lacks entries that its
+    /// node had accepted.
     pub old_copies: BTreeSet<NodeId>,
-    /// The node whose replica is used; `None`: none is left.
+    /// The node whose replica is used. `None` means that no replica survived.
     pub best: Option<NodeId>,
     /// The last log index that was applied.
     pub applied: Option<u64>,
-    /// Its voters according to that replica.
+    /// The voters of the group, according to the replica that is used.
     pub voters: BTreeSet<NodeId>,
-    /// No entry was acknowledged without one of the replicas that are left.
+    /// Whether every acknowledged entry had to be accepted by one of the surviving replicas.
     pub is_complete: bool,
 }
 
-impl Standing {
+impl ReplicaSummary {
     /// Log entries of the replica that were left out, because they are not known to be committed.
     pub fn left_out(&self) -> u64 {
         let last = self.best.and_then(|node| self.replicas.get(&node)).copied().unwrap_or(0);
         last.saturating_sub(self.applied.unwrap_or(0))
     }
 
-    /// Voters whose latest data is not left.
-    pub fn lost(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.voters.iter().copied().filter(|voter| self.has_lost(*voter))
+    /// Returns the lost voters if they may have committed entries among themselves, and otherwise an empty set.
+    pub fn may_have_more(&self) -> BTreeSet<NodeId> {
+        self.voters.iter().copied().filter(|voter| !self.is_complete && self.has_lost(*voter)).collect()
     }
 
     fn has_lost(&self, node: NodeId) -> bool {
@@ -124,33 +128,33 @@ impl Standing {
     }
 }
 
-/// Stopped nodes of one cluster. While this exists, none of them can start. All calls block.
+/// The stopped nodes of one cluster. None of them can start while this value exists. All calls block.
 pub struct Survivors {
     env: Env,
-    how_far: HowFar,
-    /// The first one may go on; the others only lend their replicas.
+    limit: ReplayLimit,
+    /// The first node can become the new cluster. The others only contribute their replicas.
     nodes: Vec<StoppedNode>,
     old_copies: BTreeSet<NodeId>,
     directory: Arc<Directory>,
     directory_records: Vec<Record>,
-    directory_standing: Standing,
-    // Removed after all that is open in it.
+    directory_summary: ReplicaSummary,
+    // This is the last field, so that the folder is removed after the stores in it are closed.
     _copies: TempDir,
 }
 
 impl Survivors {
-    /// Opens copies of data directories, which are made in the folder `within` and removed at the end. The first node
-    /// is the one that may go on.
+    /// Copies the data directories into the folder `within` and opens the copies. They are removed when this value is
+    /// dropped. The first node is the one that can become the new cluster.
     ///
     /// # Errors
     /// See [`OfflineError`].
-    pub fn open(env: &Env, within: &Path, dirs: &[PathBuf], how_far: HowFar) -> Result<Self, OfflineError> {
+    pub fn open(env: &Env, within: &Path, dirs: &[PathBuf], limit: ReplayLimit) -> Result<Self, OfflineError> {
         let dirs = distinct(dirs);
-        let held = dirs.iter().map(|dir| copy::hold(dir)).collect::<Result<Vec<_>, _>>()?;
+        let locks = dirs.iter().map(|dir| copy::lock(dir)).collect::<Result<Vec<_>, _>>()?;
         let copies = copy::folder(within).map_err(OfflineError::at(within))?;
         let mut nodes: Vec<StoppedNode> = Vec::new();
-        for (i, (dir, held)) in dirs.iter().zip(held).enumerate() {
-            let node = StoppedNode::open(env, dir, &copies.path().join(i.to_string()), held)?;
+        for (i, (dir, lock)) in dirs.iter().zip(locks).enumerate() {
+            let node = StoppedNode::open(env, dir, &copies.path().join(i.to_string()), lock)?;
             if nodes.iter().any(|other| other.cluster_id() != node.cluster_id()) {
                 return Err(OfflineError::OtherCluster(dir.clone()));
             }
@@ -163,14 +167,14 @@ impl Survivors {
             nodes.iter().map(|node| Ok((node.id(), node.marks()?))).collect();
         let old_copies = old_copies(&marks?);
         let (mut machine, directory) = DirectoryMachine::new();
-        let directory_standing = restore(&nodes, &old_copies, GroupId::DIRECTORY, &mut machine, how_far)?;
+        let directory_summary = restore(&nodes, &old_copies, GroupId::DIRECTORY, &mut machine, limit)?;
         let directory = directory.borrow().clone();
         let directory_records = machine.snapshot().collect();
         let env = env.clone();
-        Ok(Self { env, how_far, nodes, old_copies, directory, directory_records, directory_standing, _copies: copies })
+        Ok(Self { env, limit, nodes, old_copies, directory, directory_records, directory_summary, _copies: copies })
     }
 
-    /// The node that may go on.
+    /// Returns the node that can become the new cluster.
     ///
     /// # Panics
     /// If no directory was given.
@@ -183,9 +187,9 @@ impl Survivors {
         &self.directory
     }
 
-    /// What is left of the directory.
-    pub fn directory_standing(&self) -> &Standing {
-        &self.directory_standing
+    /// Returns the surviving replicas of the directory.
+    pub fn directory_summary(&self) -> &ReplicaSummary {
+        &self.directory_summary
     }
 
     /// All shards of the cluster.
@@ -193,23 +197,23 @@ impl Survivors {
         (0..self.directory.cluster.as_ref().map_or(0, |cluster| cluster.shards)).map(ShardId)
     }
 
-    /// Restores a shard's machine from the replica that has the most. Without a replica the machine stays as it is.
+    /// Restores a shard's state machine from its most recent replica. The machine is unchanged if there is no replica.
     ///
     /// # Errors
     /// See [`OfflineError`].
-    pub fn restore(&self, shard: ShardId, machine: &mut dyn Machine) -> Result<Standing, OfflineError> {
-        restore(&self.nodes, &self.old_copies, shard.group(), machine, self.how_far)
+    pub fn restore(&self, shard: ShardId, machine: &mut dyn Machine) -> Result<ReplicaSummary, OfflineError> {
+        restore(&self.nodes, &self.old_copies, shard.group(), machine, self.limit)
     }
 }
 
-/// Each directory once: a pattern for the others may name the first one again.
+/// Removes duplicates. A shell pattern for the other directories may also match the first one.
 fn distinct(dirs: &[PathBuf]) -> Vec<PathBuf> {
     let mut seen = BTreeSet::new();
     let is_new = |dir: &&PathBuf| seen.insert(dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf()));
     dirs.iter().filter(is_new).cloned().collect()
 }
 
-/// The nodes whose data is an old copy, as far as the others know. `records`: the marks in the data of each.
+/// Returns the nodes whose data is an old copy, judged by the start marks that the other nodes have recorded.
 fn old_copies(records: &BTreeMap<NodeId, MarkRecord>) -> BTreeSet<NodeId> {
     let is_old = |node: NodeId, marks: &[StartMark]| {
         let mut known = records.values().filter_map(|record| record.others.get(&node));
@@ -218,37 +222,39 @@ fn old_copies(records: &BTreeMap<NodeId, MarkRecord>) -> BTreeSet<NodeId> {
     records.iter().filter(|(node, record)| is_old(**node, &record.marks)).map(|(node, _)| *node).collect()
 }
 
-/// Of all logs the one with the latest last entry has everything that any of them knows to be committed: by the same
-/// rule consensus elects leaders.
+/// Restores the machine from the replica with the latest last entry. That log contains everything that any of the
+/// replicas knows to be committed. Raft elects its leaders by the same rule.
 fn restore(
     nodes: &[StoppedNode],
     old_copies: &BTreeSet<NodeId>,
     group: GroupId,
     machine: &mut dyn Machine,
-    how_far: HowFar,
-) -> Result<Standing, OfflineError> {
-    let mut standing = Standing::default();
+    limit: ReplayLimit,
+) -> Result<ReplicaSummary, OfflineError> {
+    let mut summary = ReplicaSummary::default();
     let mut best: Option<(LogId, &StoppedNode)> = None;
     for node in nodes {
         let Some(last) = node.last(group).map_err(OfflineError::at(node.dir()))? else { continue };
-        standing.replicas.insert(node.id(), last.index);
-        standing.old_copies.extend(old_copies.get(&node.id()));
+        summary.replicas.insert(node.id(), last.index);
+        summary.old_copies.extend(old_copies.get(&node.id()));
         if best.as_ref().is_none_or(|(latest, _)| *latest < last) {
             best = Some((last, node));
         }
     }
-    let Some((_, node)) = best else { return Ok(standing) };
-    let applied = node.restore(group, machine, how_far).map_err(OfflineError::at(node.dir()))?;
-    standing.best = Some(node.id());
-    standing.applied = applied.last.map(|id| id.index);
-    standing.voters = applied.membership.voter_ids().collect();
-    standing.is_complete = is_complete(applied.membership.get_joint_config(), &standing);
-    Ok(standing)
+    let Some((_, node)) = best else { return Ok(summary) };
+    let applied = node.restore(group, machine, limit).map_err(OfflineError::at(node.dir()))?;
+    summary.best = Some(node.id());
+    summary.applied = applied.last.map(|id| id.index);
+    summary.voters = applied.membership.voter_ids().collect();
+    summary.is_complete = is_complete(applied.membership.get_joint_config(), &summary);
+    Ok(summary)
 }
 
-/// Whether the voters whose latest data is lost can't have accepted anything among themselves. During a change of
-/// members the former set counts: it always has to accept, and the lost nodes may not have heard of the change.
-fn is_complete(voter_sets: &[BTreeSet<NodeId>], left: &Standing) -> bool {
+/// Returns whether the lost voters are too few to have committed anything among themselves.
+///
+/// During a membership change, the old set of voters decides. It must accept every entry, and the lost nodes may not
+/// have learned of the change.
+fn is_complete(voter_sets: &[BTreeSet<NodeId>], left: &ReplicaSummary) -> bool {
     voter_sets.first().is_some_and(|voters| {
         let lost = voters.iter().filter(|voter| left.has_lost(**voter)).count();
         2 * lost <= voters.len()
@@ -276,7 +282,7 @@ mod tests {
             let others = others.iter().map(|(node, mark)| (*node, start(mark))).collect();
             MarkRecord { marks: marks.to_vec(), others, ..MarkRecord::default() }
         };
-        // Node 3 has heard of a later start of node 1. The copies know older starts of all.
+        // Node 3 has seen a later start of node 1. The copies know only older starts of all nodes.
         let old = [(2, mark(1, 4)), (3, mark(1, 4))];
         let records = BTreeMap::from([
             (1, record(&[mark(1, 5)], &old)),
@@ -287,14 +293,14 @@ mod tests {
         assert!(old_copies(&BTreeMap::from([(1, record(&[mark(1, 5)], &old))])).is_empty(), "nobody knows better");
     }
 
-    /// Sets of voters, the nodes that are left, and whether those have everything.
+    /// The sets of voters, the surviving nodes, and whether these have every acknowledged entry.
     type Case<'a> = (&'a [&'a [NodeId]], &'a [NodeId], bool);
 
     #[test]
     fn nothing_is_missing_unless_a_majority_is_lost() {
-        let left = |nodes: &[NodeId]| Standing {
+        let left = |nodes: &[NodeId]| ReplicaSummary {
             replicas: nodes.iter().map(|node| (*node, 7)).collect(),
-            ..Standing::default()
+            ..ReplicaSummary::default()
         };
         let table: &[Case<'_>] = &[
             (&[&[1]], &[1], true),
@@ -318,8 +324,8 @@ mod tests {
         }
         // Old copies of nodes 1 and 2 don't tell what the two accepted later.
         let voters = BTreeSet::from([1, 2, 3]);
-        let left = Standing { voters: voters.clone(), old_copies: [1, 2].into(), ..left(&[1, 2, 3]) };
+        let left = ReplicaSummary { voters: voters.clone(), old_copies: [1, 2].into(), ..left(&[1, 2, 3]) };
         assert!(!is_complete(&[voters], &left));
-        assert_eq!(left.lost().collect::<Vec<_>>(), [1, 2]);
+        assert_eq!(left.may_have_more(), BTreeSet::from([1, 2]));
     }
 }

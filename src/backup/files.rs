@@ -1,4 +1,4 @@
-//! The files of a backup: written atomically, read as streams. Blocking.
+//! Writes the files of a backup atomically and reads them as streams. All calls block.
 
 use std::{
     fs::{self, File},
@@ -15,22 +15,22 @@ const PART: &str = "part";
 const BUFFER_BYTES: usize = 1 << 20;
 
 /// Name of a shard's file.
-pub(super) fn shard_file(shard: u32) -> String {
+pub(crate) fn shard_file(shard: u32) -> String {
     format!("shard-{shard:03}.campaigns")
 }
 
-/// Whether an interrupted backup leaves files of this name.
-pub(super) fn is_left_over(name: &str) -> bool {
+/// Returns whether an interrupted backup may leave a file with this name.
+pub(crate) fn is_leftover(name: &str) -> bool {
     name.starts_with("shard-") && (name.ends_with(".campaigns") || name.ends_with(".part")) || name == "manifest.part"
 }
 
-/// A file that gets its name when it is complete and durable.
-struct Pending {
+/// A file that is renamed to its final name once it is complete and durable.
+struct PendingFile {
     file: BufWriter<File>,
     path: PathBuf,
 }
 
-impl Pending {
+impl PendingFile {
     fn create(path: PathBuf) -> io::Result<Self> {
         let file = BufWriter::with_capacity(BUFFER_BYTES, File::create(path.with_extension(PART))?);
         Ok(Self { file, path })
@@ -46,19 +46,19 @@ impl Pending {
 }
 
 /// Writes a file atomically.
-pub(super) fn write(path: PathBuf, content: &[u8]) -> io::Result<()> {
-    let mut pending = Pending::create(path)?;
+pub(crate) fn write(path: PathBuf, content: &[u8]) -> io::Result<()> {
+    let mut pending = PendingFile::create(path)?;
     pending.file.write_all(content)?;
     pending.publish()
 }
 
-/// Summary of a shard's file.
+/// The size, checksum, number of campaigns and ledger digest of a shard's file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Content {
-    pub(super) bytes: u64,
-    pub(super) checksum: String,
-    pub(super) campaigns: u64,
-    pub(super) digest: LedgersDigest,
+pub(crate) struct Content {
+    pub(crate) bytes: u64,
+    pub(crate) checksum: String,
+    pub(crate) campaigns: u64,
+    pub(crate) digest: LedgersDigest,
 }
 
 #[derive(Default)]
@@ -70,7 +70,7 @@ struct Tally {
 }
 
 impl Tally {
-    fn pass(&mut self, bytes: &[u8]) {
+    fn add_bytes(&mut self, bytes: &[u8]) {
         self.hash.update(bytes);
         self.bytes += bytes.len() as u64;
     }
@@ -83,20 +83,21 @@ impl Tally {
 }
 
 /// Writes a shard's file.
-pub(super) struct ShardWriter {
-    pending: Pending,
+pub(crate) struct ShardWriter {
+    pending: PendingFile,
     tally: Tally,
 }
 
 impl ShardWriter {
-    pub(super) fn create(dir: &Path, shard: u32) -> io::Result<Self> {
-        Ok(Self { pending: Pending::create(dir.join(shard_file(shard)))?, tally: Tally::default() })
+    pub(crate) fn create(dir: &Path, shard: u32) -> io::Result<Self> {
+        Ok(Self { pending: PendingFile::create(dir.join(shard_file(shard)))?, tally: Tally::default() })
     }
 
-    pub(super) fn write(&mut self, campaign: &[u8]) -> io::Result<()> {
-        let length = u32::try_from(campaign.len()).map_err(|_| io::Error::other("a campaign is too long"))?;
+    pub(crate) fn write(&mut self, campaign: &[u8]) -> io::Result<()> {
+        let length =
+            u32::try_from(campaign.len()).map_err(|_| io::Error::other("a campaign exceeds the size limit"))?;
         for bytes in [&length.to_be_bytes()[..], campaign] {
-            self.tally.pass(bytes);
+            self.tally.add_bytes(bytes);
             self.pending.file.write_all(bytes)?;
         }
         self.tally.campaigns += 1;
@@ -104,30 +105,30 @@ impl ShardWriter {
         Ok(())
     }
 
-    pub(super) fn content(&self) -> Content {
+    pub(crate) fn content(&self) -> Content {
         self.tally.content()
     }
 
     /// Makes the file durable under its name.
-    pub(super) fn publish(self) -> io::Result<()> {
+    pub(crate) fn publish(self) -> io::Result<()> {
         self.pending.publish()
     }
 }
 
 /// Reads a shard's file.
-pub(super) struct ShardReader {
+pub(crate) struct ShardReader {
     file: BufReader<File>,
     tally: Tally,
 }
 
 impl ShardReader {
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
         Ok(Self { file, tally: Tally::default() })
     }
 
-    /// The next campaign; `None` at the end. Must not be called after an error.
-    pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
+    /// Returns the next campaign, or `None` at the end of the file. Do not call it again after an error.
+    pub(crate) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut length = [0; 4];
         let read = self.file.read(&mut length)?;
         if read == 0 {
@@ -136,25 +137,25 @@ impl ShardReader {
         self.file.read_exact(&mut length[read..])?;
         let bytes = u32::from_be_bytes(length) as usize;
         if bytes > BACKUP_MESSAGE_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a campaign is too long"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a campaign exceeds the size limit"));
         }
         let mut campaign = vec![0; bytes];
         self.file.read_exact(&mut campaign)?;
-        self.tally.pass(&length);
-        self.tally.pass(&campaign);
+        self.tally.add_bytes(&length);
+        self.tally.add_bytes(&campaign);
         self.tally.campaigns += 1;
         self.tally.digest = self.tally.digest + LedgersDigest::of(&campaign);
         Ok(Some(campaign))
     }
 
     /// Summary of the campaigns read so far.
-    pub(super) fn content(&self) -> Content {
+    pub(crate) fn content(&self) -> Content {
         self.tally.content()
     }
 }
 
-/// The checksum of any file.
-pub(super) fn checksum(path: &Path) -> io::Result<String> {
+/// Returns the BLAKE3 hash of a file, in hexadecimal.
+pub(crate) fn checksum(path: &Path) -> io::Result<String> {
     let mut hash = blake3::Hasher::new();
     io::copy(&mut File::open(path)?, &mut hash)?;
     Ok(hash.finalize().to_string())

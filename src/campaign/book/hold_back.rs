@@ -1,64 +1,109 @@
-//! What a shard holds back when it goes on without replicas that are lost for good.
+//! Holds money back when a shard is recovered without replicas that are permanently lost.
 //!
-//! The lost replicas may have applied commands that never arrived here, and callers were told of it: that a stream is
-//! billed, say. Nobody can be asked about it any more. So that no money is spent twice,
-//! - what was set aside stays so until the flight ends, unless its token is reported: each token may have been billed
-//!   already, and its money must not pay for another one;
-//! - what may have been set aside since is set aside as well;
-//! - numbers that may have been given are skipped: no old token meets a new allowance or a new campaign.
+//! The lost replicas may have applied commands that never reached the surviving one, and callers may have been told
+//! that their streams were billed. These commands cannot be recovered. Three rules prevent double spending:
 //!
-//! Tokens that are out bill as they did. Campaigns that were ended get no more allowances: there is nothing to hold
-//! back.
+//! - Reserved money stays reserved until the flight ends, unless its token is reported. Any token may already have been
+//!   billed, so its money must not pay for another placement.
+//! - Money that the lost replicas may have reserved later is reserved as well.
+//! - Allowance numbers and incarnations that they may have used are skipped. An old token therefore never matches a new
+//!   allowance or a new campaign.
+//!
+//! Tokens of known allowances bill as before. An ended campaign gets no more allowances, so nothing is held back from
+//! it.
 
-use andante_campaign::{
-    allowance::grant_size,
-    book::{Book, CampaignState, RestoreError},
-    limits::OPEN_ALLOWANCES_MAX,
-    proto::{Allowance, Campaign, Holder, ShardMeta, State},
-};
-use andante_cluster::Record;
+use andante_machine::{Record, mutant};
 use prost::Message;
-use serde::Serialize;
 
-/// Kinds of the book's records that change here: the first byte of their keys, which never changes.
-const META: u8 = 1;
-const LEDGER: u8 = 3;
-const ALLOWANCE: u8 = 5;
+use super::{
+    super::{
+        allowance::grant_size,
+        limits::OPEN_ALLOWANCES_MAX,
+        proto::{Allowance, Campaign, Holder, ShardMeta, State},
+    },
+    Book, CampaignState, RestoreError,
+    records::{ALLOWANCE, LEDGER, META, allowance_record_key},
+};
 
-/// Numbers of allowances and incarnations that are skipped. A campaign gets some ten allowances a minute at most.
+/// How many allowance numbers and incarnations are skipped. A campaign gets at most about ten allowances a minute.
 const SKIPPED: u32 = 1 << 20;
-/// So many open allowances of a campaign stay open, the newest ones; the rest of the possible ones are for new grants.
-/// The money of older ones is held back, too, but their tokens bill nothing any more.
+/// How many of a campaign's newest open allowances stay open, which leaves room for new grants. Older ones are closed.
+/// Their money is still held back, but their tokens no longer bill.
 const KEPT_MAX: usize = OPEN_ALLOWANCES_MAX / 2;
 
-/// What the lost replicas may have granted after the last command that arrived here.
+/// What is known about the log entries that a surviving replica may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unseen {
-    /// One allowance per campaign that gets some, of the size of its largest one: the replica here followed until the
-    /// others were lost.
-    OneAllowance,
-    /// All that was free.
-    Everything,
+pub struct Loss {
+    /// Whether every acknowledged entry had to be accepted by one of the surviving replicas.
+    pub is_complete: bool,
+    /// Whether the cluster kept serving after the replica's last entry. The surviving data may then be an old copy that
+    /// has lost entries which it once accepted, so `is_complete` proves nothing.
+    pub served_longer: bool,
+    /// A replica that followed the log to the end has closed all allowances that were due before this time.
+    pub overdue_before_ms: u64,
 }
 
-/// Money that a campaign can't spend for now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+/// The result of [`Book::hold_back`].
+#[derive(Debug)]
+pub struct RecoveredBook {
+    /// The book with which the shard continues.
+    pub book: Book,
+    /// Whether the replica was so far behind that all free money is held back.
+    pub was_behind: bool,
+    /// The campaigns from which money is held back, in the order of their names.
+    pub held_back: Vec<HeldBack>,
+}
+
+/// Money that a campaign cannot spend after a recovery.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldBack {
-    /// Name of the campaign.
+    /// The name of the campaign.
     pub campaign: String,
-    /// All that is set aside.
+    /// All money that is reserved.
     pub micros: u64,
-    /// When what was not billed by then is free again, UTC milliseconds.
+    /// When the money that has not been billed becomes free, in UTC milliseconds.
     pub until_ms: u64,
 }
 
-/// The book to go on with, and what its campaigns can't spend for now.
-///
-/// # Errors
-/// The book breaks an invariant.
-pub(super) fn hold_back(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), RestoreError> {
+/// How much the lost replicas may have granted after the last entry of the surviving one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Unseen {
+    /// The replica followed the log until the others were lost. Each campaign that has allowances may have got one
+    /// more, as large as its largest one.
+    OneAllowance,
+    /// The replica was behind, so all free money may have been granted.
+    Everything,
+}
+
+impl Book {
+    /// Prepares the book of a surviving replica for a recovery. The book is unchanged if no entry can be missing.
+    ///
+    /// # Errors
+    /// The resulting book would break an invariant.
+    pub fn hold_back(self, loss: Loss) -> Result<RecoveredBook, RestoreError> {
+        let is_overdue = self.next_close_due_ms(0).is_some_and(|due_ms| due_ms < loss.overdue_before_ms);
+        let unseen = unseen(loss.is_complete, loss.served_longer, is_overdue).filter(|_| !mutant!(NothingHeldBack));
+        let (book, held_back) = match unseen {
+            None => (self, Vec::new()),
+            Some(unseen) => reserve_unseen(&self, unseen)?,
+        };
+        Ok(RecoveredBook { book, was_behind: unseen == Some(Unseen::Everything), held_back })
+    }
+}
+
+/// Returns `None` if the surviving replica has every acknowledged entry.
+fn unseen(is_complete: bool, served_longer: bool, is_overdue: bool) -> Option<Unseen> {
+    match (is_complete, served_longer, is_overdue) {
+        (_, true, _) | (false, _, true) => Some(Unseen::Everything),
+        (false, false, false) => Some(Unseen::OneAllowance),
+        (true, false, _) => None,
+    }
+}
+
+/// Rewrites the book's records by the rules above. Restoring a book from them checks all invariants again.
+fn reserve_unseen(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), RestoreError> {
     let now_ms = book.shard_time_ms();
-    let going_on = |key: u64| book.campaign(key).filter(|state| goes_on(state));
+    let delivering = |key: u64| book.campaign(key).filter(|state| can_deliver(state));
     let (mut records, mut reserves) = (Vec::new(), Vec::new());
     for Record { key, value } in book.snapshot() {
         let value = match key[0] {
@@ -69,7 +114,7 @@ pub(super) fn hold_back(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBa
             }
             LEDGER => {
                 let ledger: Campaign = decode(&value);
-                match going_on(ledger.key) {
+                match delivering(ledger.key) {
                     Some(state) => {
                         let (ledger, reserve) = with_reserve(ledger, state, unseen_micros(state, unseen, now_ms));
                         reserves.extend(reserve);
@@ -80,8 +125,8 @@ pub(super) fn hold_back(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBa
             }
             ALLOWANCE => {
                 let allowance: Allowance = decode(&value);
-                match going_on(allowance.campaign).filter(|_| allowance.closed_ms == 0) {
-                    Some(state) => kept(allowance, state, now_ms).encode_to_vec(),
+                match delivering(allowance.campaign).filter(|_| allowance.closed_ms == 0) {
+                    Some(state) => extend_or_close(allowance, state, now_ms).encode_to_vec(),
                     None => value,
                 }
             }
@@ -90,7 +135,7 @@ pub(super) fn hold_back(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBa
         records.push(Record { key, value });
     }
     let book = Book::restore(records.into_iter().chain(reserves))?;
-    let held_back = book.campaigns().filter(|state| goes_on(state)).filter_map(|state| {
+    let held_back = book.campaigns().filter(|state| can_deliver(state)).filter_map(|state| {
         let until_ms = state.open.values().map(|allowance| allowance.promised_until_ms()).max()?;
         Some(HeldBack { campaign: state.spec.name.clone(), micros: state.ledger.open_micros(), until_ms })
     });
@@ -98,12 +143,12 @@ pub(super) fn hold_back(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBa
     Ok((book, held_back))
 }
 
-/// Whether a campaign may get allowances, now or when it is resumed.
-fn goes_on(state: &CampaignState) -> bool {
+/// Returns whether a campaign may get allowances, now or after it is resumed.
+fn can_deliver(state: &CampaignState) -> bool {
     matches!(state.state, State::Active | State::Paused)
 }
 
-/// Money that may have been set aside since.
+/// Returns the money that the lost replicas may have reserved for a campaign.
 fn unseen_micros(state: &CampaignState, unseen: Unseen, now_ms: u64) -> u64 {
     let (free_micros, price_micros) = (state.ledger.free_micros(), state.spec.price_micros);
     match unseen {
@@ -122,15 +167,15 @@ fn oldest_kept(state: &CampaignState) -> u32 {
     state.open.keys().rev().take(KEPT_MAX).next_back().copied().unwrap_or(0)
 }
 
-/// The ledger with numbers skipped, and an allowance whose token nobody has: for the money of allowances that don't
-/// stay open, and for what may have been set aside since.
+/// Returns the ledger with its allowance numbers skipped, and the record of an extra allowance. That allowance has one
+/// token, which is never issued. Its price is `unseen_micros` plus the money of the allowances that are closed early.
 fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> (Campaign, Option<Record>) {
-    let given_up = || state.open.range(..oldest_kept(state)).map(|(_, allowance)| allowance);
-    let price_micros = unseen_micros + given_up().map(|allowance| allowance.outstanding_micros()).sum::<u64>();
+    let dropped = || state.open.range(..oldest_kept(state)).map(|(_, allowance)| allowance);
+    let price_micros = unseen_micros + dropped().map(|allowance| allowance.outstanding_micros()).sum::<u64>();
     // The last number is never used.
     let number = ledger.next_allowance.saturating_add(SKIPPED).min(u32::MAX - 1);
     let mut counters = ledger.counters.unwrap_or_default();
-    counters.expired += given_up().map(|allowance| u64::from(allowance.outstanding())).sum::<u64>();
+    counters.expired += dropped().map(|allowance| u64::from(allowance.outstanding())).sum::<u64>();
     let reserve = (price_micros > 0).then(|| {
         counters.granted += 1;
         let (campaign, incarnation) = (state.key, state.incarnation);
@@ -147,16 +192,15 @@ fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> 
             issue_until_ms,
             ..Allowance::default()
         };
-        let key =
-            [&[ALLOWANCE], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &number.to_be_bytes()].concat();
+        let key = allowance_record_key(ALLOWANCE, (campaign, incarnation), number);
         Record { key, value: allowance.encode_to_vec() }
     });
     let open_micros = ledger.open_micros + unseen_micros;
     (Campaign { next_allowance: number + 1, counters: Some(counters), open_micros, ..ledger }, reserve)
 }
 
-/// An open allowance as it goes on: until the flight's end, or closed if there are too many.
-fn kept(allowance: Allowance, state: &CampaignState, now_ms: u64) -> Allowance {
+/// Extends an open allowance to the end of the flight, or closes it if it is not among the newest [`KEPT_MAX`].
+fn extend_or_close(allowance: Allowance, state: &CampaignState, now_ms: u64) -> Allowance {
     if allowance.number < oldest_kept(state) {
         // 0 means "open".
         return Allowance { closed_ms: now_ms.max(1), ..allowance };
@@ -165,7 +209,7 @@ fn kept(allowance: Allowance, state: &CampaignState, now_ms: u64) -> Allowance {
     Allowance { issue_until_ms, ..allowance }
 }
 
-/// With this end an allowance closes when the flight is over.
+/// Returns the end of issuing with which an allowance closes when the flight is over.
 fn issue_until_ms(state: &CampaignState, hold_ms: u64) -> u64 {
     state.spec.end_ms.saturating_sub(hold_ms)
 }
@@ -176,7 +220,7 @@ fn decode<M: Message + Default>(value: &[u8]) -> M {
 
 #[cfg(test)]
 mod tests {
-    use andante_campaign::{
+    use crate::{
         proto::{
             CloseExpired, Command, Create, Grant, GrantStatus, Kind, Outcome, OutcomeStatus, Reply, SetState, Settle,
             Spec, Tick, command,
@@ -257,12 +301,12 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_billed_is_spent_by_nobody_else() {
+    fn money_that_may_have_been_billed_is_not_spent_again() {
         let mut book = created();
         assert_eq!(grant(&mut book, 20, 1_000), 20);
         (0..3).for_each(|sequence| assert_eq!(report(&mut book, 1, sequence), OutcomeStatus::Billed));
         // Of 800 micros that were free, another allowance of 20 tokens may be gone.
-        let (mut book, held_back) = hold_back(&book, Unseen::OneAllowance).expect("holds");
+        let (mut book, held_back) = reserve_unseen(&book, Unseen::OneAllowance).expect("holds");
         assert_eq!(held_back, [HeldBack { campaign: NAME.into(), micros: 170 + 200, until_ms: END_MS }]);
 
         assert_eq!(close(&mut book, 1_000_000), 0, "the allowance was due long ago");
@@ -278,7 +322,7 @@ mod tests {
     fn a_replica_that_was_behind_leaves_nothing_free() {
         let mut book = created();
         grant(&mut book, 20, 1_000);
-        let (book, held_back) = hold_back(&book, Unseen::Everything).expect("holds");
+        let (book, held_back) = reserve_unseen(&book, Unseen::Everything).expect("holds");
         assert_eq!((held_back[0].micros, state(&book).ledger.free_micros()), (BUDGET, 0));
     }
 
@@ -286,7 +330,7 @@ mod tests {
     fn with_many_open_allowances_there_is_room_for_new_ones() {
         let mut book = created();
         (0..40).for_each(|_| assert_eq!(grant(&mut book, 1, 1_000), 1));
-        let (mut book, held_back) = hold_back(&book, Unseen::OneAllowance).expect("holds");
+        let (mut book, held_back) = reserve_unseen(&book, Unseen::OneAllowance).expect("holds");
         assert_eq!((held_back[0].micros, state(&book).open.len()), (400 + 10, KEPT_MAX + 1));
         assert_eq!(report(&mut book, 1, 0), OutcomeStatus::RefusedClosed);
         assert_eq!(report(&mut book, 40, 0), OutcomeStatus::Billed);
@@ -299,8 +343,31 @@ mod tests {
         grant(&mut book, 20, 1_000);
         let end = SetState { name: NAME.into(), state: State::Ended.into(), now_ms: 1_000, ..SetState::default() };
         assert_eq!(apply(&mut book, command::Kind::SetState(end)).detail, "");
-        let (mut book, held_back) = hold_back(&book, Unseen::Everything).expect("holds");
+        let (mut book, held_back) = reserve_unseen(&book, Unseen::Everything).expect("holds");
         assert_eq!(held_back, []);
         assert_eq!(close(&mut book, 1_000_000), 1);
+    }
+
+    #[test]
+    fn the_money_held_back_depends_on_what_the_replica_may_have_missed() {
+        // The allowance reserves 200 micros, and is due to close at this time.
+        let due_ms = 6_000 + HOLD_MS;
+        for (is_complete, served_longer, overdue_before_ms, reserved_micros) in [
+            (true, false, due_ms, 200),
+            (true, false, due_ms + 1, 200),
+            (true, true, due_ms, BUDGET),
+            (false, false, due_ms, 400),
+            (false, false, due_ms + 1, BUDGET),
+            (false, true, due_ms, BUDGET),
+        ] {
+            let mut book = created();
+            grant(&mut book, 20, 1_000);
+            let (digest, loss) = (book.digest(), Loss { is_complete, served_longer, overdue_before_ms });
+            let RecoveredBook { book, was_behind, held_back } = book.hold_back(loss).expect("holds");
+            assert_eq!(state(&book).ledger.open_micros(), reserved_micros, "{loss:?}");
+            assert_eq!(was_behind, reserved_micros == BUDGET, "{loss:?}");
+            let is_unchanged = reserved_micros == 200;
+            assert_eq!((book.digest() == digest, held_back.is_empty()), (is_unchanged, is_unchanged), "{loss:?}");
+        }
     }
 }

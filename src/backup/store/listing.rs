@@ -1,54 +1,54 @@
-//! The backups in a target: their names, and which of them can go.
+//! Names the backups in a target, and decides which of them can be removed.
 
 use std::collections::BTreeMap;
 
 use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use serde::Serialize;
 
-use super::Manifest;
+use crate::Manifest;
 
-/// How the time is written in a backup's name: names sort by time.
+/// The format of the time in a backup's name. With it, names sort by time.
 const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
-/// Digits of the cluster's id in a name.
+/// How many digits of the cluster's id a name contains.
 const CLUSTER_DIGITS: usize = 8;
 
 /// A backup in a target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Kept {
-    /// Its folder.
+pub struct StoredBackup {
+    /// The name of its folder.
     pub name: String,
-    /// When it was begun by the cluster's clock, in UTC milliseconds.
+    /// When the backup started according to the cluster's clock, in UTC milliseconds.
     pub begun_ms: u64,
-    /// The first digits of its cluster's id.
+    /// The first digits of the cluster's id.
     pub cluster: String,
-    /// `false`: its transfer or its removal was interrupted.
+    /// Whether it has a manifest. It has none if its upload or its removal was interrupted.
     pub complete: bool,
 }
 
-impl Kept {
-    /// The place of a backup.
-    pub(super) fn of(manifest: &Manifest) -> Self {
-        let cluster = digits(&manifest.cluster_id).to_owned();
+impl StoredBackup {
+    /// Returns the entry under which the backup with this manifest is stored.
+    pub(crate) fn of(manifest: &Manifest) -> Self {
+        let cluster = id_prefix(&manifest.cluster_id).to_owned();
         let name = name(manifest.begun_ms, &cluster);
         Self { name, begun_ms: manifest.begun_ms, cluster, complete: true }
     }
 
-    /// `None`: the folder is none that a schedule made.
+    /// Parses the name of a folder. Returns `None` if a scheduler would not have chosen this name.
     fn read(folder: &str, complete: bool) -> Option<Self> {
         let (time, cluster) = folder.split_once('-')?;
         let begun = DateTime::strptime(TIME, time).and_then(|time| Offset::UTC.to_timestamp(time)).ok()?;
         let begun_ms = u64::try_from(begun.as_millisecond()).ok()?;
-        let is_ours = name(begun_ms, digits(cluster)) == folder;
+        let is_ours = name(begun_ms, id_prefix(cluster)) == folder;
         is_ours.then(|| Self { name: folder.to_owned(), begun_ms, cluster: cluster.to_owned(), complete })
     }
 
     /// Whether it is a backup of the cluster with this id.
     pub fn is_of(&self, cluster_id: &str) -> bool {
-        self.cluster == digits(cluster_id)
+        self.cluster == id_prefix(cluster_id)
     }
 }
 
-fn digits(cluster_id: &str) -> &str {
+fn id_prefix(cluster_id: &str) -> &str {
     cluster_id.get(..CLUSTER_DIGITS).unwrap_or(cluster_id)
 }
 
@@ -58,13 +58,15 @@ fn name(begun_ms: u64, cluster: &str) -> String {
 }
 
 /// The newest complete backup of a cluster.
-pub(super) fn newest<'a>(kept: &'a [Kept], cluster_id: &str) -> Option<&'a Kept> {
+pub(crate) fn newest<'a>(kept: &'a [StoredBackup], cluster_id: &str) -> Option<&'a StoredBackup> {
     kept.iter().filter(|backup| backup.complete && backup.is_of(cluster_id)).max_by_key(|backup| backup.begun_ms)
 }
 
-/// The backups of a cluster that are not needed if `keep` are enough. Nothing goes that is newer than the newest
-/// complete one, and nothing of another cluster: this one may have been restored from it.
-pub(super) fn superfluous(mut kept: Vec<Kept>, cluster_id: &str, keep: usize) -> Vec<Kept> {
+/// Returns the backups of a cluster that can be removed if the newest `keep` complete ones stay.
+///
+/// An incomplete backup is removed only if a newer complete one exists. Backups of other clusters are never removed,
+/// because this cluster may have been restored from one of them.
+pub(crate) fn obsolete(mut kept: Vec<StoredBackup>, cluster_id: &str, keep: usize) -> Vec<StoredBackup> {
     kept.retain(|backup| backup.is_of(cluster_id));
     kept.sort_by_key(|backup| std::cmp::Reverse(backup.begun_ms));
     let mut complete = 0;
@@ -76,8 +78,12 @@ pub(super) fn superfluous(mut kept: Vec<Kept>, cluster_id: &str, keep: usize) ->
     kept
 }
 
-/// The complete backup of this name, or the newest one if there are only those of one cluster.
-pub(super) fn choose<'a>(kept: &'a [Kept], name: Option<&str>) -> Result<Option<&'a Kept>, &'static str> {
+/// Returns the complete backup with this name. Without a name it returns the newest one, provided that all complete
+/// backups belong to the same cluster.
+pub(crate) fn choose<'a>(
+    kept: &'a [StoredBackup],
+    name: Option<&str>,
+) -> Result<Option<&'a StoredBackup>, &'static str> {
     let mut complete = kept.iter().filter(|backup| backup.complete);
     if let Some(name) = name {
         return Ok(complete.find(|backup| backup.name == name));
@@ -85,15 +91,15 @@ pub(super) fn choose<'a>(kept: &'a [Kept], name: Option<&str>) -> Result<Option<
     let newest = complete.max_by_key(|backup| backup.begun_ms);
     match newest {
         Some(newest) if kept.iter().any(|backup| backup.complete && backup.cluster != newest.cluster) => {
-            Err("has backups of several clusters: say which one with --name; `andante backup list` shows them")
+            Err("contains backups of several clusters. Run `andante backup list` and choose one with --name")
         }
         newest => Ok(newest),
     }
 }
 
-/// Backups by their folders' names, with whether each has a manifest.
-pub(super) fn backups(folders: BTreeMap<String, bool>) -> Vec<Kept> {
-    folders.iter().filter_map(|(folder, complete)| Kept::read(folder, *complete)).collect()
+/// Lists the backups among some folders. The map says for each folder whether it has a manifest.
+pub(crate) fn backups(folders: BTreeMap<String, bool>) -> Vec<StoredBackup> {
+    folders.iter().filter_map(|(folder, complete)| StoredBackup::read(folder, *complete)).collect()
 }
 
 #[cfg(test)]
@@ -103,30 +109,30 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
     const CLUSTER: &str = "5f3a90c1d2e3f4a5b6c7d8e9f0a1b2c3";
 
-    fn kept(hour: u64, cluster_id: &str, complete: bool) -> Kept {
-        Kept::read(&name(hour * HOUR_MS, digits(cluster_id)), complete).expect("is a backup's name")
+    fn kept(hour: u64, cluster_id: &str, complete: bool) -> StoredBackup {
+        StoredBackup::read(&name(hour * HOUR_MS, id_prefix(cluster_id)), complete).expect("is a backup's name")
     }
 
     #[test]
-    fn names_tell_time_and_cluster_and_sort_by_time() {
-        let of = |ms| name(ms, digits(CLUSTER));
+    fn names_contain_time_and_cluster_and_sort_by_time() {
+        let of = |ms| name(ms, id_prefix(CLUSTER));
         assert_eq!(of(1_800_000_000_123), "20270115T080000.123Z-5f3a90c1");
         for ms in [0, 1, 999, 1_800_000_000_000, 1_800_000_000_120, 4_102_444_800_000] {
-            let read = Kept::read(&of(ms), true).expect("is a backup's name");
+            let read = StoredBackup::read(&of(ms), true).expect("is a backup's name");
             assert_eq!((read.begun_ms, read.is_of(CLUSTER)), (ms, true));
             assert!(ms == 0 || of(ms - 1) < of(ms));
         }
         let [no_cluster, no_millis] = ["20270115T080000.123Z", "20270115T080000Z-5f3a90c1"];
         for folder in ["", "making", no_cluster, no_millis, "20270115T080000.123Z-5f3a90c1d2"] {
-            assert_eq!(Kept::read(folder, true), None, "{folder}");
+            assert_eq!(StoredBackup::read(folder, true), None, "{folder}");
         }
     }
 
-    /// Hours of complete and of incomplete backups, how many are kept, and what goes.
+    /// The hours of the complete and of the incomplete backups, the number to keep, and the hours of the removed ones.
     type Case<'a> = (&'a [u64], &'a [u64], usize, &'a [u64]);
 
     #[test]
-    fn only_what_has_a_newer_complete_backup_of_its_cluster_can_go() {
+    fn a_backup_is_removed_only_if_its_cluster_has_a_newer_complete_one() {
         let other = "00000000d2e3f4a5b6c7d8e9f0a1b2c3";
         let table: [Case<'_>; 7] = [
             (&[], &[], 1, &[]),
@@ -140,17 +146,17 @@ mod tests {
         for (complete, incomplete, keep, expected) in table {
             let ours = complete.iter().map(|hour| kept(*hour, CLUSTER, true));
             let ours = ours.chain(incomplete.iter().map(|hour| kept(*hour, CLUSTER, false)));
-            let all: Vec<Kept> = ours.chain([kept(0, other, true), kept(9, other, true)]).collect();
+            let all: Vec<StoredBackup> = ours.chain([kept(0, other, true), kept(9, other, true)]).collect();
             assert_eq!(newest(&all, CLUSTER).map(|backup| backup.begun_ms / HOUR_MS), complete.iter().max().copied());
             let mut gone: Vec<u64> =
-                superfluous(all, CLUSTER, keep).iter().map(|backup| backup.begun_ms / HOUR_MS).collect();
+                obsolete(all, CLUSTER, keep).iter().map(|backup| backup.begun_ms / HOUR_MS).collect();
             gone.sort();
             assert_eq!(gone, expected, "{complete:?} {incomplete:?} {keep}");
         }
     }
 
     #[test]
-    fn the_newest_backup_is_meant_unless_it_may_be_that_of_another_cluster() {
+    fn the_newest_backup_is_the_default_unless_the_target_has_several_clusters() {
         let ours = [kept(1, CLUSTER, true), kept(2, CLUSTER, true), kept(3, CLUSTER, false)];
         assert_eq!(choose(&ours, None), Ok(Some(&ours[1])));
         assert_eq!(choose(&ours, Some(&ours[0].name)), Ok(Some(&ours[0])));

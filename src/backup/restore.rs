@@ -5,43 +5,45 @@ use std::path::{Path, PathBuf};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::{sync::mpsc, task::spawn_blocking};
 
-use super::{BackupError, Manifest, files::ShardReader, verify};
+use crate::{BackupError, Manifest, files::ShardReader, verify};
 use andante_api::v1::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreCampaignsRequest};
 use andante_campaign::backup::LedgersDigest;
 use andante_client::Client;
 
-/// Bytes of campaigns per batch; only a batch with a single campaign may be larger.
+/// The maximum size of a batch. Only a batch with a single campaign may be larger.
 const BATCH_BYTES: usize = 1 << 20;
-/// Concurrent batches. They share the syncs of the logs.
+/// The number of batches in flight. Concurrent batches share the disk syncs of the Raft logs.
 const CONCURRENT_BATCHES: usize = 4;
 
 /// The result of a restore or its dry run.
 #[derive(Debug, Clone)]
 pub struct Restored {
-    /// The backup.
+    /// The manifest of the restored backup.
     pub manifest: Manifest,
     /// The cluster's new incarnation.
     pub incarnation: u64,
-    /// Its number of shards.
+    /// The number of shards in the new cluster.
     pub shards: u32,
-    /// The cluster already had this backup, and nothing was changed.
+    /// Whether this backup had already been restored, so that nothing was changed.
     pub repeated: bool,
 }
 
-/// Restores a backup into a cluster without campaigns; with `dry_run` only checks whether that is possible. The number of
-/// nodes and shards may differ. The campaigns deliver after the cluster has compared all of them with the backup. An
-/// interrupted restore can be repeated. Calls `seen` with the number of campaigns checked, then of those restored, per batch.
+/// Restores a backup into a cluster that has no campaigns. With `dry_run`, it only checks that a restore is possible.
+///
+/// The cluster may have any number of nodes and shards. The campaigns start to deliver after the cluster has compared
+/// all of them with the backup. An interrupted restore can be repeated. `progress` is called with numbers of campaigns,
+/// first while they are verified and then while they are restored.
 ///
 /// # Errors
-/// See [`BackupError`]. Until a restore succeeds no restored campaign delivers.
+/// See [`BackupError`]. No restored campaign delivers until a restore has succeeded.
 pub async fn restore(
     client: &Client,
     dir: &Path,
     dry_run: bool,
-    seen: impl Fn(u64) + Clone + Send + 'static,
+    progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Restored, BackupError> {
-    let (checked, checks) = (dir.to_owned(), seen.clone());
-    let manifest = spawn_blocking(move || verify(&checked, checks)).await.expect("the task does not panic")?;
+    let (source, verify_progress) = (dir.to_owned(), progress.clone());
+    let manifest = spawn_blocking(move || verify(&source, verify_progress)).await.expect("the task does not panic")?;
     let backup_id = manifest.id().to_vec();
     let begin = BeginRestoreRequest {
         backup_id: backup_id.clone(),
@@ -65,10 +67,10 @@ pub async fn restore(
     let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
     let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |campaigns: Vec<Vec<u8>>| {
         let (count, backup_id) = (campaigns.len() as u64, backup_id.clone());
-        let seen = &seen;
+        let progress = &progress;
         async move {
             client.restore_campaigns(&RestoreCampaignsRequest { backup_id, campaigns }).await?;
-            seen(count);
+            progress(count);
             Ok::<_, BackupError>(())
         }
     });
@@ -80,7 +82,7 @@ pub async fn restore(
     Ok(restored)
 }
 
-/// Reads a file in batches. Ends early if the receiver has gone: then the receiver has the error.
+/// Reads a file in batches. It stops early if the receiver is dropped, because the receiver then reports the error.
 fn read(file: &Path, batches: &mpsc::Sender<Vec<Vec<u8>>>) -> Result<(), BackupError> {
     let mut reader = ShardReader::open(file).map_err(BackupError::io(file))?;
     let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -95,7 +97,7 @@ fn read(file: &Path, batches: &mpsc::Sender<Vec<Vec<u8>>>) -> Result<(), BackupE
         batch.push(campaign);
     }
     if !batch.is_empty() {
-        // An error: the receiver has gone.
+        // Sending fails only if the receiver is dropped.
         let _gone = batches.blocking_send(batch);
     }
     Ok(())

@@ -1,7 +1,8 @@
 //! Makes a stopped node the only member of every group of its cluster.
 //!
-//! The new data is made beside the old: a snapshot, records and an empty log for each group. Then it takes the place of
-//! the old, which is kept. In between the node has no log and refuses to start; [`finish`] goes on from there.
+//! The new data is written next to the old data, with a snapshot, records and an empty log for each group. It then
+//! replaces the old data, which is moved to a folder of its own. During the replacement the node has no log and refuses
+//! to start. [`finish`] completes an interrupted replacement.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,34 +29,38 @@ use crate::{
     storage::{LogStore, SnapshotStore, StateStore},
 };
 
-/// Log indexes, and other numbers that grow, which the lost nodes may have given: they are skipped. More than a cluster
-/// gives in the time in which a node can fall behind without being replaced. Starts are among them: the node's data may
-/// be an old copy, and what a later start held must not be taken for its own.
+/// How far log indexes and other counters jump ahead, so that no value that the lost nodes may have used is reused. It
+/// is more than a cluster uses while a node can lag behind without being replaced.
+///
+/// The boot id jumps too. The node's data may be an old copy, and the node must not mistake the allowances of a later
+/// boot for its own.
 pub(super) const SKIPPED: u64 = 1 << 20;
 
-/// The new data, until it is in its place.
+/// The folder in which the new data is written.
 const NEW: &str = "recovering";
-/// In it: the name of the folder for the old data. There once the new data is complete.
+/// A file in that folder, written once the new data is complete. It contains the name of the folder for the old data.
 const COMPLETE: &str = "complete";
-/// Beginning of that name; the time follows.
-const FORMER: &str = "before-recovery-";
-/// What the layer above has to say about it.
+/// The prefix of the folder for the old data. The time of the recovery follows it.
+const PREVIOUS: &str = "before-recovery-";
+/// The file for the caller's report.
 const REPORT: &str = "recovered.json";
 
 impl Survivors {
-    /// Makes the first node the only member of every group, with the given `records` of each shard, in key order. When
-    /// it starts, it is a cluster of one node that others can join; lost nodes that come back are told that they were
-    /// removed. `report` is kept as `recovered.json` in its data directory. Returns the folder with the former data.
+    /// Makes the first node the only member of every group. `records` returns the records of each shard in key order.
+    /// `report` is saved as `recovered.json` in the node's data directory. Returns the folder with the previous data.
+    ///
+    /// The node then starts as a single-node cluster that other nodes can join. Lost nodes that come back are told that
+    /// they were removed.
     ///
     /// # Errors
     /// See [`OfflineError`].
-    pub fn go_on(
+    pub fn force_single_node(
         &self,
         mut records: impl FnMut(ShardId) -> Vec<Record>,
         report: &[u8],
     ) -> Result<PathBuf, OfflineError> {
         let (node, dir) = (self.node_id(), self.nodes[0].dir());
-        let member = self.directory.nodes.get(&node).ok_or(OfflineError::TakenOut(node))?;
+        let member = self.directory.nodes.get(&node).ok_or(OfflineError::Removed(node))?;
         let member = Member { address: member.address.clone() };
         let failed = || OfflineError::at(dir);
         let new = dir.join(NEW);
@@ -63,33 +68,34 @@ impl Survivors {
             fs::remove_dir_all(&new).map_err(failed())?;
         }
         let first = |group| self.first_entry(group).map_err(failed());
-        let mut formed: BTreeMap<ShardId, LogId> = BTreeMap::new();
+        let mut first_entries: BTreeMap<ShardId, LogId> = BTreeMap::new();
         for shard in self.shards() {
-            formed.insert(shard, first(shard.group())?);
+            first_entries.insert(shard, first(shard.group())?);
         }
-        let of_directory = directory::with_one_node(&self.directory_records, node, &formed).map_err(failed())?;
+        let directory_records =
+            directory::with_one_node(&self.directory_records, node, &first_entries).map_err(failed())?;
 
         let stores = NewStores::create(self, &new).map_err(failed())?;
-        stores.write(GroupId::DIRECTORY, first(GroupId::DIRECTORY)?, &member, of_directory).map_err(failed())?;
-        for (shard, id) in formed {
+        stores.write(GroupId::DIRECTORY, first(GroupId::DIRECTORY)?, &member, directory_records).map_err(failed())?;
+        for (shard, id) in first_entries {
             stores.write(shard.group(), id, &member, records(shard)).map_err(failed())?;
         }
         let identity = self.nodes[0].identity().clone();
         let identity = NodeIdentity { boot_id: identity.boot_id + SKIPPED, ..identity };
-        // Otherwise lost nodes that come back would take this one for an old copy, and not hear that they were removed.
+        // Without new marks, a returning lost node would take this node for an old copy and ignore its own removal.
         let marks = fence::record_anew(node, identity.boot_id);
         stores.log.save_vote(GroupId::MARKS, marks, Box::new(|_| ()));
         stores.close().map_err(failed())?;
         write_identity(&new, &identity).map_err(failed())?;
         write(&new.join(REPORT), report).map_err(failed())?;
-        give_to_owner(dir, &new).map_err(failed())?;
-        let former = format!("{FORMER}{}", self.env.clock.now_ms());
+        match_file_owner(dir, &new).map_err(failed())?;
+        let former = format!("{PREVIOUS}{}", self.env.clock.now_ms());
         write(&new.join(COMPLETE), former.as_bytes()).map_err(failed())?;
-        tracing::warn!(node, "this node goes on alone: what only lost nodes had is lost");
+        tracing::warn!(node, "this node is now a single-node cluster, without the writes that only lost nodes had");
         replace(dir, &former).map_err(failed())
     }
 
-    /// The entry with which a group goes on: later than any that the nodes left know of.
+    /// Returns the entry with which a group continues. It is later than any entry that the surviving nodes know.
     fn first_entry(&self, group: GroupId) -> io::Result<LogId> {
         let (mut term, mut index) = (0, 0);
         for node in &self.nodes {
@@ -118,8 +124,8 @@ impl NewStores {
         })
     }
 
-    /// Writes a group as if it had just installed a snapshot that ends with the entry `id`, which made the entry's
-    /// leader its only member.
+    /// Writes a group as if it had just installed a snapshot that ends with the entry `id`. The leader of that entry is
+    /// the group's only member.
     fn write(&self, group: GroupId, id: LogId, member: &Member, records: Vec<Record>) -> io::Result<()> {
         let node = id.leader_id.node_id;
         let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, member.clone())]));
@@ -129,7 +135,7 @@ impl NewStores {
         self.snapshots.publish(group, &marker, &mut records.iter().cloned())?;
         self.state.replace(group, &mut records.into_iter(), &marker)?;
         let vote = Vote { leader_id: id.leader_id, committed: true };
-        // Closing the log reports what fails.
+        // Errors of these two writes are reported when the log is closed.
         self.log.save_vote(group, codec::encode_vote(&vote), Box::new(|_| ()));
         self.log.purge(group, id.index, codec::encode_log_id(&id), Box::new(|_| ()));
         Ok(())
@@ -141,15 +147,16 @@ impl NewStores {
     }
 }
 
-/// Completes an interrupted replacement of a node's data. Returns the folder with the former data; `None`: there is
-/// nothing to complete, because the old data is all in its place.
+/// Completes an interrupted replacement of a node's data, and returns the folder with the previous data. Returns `None`
+/// if no replacement had begun, so that the old data is still in place.
 ///
 /// # Errors
 /// See [`OfflineError`].
 pub fn finish(data_dir: &Path) -> Result<Option<PathBuf>, OfflineError> {
-    let _held = copy::hold(data_dir)?;
+    let _lock = copy::lock(data_dir)?;
     match fs::read_to_string(data_dir.join(NEW).join(COMPLETE)) {
-        // Otherwise the node may have gone on with the old data since.
+        // If the old log has not been moved yet, the node may have run on the old data since. The new data is then
+        // stale.
         Ok(former) if data_dir.join(&former).join(LOG_DIR).exists() => {
             replace(data_dir, &former).map(Some).map_err(OfflineError::at(data_dir))
         }
@@ -158,25 +165,25 @@ pub fn finish(data_dir: &Path) -> Result<Option<PathBuf>, OfflineError> {
     }
 }
 
-/// Whether a replacement of a node's data was interrupted so that the node can't start: [`finish`] completes it.
+/// Returns whether an interrupted replacement of a node's data prevents it from starting. [`finish`] completes it.
 pub fn is_interrupted(data_dir: &Path) -> bool {
     let new = data_dir.join(NEW);
-    // The log comes last.
+    // The new log is moved into place last.
     new.join(LOG_DIR).exists()
         && fs::read_to_string(new.join(COMPLETE)).is_ok_and(|former| data_dir.join(former).join(LOG_DIR).exists())
 }
 
-/// Puts the new data in the place of the old. The log leaves first and comes last, so that the node can't start with a
-/// part of each. Every step may be repeated.
+/// Replaces the old data with the new data. The old log is moved out first and the new log is moved in last, so the
+/// node can never start with a mix of both. Every step can be repeated.
 fn replace(data_dir: &Path, former: &str) -> io::Result<PathBuf> {
     let (new, former) = (data_dir.join(NEW), data_dir.join(former));
     fs::create_dir_all(&former)?;
-    give_to_owner(data_dir, &former)?;
+    match_file_owner(data_dir, &former)?;
     let parts = [LOG_DIR, STATE_DIR, SNAPSHOT_DIR, REPORT];
     for part in parts.iter().filter(|part| new.join(part).exists()) {
         let (old, kept) = (data_dir.join(part), former.join(part));
         if old.exists() && kept.exists() {
-            // The node was started in between, and has made an empty one.
+            // The node was started during the replacement and created an empty folder.
             fs::remove_dir_all(&old)?;
         } else if old.exists() {
             fs::rename(&old, &kept)?;
@@ -184,7 +191,7 @@ fn replace(data_dir: &Path, former: &str) -> io::Result<PathBuf> {
         }
     }
     sync(&former)?;
-    // Renamed over the old one: the folder has one at every moment.
+    // The new identity file is renamed over the old one, so that the directory always has one.
     if new.join(copy::IDENTITY_FILE).exists() {
         fs::rename(new.join(copy::IDENTITY_FILE), data_dir.join(copy::IDENTITY_FILE))?;
         sync(data_dir)?;
@@ -198,8 +205,8 @@ fn replace(data_dir: &Path, former: &str) -> io::Result<PathBuf> {
     Ok(former)
 }
 
-/// An administrator may do all this for a node that runs as another user: what is new has to belong to that user.
-fn give_to_owner(data_dir: &Path, new: &Path) -> io::Result<()> {
+/// Gives new files to the user that owns the node's data. An administrator may run the recovery as a different user.
+fn match_file_owner(data_dir: &Path, new: &Path) -> io::Result<()> {
     let owner = fs::metadata(data_dir.join(copy::IDENTITY_FILE))?;
     let metadata = fs::metadata(new)?;
     if metadata.uid() != owner.uid() {
@@ -207,7 +214,7 @@ fn give_to_owner(data_dir: &Path, new: &Path) -> io::Result<()> {
     }
     if metadata.is_dir() {
         for entry in fs::read_dir(new)? {
-            give_to_owner(data_dir, &entry?.path())?;
+            match_file_owner(data_dir, &entry?.path())?;
         }
     }
     Ok(())
@@ -221,7 +228,7 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(content)?;
     file.sync_all()?;
-    sync(path.parent().expect("a file stands in a folder"))
+    sync(path.parent().expect("a file has a parent folder"))
 }
 
 #[cfg(test)]
@@ -239,9 +246,9 @@ mod tests {
         }
     }
 
-    /// Steps of a replacement that were done before the interruption, and what a start in between leaves.
+    /// Interrupts a replacement after each step, with and without an attempt to start the node in between.
     #[test]
-    fn an_interrupted_replacement_goes_on_from_every_step() {
+    fn an_interrupted_replacement_can_be_finished_after_every_step() {
         let (away, back) = (true, false);
         let moves = [(LOG_DIR, away), (STATE_DIR, away), (SNAPSHOT_DIR, away), (SNAPSHOT_DIR, back), (STATE_DIR, back)];
         for done in 0..=moves.len() {

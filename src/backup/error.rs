@@ -11,26 +11,26 @@ use andante_cluster::host::offline::OfflineError;
 /// Why a backup or a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The directory is in use, and nothing was changed. Choose another one.
+    /// The directory already contains files, and nothing was changed. Choose another directory.
     #[error("{} {why}", dir.display())]
     Occupied {
-        /// The directory.
+        /// The directory that the user named.
         dir: PathBuf,
-        /// Its content.
+        /// The rest of the message, which says what the directory contains.
         why: String,
     },
     /// The directory does not exist.
-    #[error("there is no directory {}", .0.display())]
+    #[error("the directory {} does not exist", .0.display())]
     Missing(PathBuf),
-    /// The backup is incomplete or damaged: all problems.
-    #[error("the backup can't be used{}", Lines(.0))]
+    /// The backup is incomplete or damaged. The list has one entry for each problem.
+    #[error("the backup is incomplete or damaged:{}", Lines(.0))]
     Damaged(Vec<String>),
     /// A file can't be read or written.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The error.
+        /// The error of the operating system.
         source: io::Error,
     },
     /// The data of a stopped node can't be read.
@@ -42,7 +42,7 @@ pub enum BackupError {
     /// A shard could not be read completely in any attempt.
     #[error("shard {shard} could not be read: {why}")]
     Broken {
-        /// The shard.
+        /// The number of the shard.
         shard: u32,
         /// The last attempt's error.
         why: String,
@@ -50,7 +50,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    pub(super) fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         |source| Self::Io { path, source }
     }

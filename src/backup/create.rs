@@ -13,7 +13,7 @@ use tokio::{
     time::{Duration, sleep},
 };
 
-use super::{
+use crate::{
     BackupError, MANIFEST, Manifest, ShardEntry,
     files::{self, ShardWriter},
     manifest::FORMAT,
@@ -22,27 +22,28 @@ use andante_api::v1;
 use andante_client::Client;
 use andante_cluster::host::offline::COPIES;
 
-/// Concurrent shards: one is written while another one arrives.
+/// The number of shards that are backed up at once, so that one is written while another one arrives.
 const CONCURRENT_SHARDS: usize = 2;
-/// Messages in the queue to the disk.
+/// The maximum number of messages that wait to be written to disk.
 const PENDING_PARTS: usize = 8;
-/// Attempts to read a shard whose stream breaks, and the pause between them.
+/// The maximum number of attempts to read a shard whose stream breaks.
 const ATTEMPTS: u32 = 5;
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Backs a cluster up to a directory, and creates the directory if necessary. Calls `seen` with the number of campaigns of
-/// each message; after a broken stream some campaigns are counted twice.
+/// Backs up a running cluster to a directory, which is created if necessary. Calls `progress` with the number of
+/// campaigns in each message. After a broken stream, some campaigns are counted twice.
 ///
 /// # Errors
-/// See [`BackupError`]. An interrupted backup leaves files without a manifest; the next backup replaces them.
+/// See [`BackupError`]. An interrupted backup leaves files without a manifest, and the next backup replaces them.
 #[boxed]
-pub async fn create(client: &Client, dir: &Path, seen: &(dyn Fn(u64) + Sync)) -> Result<Manifest, BackupError> {
+pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)) -> Result<Manifest, BackupError> {
     let prepared = dir.to_owned();
     blocking(move || prepare(&prepared)).await?;
     let begun = client.describe_cluster().await?;
-    let shards = stream::iter(0..begun.shards).map(|shard| back_up(client, dir, shard, seen));
+    let shards = stream::iter(0..begun.shards).map(|shard| back_up(client, dir, shard, progress));
     let shards: Vec<ShardEntry> = shards.buffered(CONCURRENT_SHARDS).try_collect().await?;
-    // After the campaigns, so that a cluster of this feature level supports all of them.
+    // The feature level is read after the campaigns, so that it is high enough for all of them.
     let v1::DescribeClusterResponse { cluster_id, incarnation, feature_level, settings, .. } =
         client.describe_cluster().await?;
     let manifest = Manifest {
@@ -67,23 +68,23 @@ async fn blocking<T: Send + 'static>(
     spawn_blocking(work).await.expect("the task does not panic")
 }
 
-/// Prepares an empty directory, or removes the files of an interrupted backup. Blocking.
-pub(super) fn prepare(dir: &Path) -> Result<(), BackupError> {
+/// Creates the directory, or removes the files of an interrupted backup from it. The call blocks.
+pub(crate) fn prepare(dir: &Path) -> Result<(), BackupError> {
     let io = || BackupError::io(dir);
     fs::create_dir_all(dir).map_err(io())?;
-    let mut left_over: Vec<PathBuf> = Vec::new();
+    let mut leftovers: Vec<PathBuf> = Vec::new();
     for entry in fs::read_dir(dir).map_err(io())? {
         let entry = entry.map_err(io())?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let occupied = |why: String| BackupError::Occupied { dir: dir.to_owned(), why };
         match name.as_str() {
-            MANIFEST => return Err(occupied("already has a backup".into())),
+            MANIFEST => return Err(occupied("already contains a backup. Choose another directory".into())),
             name if name.starts_with(COPIES) => fs::remove_dir_all(entry.path()).map_err(io())?,
-            name if files::is_left_over(name) => left_over.push(entry.path()),
-            name => return Err(occupied(format!("is not empty: it has {name}"))),
+            name if files::is_leftover(name) => leftovers.push(entry.path()),
+            name => return Err(occupied(format!("is not empty: it contains {name}. Choose another directory"))),
         }
     }
-    left_over.iter().try_for_each(|path| fs::remove_file(path).map_err(BackupError::io(path)))
+    leftovers.iter().try_for_each(|path| fs::remove_file(path).map_err(BackupError::io(path)))
 }
 
 /// Backs up one shard, with retries.
@@ -91,11 +92,11 @@ async fn back_up(
     client: &Client,
     dir: &Path,
     shard: u32,
-    seen: &(dyn Fn(u64) + Sync),
+    progress: &(dyn Fn(u64) + Sync),
 ) -> Result<ShardEntry, BackupError> {
     let mut attempts = 1;
     loop {
-        match try_back_up(client, dir, shard, seen).await {
+        match try_back_up(client, dir, shard, progress).await {
             Err(BackupError::Broken { .. }) if attempts < ATTEMPTS => {
                 attempts += 1;
                 sleep(PAUSE).await;
@@ -109,7 +110,7 @@ async fn try_back_up(
     client: &Client,
     dir: &Path,
     shard: u32,
-    seen: &(dyn Fn(u64) + Sync),
+    progress: &(dyn Fn(u64) + Sync),
 ) -> Result<ShardEntry, BackupError> {
     let broken = |why: String| BackupError::Broken { shard, why };
     let path = dir.join(files::shard_file(shard));
@@ -126,9 +127,9 @@ async fn try_back_up(
         if let Some(summary) = summary {
             break summary;
         }
-        seen(campaigns.len() as u64);
+        progress(campaigns.len() as u64);
         if to_disk.send(campaigns).await.is_err() {
-            // The disk failed; its error follows below.
+            // Writing failed. The error is returned below, when the writer is awaited.
             break v1::ShardSummary::default();
         }
     };
@@ -136,7 +137,7 @@ async fn try_back_up(
     let writer = writing.await.expect("the task does not panic")?;
     let content = writer.content();
     if content.campaigns != summary.campaigns || content.digest.to_bytes()[..] != summary.digest {
-        return Err(broken("its campaigns differ from the node's summary".into()));
+        return Err(broken("the campaigns that arrived do not match the node's summary".into()));
     }
     blocking(move || writer.publish().map_err(BackupError::io(&path))).await?;
     Ok(ShardEntry::new(shard, content, summary.applied_index, summary.next_incarnation))

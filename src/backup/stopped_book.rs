@@ -1,4 +1,4 @@
-//! The book of a shard of a stopped node, without actors and cells.
+//! Replays the log of a stopped node's shard into a book, without actors or cells.
 
 use andante_campaign::{
     book::Book,
@@ -8,28 +8,28 @@ use andante_cluster::{Machine, MachineError, Record, RecordChange};
 use bytes::Bytes;
 use prost::Message;
 
-/// A shard's machine that only keeps the book.
+/// A Raft state machine that holds only the book.
 #[derive(Debug, Default)]
 pub(crate) struct StoppedBook {
     /// The shard's campaigns.
     pub(crate) book: Book,
-    /// Time of the latest command with one.
-    commanded_ms: u64,
+    /// The latest time that an applied command carried.
+    latest_command_ms: u64,
 }
 
 impl StoppedBook {
-    /// The latest time at which the shard is known to have worked, by the clocks of its leaders.
+    /// Returns the latest time at which the shard is known to have been active, according to its leaders' clocks.
     pub(crate) fn latest_ms(&self) -> u64 {
         let granted = self.book.campaigns().flat_map(|campaign| campaign.open.values().map(|open| open.granted_ms));
-        granted.chain([self.commanded_ms, self.book.shard_time_ms()]).max().unwrap_or(0)
+        granted.chain([self.latest_command_ms, self.book.shard_time_ms()]).max().unwrap_or(0)
     }
 }
 
 impl Machine for StoppedBook {
     fn apply(&mut self, _index: u64, command: &Bytes) -> Bytes {
-        // What does not decode changes nothing on a node either.
+        // A running node also ignores a command that it cannot decode.
         if let Ok(command) = Command::decode(command.clone()) {
-            self.commanded_ms = self.commanded_ms.max(time_of(&command));
+            self.latest_command_ms = self.latest_command_ms.max(time_of(&command));
             self.book.apply(&command);
         }
         Bytes::new()
@@ -53,7 +53,7 @@ impl Machine for StoppedBook {
     }
 }
 
-/// When a command was proposed, if it is one of those that every working shard applies all the time.
+/// Returns the proposal time of the commands that an active shard applies regularly, and 0 for all others.
 fn time_of(command: &Command) -> u64 {
     match &command.kind {
         Some(Kind::Tick(tick)) => tick.now_ms,

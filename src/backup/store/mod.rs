@@ -1,12 +1,15 @@
-//! Where the backups of a schedule are kept: a directory, or S3-compatible storage.
+//! Stores the backups of a schedule in a target, which is a directory or S3-compatible storage.
 //!
 //! ```text
 //! 20270115T080000.123Z-5f3a90c1/manifest.json
 //! 20270115T080000.123Z-5f3a90c1/shard-000.campaigns
 //! ```
 //!
-//! Each backup has a folder, named after its time and the first digits of its cluster's id. The manifest comes last and
-//! goes first, so that a backup with one is complete.
+//! Each backup has its own folder, named after its start time and the first digits of the cluster's id. The manifest is
+//! written last and removed first, so a folder with a manifest is always a complete backup.
+
+mod error;
+pub(crate) mod listing;
 
 use std::{
     collections::BTreeMap,
@@ -18,28 +21,29 @@ use andante_cluster::env::CallerEnv;
 use async_recursion::async_recursion as boxed;
 use tokio::{fs, task::spawn_blocking};
 
-use super::{
-    BackupError, MANIFEST, Manifest, TargetError,
+use self::listing::{backups, choose};
+pub use self::{error::TargetError, listing::StoredBackup};
+use crate::{
+    BackupError, MANIFEST, Manifest,
     s3::{S3, S3Options},
-    target_kept::{Kept, backups, choose},
     verify,
 };
 
 /// Verifies a backup on a thread that may block.
-pub(super) async fn checked(dir: &Path) -> Result<Manifest, BackupError> {
+pub(crate) async fn verify_async(dir: &Path) -> Result<Manifest, BackupError> {
     let dir = dir.to_owned();
     spawn_blocking(move || verify(&dir, |_| {})).await.expect("the task does not panic")
 }
 
 /// Where backups are kept.
 pub enum Target {
-    /// A directory; its path is absolute.
+    /// A directory, with an absolute path.
     Directory(PathBuf),
     /// S3-compatible storage.
     S3(Box<S3>),
 }
 
-/// For people; without secrets.
+/// Shows the target as a user would type it. The text contains no secrets.
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -49,17 +53,17 @@ impl fmt::Display for Target {
     }
 }
 
-/// The same path for a directory however it is typed: the cluster knows targets and keepers by their names.
-pub(super) fn one_name(dir: &Path) -> io::Result<PathBuf> {
-    // The components leave out a slash at the end.
+/// Returns an absolute path without a trailing slash. The cluster identifies targets and schedulers by their paths, so
+/// these must not depend on how the user typed them.
+pub(crate) fn normalize(dir: &Path) -> io::Result<PathBuf> {
     Ok(absolute(dir)?.components().collect())
 }
 
 impl Target {
-    /// Reads `s3://BUCKET/PREFIX`, or the path of a directory. Connects to nothing.
+    /// Parses `s3://BUCKET/PREFIX` or the path of a directory. It opens no connection.
     ///
     /// # Errors
-    /// It is neither.
+    /// The text is neither of these, or the S3 options are invalid.
     pub fn new(text: &str, options: S3Options) -> Result<Self, TargetError> {
         let invalid = |why: &str| TargetError::Invalid(format!("{text:?} {why}"));
         if let Some(place) = text.strip_prefix("s3://") {
@@ -67,17 +71,19 @@ impl Target {
             return Ok(Self::S3(Box::new(S3::new(bucket, prefix, options, CallerEnv::production())?)));
         }
         if text.is_empty() || text.contains("://") {
-            return Err(invalid("is no target: expected a directory, or s3://BUCKET/PREFIX"));
+            return Err(invalid("is not a valid target. Give a directory or s3://BUCKET/PREFIX"));
         }
-        one_name(Path::new(text)).map(Self::Directory).map_err(|error| invalid(&error.to_string()))
+        normalize(Path::new(text))
+            .map(Self::Directory)
+            .map_err(|error| invalid(&format!("is not a usable path: {error}")))
     }
 
-    /// All backups, the oldest first.
+    /// Lists all backups, oldest first.
     ///
     /// # Errors
     /// See [`TargetError`].
     #[boxed]
-    pub async fn list(&self) -> Result<Vec<Kept>, TargetError> {
+    pub async fn list(&self) -> Result<Vec<StoredBackup>, TargetError> {
         let root = match self {
             Self::Directory(root) => root,
             Self::S3(s3) => return s3.list().await,
@@ -93,65 +99,70 @@ impl Target {
         Ok(backups(folders))
     }
 
-    /// Copies a backup from the storage to a directory that is empty or does not exist, and verifies it there. Without
-    /// a name it is the newest one.
+    /// Downloads a backup from S3-compatible storage and verifies it. The directory `to` must be empty or must not
+    /// exist. Without a name, the newest backup is downloaded.
     ///
     /// # Errors
     /// See [`TargetError`].
     #[boxed]
     pub async fn fetch(&self, name: Option<&str>, to: &Path) -> Result<Manifest, TargetError> {
-        let kept = self.list().await?;
-        let chosen = choose(&kept, name).map_err(|why| TargetError::Invalid(format!("{self} {why}")))?;
-        let Kept { name, .. } = chosen.ok_or_else(|| TargetError::NoSuchBackup(self.to_string()))?;
+        let stored = self.list().await?;
+        let chosen = choose(&stored, name).map_err(|why| TargetError::Invalid(format!("{self} {why}")))?;
+        let StoredBackup { name, .. } = chosen.ok_or_else(|| TargetError::NoSuchBackup(self.to_string()))?;
         let s3 = match self {
             Self::S3(s3) => s3,
             Self::Directory(root) => {
                 let path = root.join(name);
-                let why = format!("{0} is there already: `andante backup restore {0}` reads it", path.display());
+                let why = format!(
+                    "{0} is a local directory and needs no download. Run `andante backup restore {0}`",
+                    path.display()
+                );
                 return Err(TargetError::Invalid(why));
             }
         };
         fs::create_dir_all(to).await.map_err(BackupError::io(to))?;
-        let mut there = fs::read_dir(to).await.map_err(BackupError::io(to))?;
-        if there.next_entry().await.map_err(BackupError::io(to))?.is_some() {
-            return Err(BackupError::Occupied { dir: to.to_owned(), why: "is not empty".to_owned() }.into());
+        let mut entries = fs::read_dir(to).await.map_err(BackupError::io(to))?;
+        if entries.next_entry().await.map_err(BackupError::io(to))?.is_some() {
+            let why = "is not empty. Choose another directory".to_owned();
+            return Err(BackupError::Occupied { dir: to.to_owned(), why }.into());
         }
         s3.fetch(name, to).await?;
-        Ok(checked(to).await?)
+        Ok(verify_async(to).await?)
     }
 
-    /// Puts a verified backup in its place, and removes it from where it was made: for a directory that is within it.
-    /// Calls `sent` with the bytes of each file. What an interrupted call has stored is not sent again.
-    pub(super) async fn put(
+    /// Moves a verified backup from the directory `made` into the target. For a directory target, `made` must be inside
+    /// that directory. For S3, `sent` is called with the size of each file, and files that an interrupted call has
+    /// already uploaded are skipped.
+    pub(crate) async fn put(
         &self,
         made: &Path,
         manifest: &Manifest,
         sent: &(dyn Fn(u64) + Sync),
-    ) -> Result<Kept, TargetError> {
-        let kept = Kept::of(manifest);
+    ) -> Result<StoredBackup, TargetError> {
+        let stored = StoredBackup::of(manifest);
         match self {
             Self::Directory(root) => {
-                fs::rename(made, root.join(&kept.name)).await.map_err(BackupError::io(made))?;
+                fs::rename(made, root.join(&stored.name)).await.map_err(BackupError::io(made))?;
                 // Syncing the directory makes the name durable.
                 let synced = async { fs::File::open(root).await?.sync_all().await };
                 synced.await.map_err(BackupError::io(root))?;
             }
             Self::S3(s3) => {
-                s3.store(made, &kept.name, manifest, sent).await?;
+                s3.store(made, &stored.name, manifest, sent).await?;
                 fs::remove_dir_all(made).await.map_err(BackupError::io(made))?;
             }
         }
-        Ok(kept)
+        Ok(stored)
     }
 
     /// Removes a backup.
-    pub(super) async fn remove(&self, name: &str) -> Result<(), TargetError> {
+    pub(crate) async fn remove(&self, name: &str) -> Result<(), TargetError> {
         let folder = match self {
             Self::Directory(root) => root.join(name),
             Self::S3(s3) => return s3.remove(name).await,
         };
         let manifest = folder.join(MANIFEST);
-        // An interrupted removal has left the rest.
+        // The manifest is already gone if an earlier removal was interrupted.
         if manifest.is_file() {
             fs::remove_file(&manifest).await.map_err(BackupError::io(&manifest))?;
         }
@@ -174,7 +185,7 @@ mod tests {
         assert_eq!(read("s3://music/andante/").as_deref(), Ok("s3://music/andante"));
         assert_eq!(read("s3://music").as_deref(), Ok("s3://music"));
         for wrong in ["", "gs://music/andante", "s3://", "s3:///andante"] {
-            let error = read(wrong).expect_err("is no target");
+            let error = read(wrong).expect_err("is not a valid target");
             assert!(error.contains("s3://BUCKET/PREFIX"), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! Credentials of S3-compatible storage: from a file, or from the environment. Never formatted.
+//! Reads the credentials for S3-compatible storage from a file or from the environment. They are never printed.
 
 use std::path::PathBuf;
 
@@ -6,31 +6,31 @@ use andante_files::text;
 use rusty_s3::Credentials;
 use tokio::fs;
 
-use super::{BackupError, TargetError};
+use crate::{BackupError, TargetError};
 
-/// The part of a file that counts, as other programs call their default.
+/// The only profile that is read from a credentials file.
 const PROFILE: &str = "default";
 
 /// Where the credentials are.
 pub(super) struct CredentialSource {
-    /// `None`: the variables that Amazon's tools read.
+    /// `None` means that the standard AWS environment variables are used.
     pub(super) file: Option<PathBuf>,
 }
 
 impl CredentialSource {
-    /// Reads them. Done for each request, so that short-lived ones can be renewed.
+    /// Reads the credentials. This happens for each request, so that short-lived credentials can be renewed.
     pub(super) async fn read(&self) -> Result<Credentials, TargetError> {
         let Some(file) = &self.file else {
-            let missing = "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write \
+            let missing = "no S3 credentials were found. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass \
                            --credentials FILE";
             return Credentials::from_env().ok_or_else(|| TargetError::Invalid(missing.to_owned()));
         };
         let bytes = fs::read(file).await.map_err(BackupError::io(file))?;
         let text = text::decode(&bytes).map_err(|why| TargetError::Invalid(format!("{}: {why}", file.display())))?;
         parse(&text).ok_or_else(|| {
-            let lacks = "lacks credentials: expected the lines `[default]`, `aws_access_key_id = ...` and \
-                         `aws_secret_access_key = ...`";
-            TargetError::Invalid(format!("{} {lacks}", file.display()))
+            let lacks = "contains no credentials. The file needs the lines `[default]`, `aws_access_key_id = ...` \
+                         and `aws_secret_access_key = ...`";
+            TargetError::Invalid(format!("--credentials {} {lacks}", file.display()))
         })
     }
 }
@@ -44,17 +44,17 @@ fn parse(text: &str) -> Option<Credentials> {
     })
 }
 
-/// A value of the profile. Lines before the first profile count, too.
+/// Returns a value of the default profile. Lines before the first profile header belong to it.
 fn value<'a>(text: &'a str, wanted: &str) -> Option<&'a str> {
-    let mut counts = true;
+    let mut in_profile = true;
     text.lines().map(str::trim).find_map(|line| {
         if let Some(profile) = line.strip_prefix('[') {
-            counts = profile.trim_end_matches(']').trim() == PROFILE;
+            in_profile = profile.trim_end_matches(']').trim() == PROFILE;
             return None;
         }
         let (name, value) = line.split_once('=')?;
         let value = value.trim();
-        (counts && name.trim() == wanted && !value.is_empty()).then_some(value)
+        (in_profile && name.trim() == wanted && !value.is_empty()).then_some(value)
     })
 }
 

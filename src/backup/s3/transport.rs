@@ -1,4 +1,4 @@
-//! HTTP requests over the environment's network, one connection each.
+//! Sends HTTP requests through the environment's network, with one connection for each request.
 
 use std::{io, sync::Arc};
 
@@ -23,29 +23,29 @@ use tokio_util::task::AbortOnDropHandle;
 /// Sends requests to one server.
 pub(super) struct Http {
     env: CallerEnv,
-    /// `None`: without TLS.
+    /// `None` means plain HTTP.
     tls: Option<TlsConnector>,
 }
 
-/// An answer whose body has not been read.
-pub(super) struct Answer {
+/// A response whose body has not been read yet.
+pub(super) struct Response {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     body: Incoming,
-    /// The connection lives as long as these.
+    /// Dropping these closes the connection.
     _connection: (SendRequest<Full<Bytes>>, AbortOnDropHandle<()>),
 }
 
 impl Http {
-    /// With TLS the authorities that this machine trusts count.
+    /// With TLS, the server must have a certificate from an authority that this machine trusts.
     pub(super) fn new(env: CallerEnv, with_tls: bool) -> Result<Self, String> {
-        let tls = if with_tls { Some(TlsConnector::from(Arc::new(trust()?))) } else { None };
+        let tls = if with_tls { Some(TlsConnector::from(Arc::new(tls_config()?))) } else { None };
         Ok(Self { env, tls })
     }
 
-    /// Sends a request to a URL of the server. Without a timeout. Errors never show the URL: it is signed.
+    /// Sends a request, without a timeout. Errors never contain the URL, because a signed URL is a credential.
     #[boxed]
-    pub(super) async fn send(&self, method: Method, url: &str, body: Bytes) -> io::Result<Answer> {
+    pub(super) async fn send(&self, method: Method, url: &str, body: Bytes) -> io::Result<Response> {
         let uri: Uri = url.parse().map_err(io::Error::other)?;
         let authority = uri.authority().ok_or_else(|| io::Error::other("the address has no host"))?;
         let port = authority.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
@@ -59,7 +59,7 @@ impl Http {
             }
         };
         let (mut sender, connection) = http1::handshake(TokioIo::new(io)).await.map_err(io::Error::other)?;
-        // Its errors reach the request, too.
+        // The result is ignored, because the request also receives the errors of the connection.
         let connection = AbortOnDropHandle::new(tokio::spawn(async move { drop(connection.await) }));
         let request = Request::builder()
             .method(method)
@@ -69,16 +69,16 @@ impl Http {
             .body(Full::new(body))
             .map_err(io::Error::other)?;
         let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-        Ok(Answer { status: head.status, headers: head.headers, body, _connection: (sender, connection) })
+        Ok(Response { status: head.status, headers: head.headers, body, _connection: (sender, connection) })
     }
 }
 
-fn trust() -> Result<ClientConfig, String> {
+fn tls_config() -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if roots.is_empty() {
-        let none = "this machine trusts no authority for TLS: install the package ca-certificates, or name a PEM file \
-                    in the variable SSL_CERT_FILE";
+        let none = "no trusted TLS certificates were found on this machine. Install the package ca-certificates, or \
+                    set SSL_CERT_FILE to a PEM file";
         return Err(none.to_owned());
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -87,8 +87,8 @@ fn trust() -> Result<ClientConfig, String> {
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
-impl Answer {
-    /// The next bytes of the body; `None` at its end.
+impl Response {
+    /// Returns the next bytes of the body, or `None` at its end.
     pub(super) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         while let Some(frame) = self.body.frame().await {
             if let Ok(bytes) = frame.map_err(io::Error::other)?.into_data() {
@@ -98,12 +98,12 @@ impl Answer {
         Ok(None)
     }
 
-    /// The whole body, at most so long.
+    /// Returns the whole body. It fails if the body is longer than `bytes_max`.
     pub(super) async fn bytes(&mut self, bytes_max: usize) -> io::Result<Vec<u8>> {
         let mut whole = Vec::new();
         while let Some(bytes) = self.next().await? {
             if whole.len() + bytes.len() > bytes_max {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the answer is too long"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "the response is too long"));
             }
             whole.extend_from_slice(&bytes);
         }

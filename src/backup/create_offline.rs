@@ -5,58 +5,63 @@ use std::{collections::BTreeSet, fs, path::Path};
 use prost::Message as _;
 use serde::Serialize;
 
-use super::{
+use crate::{
     BackupError, Manifest, ShardEntry, create,
     files::{self, ShardWriter},
-    manifest::FORMAT,
+    manifest::{FORMAT, cluster_id_text},
+    stopped_book::StoppedBook,
 };
-use crate::recover::{Left, StoppedBook, hexadecimal};
 use andante_campaign::book::ShardBackup;
 use andante_cluster::{
     ShardId,
     env::Env,
-    host::offline::{HowFar, OfflineError, Survivors},
+    host::offline::{OfflineError, ReplayLimit, Survivors},
 };
 use andante_server::node::cluster_settings_of;
 
-/// What a stopped node had of a shard.
+/// Describes how much of a shard could be read from a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ReadShard {
-    /// The shard.
+    /// The number of the shard.
     pub shard: u32,
-    /// Log index up to which its campaigns are in the backup; `None`: the node had no replica, they are missing.
+    /// The log index at which the campaigns were read. `None` means that the node had no replica, so the shard's
+    /// campaigns are missing from the backup.
     pub applied_index: Option<u64>,
-    /// Later entries of the node's log: it did not know whether the others had accepted them.
+    /// The number of later log entries that were left out because the node did not know whether they were committed.
     pub left_out: u64,
-    /// Nodes that may have accepted more among themselves.
+    /// The other nodes that may have committed further entries without this node.
     pub more_on: BTreeSet<u64>,
 }
 
-/// Backs up what a stopped node knows to a directory, and creates the directory if necessary. The node's own directory
-/// stays as it is; the node can't start meanwhile. Calls `seen` with the number of campaigns of each shard. Blocking.
+/// Backs up the data of a stopped node to a directory, which is created if necessary. The node's data directory is not
+/// changed, and the node cannot start during the call. Calls `progress` with the number of campaigns of each shard. The
+/// call blocks.
 ///
 /// # Errors
 /// See [`BackupError`].
-pub fn create_from(
+pub fn create_offline(
     env: &Env,
     data_dir: &Path,
     dir: &Path,
-    seen: impl Fn(u64),
+    progress: impl Fn(u64),
 ) -> Result<(Manifest, Vec<ReadShard>), BackupError> {
     let is_new = !dir.exists();
     create::prepare(dir)?;
-    let survivors = Survivors::open(env, dir, &[data_dir.to_owned()], HowFar::Committed).inspect_err(|_| {
+    let survivors = Survivors::open(env, dir, &[data_dir.to_owned()], ReplayLimit::Committed).inspect_err(|_| {
         if is_new {
-            // Fails if there is something in it.
+            // This fails if the directory is not empty, which is intended.
             let _ = fs::remove_dir(dir);
         }
     })?;
     let failed = |why: String| OfflineError::Failed { path: data_dir.to_owned(), why };
     let directory = survivors.directory();
-    let cluster = directory.cluster.clone().ok_or_else(|| failed("the cluster's directory is empty".into()))?;
+    let cluster = directory
+        .cluster
+        .clone()
+        .ok_or_else(|| failed("the node has not received the cluster's metadata yet".into()))?;
     let mut manifest = Manifest {
         format: FORMAT,
-        cluster_id: hexadecimal(cluster.id),
+        cluster_id: cluster_id_text(cluster.id),
         incarnation: cluster.incarnation,
         feature_level: cluster.feature_level,
         begun_ms: env.clock.now_ms(),
@@ -69,17 +74,17 @@ pub fn create_from(
     let mut read = Vec::new();
     for shard in survivors.shards() {
         let mut machine = StoppedBook::default();
-        let standing = survivors.restore(shard, &mut machine)?;
-        if standing.best.is_some() {
-            let entry = write(dir, shard, standing.applied.unwrap_or(0), machine)?;
-            seen(entry.campaigns);
+        let summary = survivors.restore(shard, &mut machine)?;
+        if summary.best.is_some() {
+            let entry = write(dir, shard, summary.applied.unwrap_or(0), machine)?;
+            progress(entry.campaigns);
             manifest.shards.push(entry);
         }
-        let Left { more_on, .. } = (&standing).into();
-        let (applied_index, left_out) = (standing.applied, standing.left_out());
+        let more_on = summary.may_have_more();
+        let (applied_index, left_out) = (summary.applied, summary.left_out());
         read.push(ReadShard { shard: shard.0, applied_index, left_out, more_on });
     }
-    // Removes its copies.
+    // This removes the temporary copy of the node's data from the backup directory.
     drop(survivors);
     Ok((manifest.publish(dir)?, read))
 }
@@ -87,7 +92,7 @@ pub fn create_from(
 fn write(dir: &Path, shard: ShardId, applied: u64, machine: StoppedBook) -> Result<ShardEntry, BackupError> {
     let StoppedBook { book, .. } = machine;
     if book.is_restoring() {
-        let why = "a restore into it had begun and was not finished".into();
+        let why = "a restore into this shard was started but not finished".into();
         return Err(BackupError::Broken { shard: shard.0, why });
     }
     let path = dir.join(files::shard_file(shard.0));

@@ -1,0 +1,224 @@
+//! Recovers a cluster from one stopped node after the majority of its nodes is permanently lost.
+//!
+//! 1. [`Recovery::inspect`] reads the data of the stopped nodes and changes nothing. Its [`Report`] says what may be
+//!    lost and how much money will be held back.
+//! 2. [`Recovery::force_single_node`] turns the first of these nodes into a cluster of its own. Each shard is taken
+//!    from the most recent replica.
+//!
+//! [`Book::hold_back`] decides which money stays reserved because the lost nodes may have spent it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
+
+use serde::Serialize;
+
+use crate::{manifest::cluster_id_text, stopped_book::StoppedBook};
+use andante_campaign::book::{Book, Loss, RecoveredBook, RestoreError};
+use andante_cluster::{
+    Record, ShardId,
+    env::Env,
+    host::offline::{OfflineError, ReplayLimit, ReplicaSummary, Survivors},
+};
+use andante_server::settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS};
+
+/// Leader changes and clock skew delay the closing of an allowance by less than this. An allowance that is overdue for
+/// longer shows that its replica had stopped following the log.
+const CLOSE_DELAY_MAX_MS: u64 = 2 * (CLOSE_GRACE_MAX_MS + SKEW_MARGIN_MAX_MS);
+
+/// The input of a recovery.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The data directory of the stopped node that becomes the new cluster.
+    pub data_dir: PathBuf,
+    /// The data directories of other stopped nodes. They are only read.
+    pub others: Vec<PathBuf>,
+    /// When the lost nodes stopped serving, in UTC milliseconds. `None` means the time of the latest surviving entry.
+    pub lost_ms: Option<u64>,
+}
+
+/// Why a recovery failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    /// The data of a stopped node cannot be used.
+    #[error(transparent)]
+    Offline(#[from] OfflineError),
+    /// The node is the only voter of every Raft group, and the operator did not declare its data an old copy.
+    #[error(
+        "node {0} does not need a recovery, because it can run without other nodes. Start it normally. If its data is \
+         an old copy, pass --lost-at with the time when the node stopped serving, so that no money is spent twice"
+    )]
+    NotNeeded(u64),
+    /// The state of a shard breaks an invariant. Nothing was changed.
+    #[error("the data of shard {shard} is inconsistent: {source}")]
+    Shard {
+        /// The number of the shard.
+        shard: u32,
+        /// The broken invariant.
+        source: RestoreError,
+    },
+}
+
+/// The surviving replicas of the directory or of a shard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct SurvivingReplicas {
+    /// The last log index of each node that has a replica.
+    pub replicas: BTreeMap<u64, u64>,
+    /// The nodes whose data is an old copy, according to the data of another node.
+    pub old_copies: BTreeSet<u64>,
+    /// The node whose replica is used. `None` means that no replica survived.
+    pub best: Option<u64>,
+    /// The lost nodes that may have committed further entries. If it is empty, no acknowledged entry is missing.
+    pub more_on: BTreeSet<u64>,
+}
+
+/// The effect of a recovery on one shard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ShardReport {
+    /// The number of the shard.
+    pub shard: u32,
+    /// Its surviving replicas.
+    #[serde(flatten)]
+    pub surviving: SurvivingReplicas,
+    /// Whether the replica had stopped following the log, or is an old copy. All free money is then held back.
+    pub was_behind: bool,
+    /// The number of its campaigns.
+    pub campaigns: u64,
+    /// The money that is held back from these campaigns.
+    pub held_back_micros: u64,
+}
+
+/// The effect of a recovery on one campaign.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct CampaignReport {
+    /// The name of the campaign.
+    pub campaign: String,
+    /// All money that is reserved after the recovery.
+    pub micros: u64,
+    /// When the money that has not been billed becomes free, in UTC milliseconds.
+    pub until_ms: u64,
+}
+
+/// What has survived of a cluster, and what a recovery costs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Report {
+    /// The id of the cluster, as 32 hexadecimal digits.
+    pub cluster_id: String,
+    /// The node that becomes the new cluster.
+    pub node_id: u64,
+    /// The nodes that are removed from the cluster.
+    pub removed: BTreeSet<u64>,
+    /// The time of the latest surviving entry, in UTC milliseconds.
+    pub latest_ms: u64,
+    /// The time at which the lost nodes are assumed to have stopped serving, in UTC milliseconds.
+    pub lost_ms: u64,
+    /// The replicas of the directory, which holds the nodes, settings, access tokens and keys.
+    pub directory: SurvivingReplicas,
+    /// One entry for each shard.
+    pub shards: Vec<ShardReport>,
+    /// One entry for each campaign from which money is held back.
+    pub held_back: Vec<CampaignReport>,
+}
+
+/// A recovery that is prepared but not yet carried out. The stopped nodes cannot start while this value exists.
+pub struct Recovery {
+    survivors: Survivors,
+    books: BTreeMap<ShardId, Book>,
+    report: Report,
+}
+
+impl From<&ReplicaSummary> for SurvivingReplicas {
+    fn from(summary: &ReplicaSummary) -> Self {
+        let ReplicaSummary { replicas, old_copies, best, .. } = summary.clone();
+        Self { replicas, old_copies, best, more_on: summary.may_have_more() }
+    }
+}
+
+impl Recovery {
+    /// Reads the data of the stopped nodes without changing it. Their logs are copied into `options.data_dir`, which
+    /// needs enough free space. Calls `progress` after each shard. The call blocks.
+    ///
+    /// # Errors
+    /// See [`RecoverError`].
+    pub fn inspect(env: &Env, options: Options, progress: impl Fn()) -> Result<Self, RecoverError> {
+        let Options { data_dir, others, lost_ms } = options;
+        let dirs: Vec<PathBuf> = [vec![data_dir.clone()], others].concat();
+        let survivors = Survivors::open(env, &data_dir, &dirs, ReplayLimit::End)?;
+        let (node_id, directory) = (survivors.node_id(), survivors.directory());
+        if !directory.nodes.contains_key(&node_id) {
+            return Err(OfflineError::Removed(node_id).into());
+        }
+        let mut found = Vec::new();
+        for shard in survivors.shards() {
+            let mut machine = StoppedBook::default();
+            let summary = survivors.restore(shard, &mut machine)?;
+            found.push((shard, summary, machine));
+            progress();
+        }
+        let latest_ms = found.iter().map(|(.., machine)| machine.latest_ms()).max().unwrap_or(0);
+        let lost_ms = lost_ms.unwrap_or(0).max(latest_ms);
+        let is_only_voter = |summary: &ReplicaSummary| summary.voters.iter().eq([&node_id]) && summary.is_complete;
+        let mut summaries = found.iter().map(|(_, summary, _)| summary);
+        let can_run_alone = is_only_voter(survivors.directory_summary()) && summaries.all(is_only_voter);
+        if can_run_alone && lost_ms == latest_ms {
+            return Err(RecoverError::NotNeeded(node_id));
+        }
+
+        let mut report = Report {
+            cluster_id: directory.cluster.as_ref().map_or(String::new(), |cluster| cluster_id_text(cluster.id)),
+            node_id,
+            removed: directory.nodes.keys().copied().filter(|node| *node != node_id).collect(),
+            latest_ms,
+            lost_ms,
+            directory: survivors.directory_summary().into(),
+            shards: Vec::new(),
+            held_back: Vec::new(),
+        };
+        let mut books = BTreeMap::new();
+        for (shard, summary, StoppedBook { book, .. }) in found {
+            let is_old_copy = summary.best.is_some_and(|best| summary.old_copies.contains(&best));
+            let loss = Loss {
+                is_complete: summary.is_complete,
+                served_longer: lost_ms > latest_ms || is_old_copy,
+                overdue_before_ms: latest_ms.saturating_sub(CLOSE_DELAY_MAX_MS),
+            };
+            let RecoveredBook { book, was_behind, held_back } =
+                book.hold_back(loss).map_err(|source| RecoverError::Shard { shard: shard.0, source })?;
+            report.shards.push(ShardReport {
+                shard: shard.0,
+                surviving: (&summary).into(),
+                was_behind,
+                campaigns: book.len() as u64,
+                held_back_micros: held_back.iter().map(|held| held.micros).sum(),
+            });
+            report.held_back.extend(held_back.into_iter().map(|held| CampaignReport {
+                campaign: held.campaign,
+                micros: held.micros,
+                until_ms: held.until_ms,
+            }));
+            books.insert(shard, book);
+        }
+        Ok(Self { survivors, books, report })
+    }
+
+    /// Returns what has survived and what the recovery will cost.
+    pub fn report(&self) -> &Report {
+        &self.report
+    }
+
+    /// Turns the node into a cluster of its own, and saves the report as `recovered.json` in its data directory.
+    /// Returns the folder that holds the node's previous data. The call blocks.
+    ///
+    /// # Errors
+    /// See [`RecoverError`].
+    pub fn force_single_node(self) -> Result<PathBuf, RecoverError> {
+        let Self { survivors, mut books, report } = self;
+        let report = serde_json::to_vec_pretty(&report).expect("a report is JSON");
+        // Each book is dropped as soon as it is written, to save memory.
+        let records = |shard: ShardId| -> Vec<Record> {
+            books.remove(&shard).map(|book| book.snapshot().collect()).unwrap_or_default()
+        };
+        Ok(survivors.force_single_node(records, &report)?)
+    }
+}
