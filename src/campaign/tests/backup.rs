@@ -1,4 +1,4 @@
-//! Campaigns that go through a backup into other books.
+//! Backs up books and restores their campaigns into other books.
 
 use andante_campaign::{
     backup::{self, LedgersDigest},
@@ -129,7 +129,7 @@ proptest! {
         let held = |book: &Book| book.campaigns().any(|c| c.open.values().any(|open| open.holder != Holder::default()));
         prop_assert!(!books.iter().any(held));
 
-        // No token of the old book bills, even if its key were known. A closing returns the money that was set aside.
+        // No token of the old book bills, even if its key were known. A closing frees the reserved money.
         for book in &mut books {
             let settle = Settle { outcomes: old_tokens(&old), ..Settle::default() };
             for status in book.apply(&Command { kind: Some(command::Kind::Settle(settle)) }).outcomes {

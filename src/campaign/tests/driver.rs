@@ -133,7 +133,7 @@ impl Driver {
 struct Money {
     settled: u64,
     open: u64,
-    /// Plays that speak against the campaign.
+    /// Short streams and skips count against the campaign.
     against: u64,
 }
 

@@ -21,14 +21,14 @@ struct Promise {
     is_over: bool,
 }
 
-/// All promises and answers.
+/// All granted tokens and all answers to outcomes.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     time_ms: u64,
     promises: BTreeMap<(u64, u32, u32), Promise>,
-    /// Campaigns and incarnations that a Delete took.
+    /// The campaigns and incarnations that a Delete removed.
     deleted: BTreeSet<(u64, u32)>,
-    /// With the event that billed: its kind, and whether it was long.
+    /// Each billed token has the kind of the event that billed it, and whether that was a long stream.
     billed: BTreeMap<Token, (i32, bool)>,
     released: BTreeSet<Token>,
     noted: BTreeSet<(Token, (i32, bool))>,
@@ -39,7 +39,7 @@ impl History {
         match command.kind.as_ref() {
             Some(command::Kind::Tick(tick)) => {
                 for shrink in &tick.shrinks {
-                    // Tokens that its holder gave back were never promised.
+                    // Tokens that a shrink removed were never issued, so they need not be billable.
                     if let Some(promise) = self.promises.get_mut(&(shrink.campaign, shrink.incarnation, shrink.number))
                     {
                         promise.n = promise.n.min(shrink.issued);
@@ -59,7 +59,7 @@ impl History {
             Some(command::Kind::CloseExpired(close)) => self.time_ms = self.time_ms.max(close.now_ms),
             Some(command::Kind::SetShardTime(set)) => {
                 self.time_ms = set.now_ms;
-                // Promises by a clock that was ahead can't be kept.
+                // Expiry times from a clock that was ahead no longer apply.
                 for ((campaign, incarnation, _), promise) in &mut self.promises {
                     // For removed campaigns the retry window counts from the new time. It may be 0 here.
                     let is_gone = book.campaign(*campaign).is_none_or(|there| there.incarnation != *incarnation);

@@ -1,4 +1,4 @@
-//! The bounds of the book, each reached and named in its answer.
+//! Reaches each limit of the book and checks that the answer names it.
 
 use andante_campaign::{
     book::Book,
@@ -59,7 +59,7 @@ fn settle(outcomes: Vec<Outcome>) -> command::Kind {
     command::Kind::Settle(Settle { outcomes, ..Settle::default() })
 }
 
-/// Opens and closes allowances until no more are granted. The number of the next one.
+/// Opens and closes allowances until no more are granted. Returns the number of the next allowance.
 fn close_allowances(book: &mut Book, name: &str) -> u32 {
     let mut number = 1;
     while grant(book, name, number, 1).0 == GrantStatus::Granted {

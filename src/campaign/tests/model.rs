@@ -13,7 +13,7 @@ use andante_campaign::proto::{
 const MICROS_MAX: u128 = 9_007_199_254_740_991;
 const HOUR: u128 = 3_600_000;
 
-/// One grant, for ever.
+/// One grant. The model never forgets it.
 #[derive(Debug, Clone)]
 pub(crate) struct Block {
     pub(crate) granted_n: u128,
@@ -43,7 +43,7 @@ pub(crate) struct Campaign {
     pub(crate) settled: BTreeSet<Token>,
     pub(crate) released: BTreeSet<Token>,
     pub(crate) noted: BTreeSet<(Token, &'static str)>,
-    /// Noted, but not counted: the play was a stream.
+    /// Outcomes that were recorded but not counted, because the play was a stream.
     pub(crate) uncounted: BTreeSet<(Token, &'static str)>,
     pub(crate) refused: u128,
     pub(crate) mu: Option<u64>,
@@ -107,7 +107,7 @@ impl Campaign {
         xxhash_rust::xxh3::xxh3_64(self.spec.name.as_bytes())
     }
 
-    /// With `one_play`, what speaks against the campaign is uncounted as soon as the play is a stream.
+    /// With `one_play`, short streams and skips are uncounted as soon as the play is a stream.
     fn outcome(&mut self, outcome: &Outcome, time: u128, one_play: bool) -> OutcomeStatus {
         let token = (outcome.number, outcome.sequence);
         let was_stream = self.is_stream(token);
@@ -234,7 +234,7 @@ impl Model {
                 Answer::default()
             }
             Some(command::Kind::Delete(d)) => self.delete(d),
-            // Have properties of their own.
+            // Separate properties cover these commands.
             Some(command::Kind::CreateMany(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Owner(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Restore(_)) => refused(Refusal::UnknownCommand),

@@ -1,5 +1,6 @@
-//! Arbitrary commands. Small domains, so that they meet: few names, holders, request ids; numbers and sequences near
-//! those that exist; times near those that matter. What depends on the state is resolved when the command is made.
+//! Generates arbitrary commands. They use few names, holders and request ids, so that they often collide. Numbers,
+//! sequences and times are close to existing ones. Values that depend on the book's state are resolved when the command
+//! is built.
 
 use andante_campaign::{
     proto::{
@@ -57,7 +58,7 @@ pub(crate) enum Op {
         outcomes: Vec<(Ref, i32, u64)>,
         newest: bool,
     },
-    /// At a time to come, or exactly when something is due, or just before.
+    /// The time is in the future, or exactly when something is due, or just before that.
     Close {
         step: usize,
         aim: Option<(usize, u64)>,
@@ -89,7 +90,7 @@ pub(crate) struct Money {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ref {
     name: usize,
-    /// Counted back from the latest one; -1: one never granted.
+    /// The position, counted back from the latest allowance. -1 means one that was never granted.
     back: i32,
     sequence: u32,
     stale: bool,
@@ -152,7 +153,7 @@ pub(crate) fn ops(max: usize) -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op(), 1..max)
 }
 
-/// Makes commands of ops.
+/// Builds commands from operations.
 #[derive(Default)]
 pub(crate) struct Maker {
     now: i64,
@@ -235,7 +236,7 @@ impl Maker {
                     expected_revision,
                     now_ms,
                     expected_incarnation,
-                    // Of all levels, mixed.
+                    // Commands of all feature levels are mixed.
                     remember_unchanged: request % 2 == 1,
                     replans: request % 4 == 1,
                 })
@@ -268,7 +269,7 @@ impl Maker {
                 let aimed = aim.and_then(|(what, before)| {
                     let due = model.next_due(margin.into(), retry.into(), purge.into())[what]?;
                     let due = i64::try_from(due).ok()?;
-                    // No leap of months to the next purge: nothing would be in flight after it.
+                    // Time never jumps months ahead to the next purge, because no flight would be running after that.
                     (due < self.now + 10_000_000).then_some(due - before as i64)
                 });
                 self.now = aimed.unwrap_or(self.step(step) as i64).max(0);
@@ -381,7 +382,7 @@ fn checkpoint(r: &Ref, model: &Model) -> Checkpoint {
 fn outcome(r: &Ref, kind: i32, stream_ms: u64, model: &Model) -> Outcome {
     let (key, incarnation, _) = campaign(r, model);
     let (number, _) = allowance(r, model);
-    // Some of them in one group.
+    // Some of the listeners fall into the same group.
     let listener = (r.holder << 60) | u64::from(r.n);
     Outcome { campaign: key, incarnation, number, sequence: r.sequence, kind, stream_ms, listener }
 }

@@ -1,4 +1,4 @@
-//! What listeners did, as campaigns count it: plays that are reported several times, and frequency caps.
+//! Tests how campaigns count plays that are reported several times, and how they apply frequency caps.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! Stories: text files of commands and the book's expected output, in the folder `stories`.
 //!
-//! A block is some commands, `----`, the output, an empty line. `ANDANTE_REWRITE_STORIES=1 cargo test -p andante-campaign --test book`
-//! writes the output that the book gives now; read the difference before you keep it.
+//! A block consists of commands, `----`, the expected output and an empty line. To replace the expected output with the
+//! current one, run `ANDANTE_REWRITE_STORIES=1 cargo test -p andante-campaign --test book stories` and review the
+//! difference.
 //!
 //! ```text
 //! create NAME budget=N price=N [start=T] [end=T] [hold=T] [billable=impression] [min-stream=T] [cap=N window=T]
