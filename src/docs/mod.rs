@@ -14,3 +14,6 @@ pub mod campaigns {}
 
 #[doc = include_str!("clients.md")]
 pub mod clients {}
+
+#[doc = include_str!("performance.md")]
+pub mod performance {}
