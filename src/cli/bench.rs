@@ -1,56 +1,62 @@
-//! `andante bench`: how much a cluster answers, how quickly, and what it costs.
+//! `andante bench` measures the throughput, latency and CPU time of a running cluster.
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use andante_cluster::env::{Rng as _, SystemRng};
 use andante_files::value;
-use andante_tools::bench::{self, Latency, Mix, News, Options};
+use andante_tools::bench::{self, Latency, Mix, Options, Progress};
 use anyhow::Context as _;
 
 use super::{connect::Reach, failure::Failure, look::bar, output::Output, typed};
 
+const EXAMPLES: &str = "Examples:
+  andante bench --rate 1000 --seconds 30
+  andante bench --addr 10.0.0.1:7400,10.0.0.2:7400 --find-max --p99-ms 20 --plot latency.svg";
+
 /// Options of `andante bench`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Args {
     #[command(flatten)]
     reach: Reach,
-    /// Requests per second; with --find-max the first rate that is tried.
+    /// Score requests per second. With --find-max, the search starts at this rate.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=200_000))]
     rate: u32,
-    /// Find the highest rate at which 99 % of the answers come within --p99-ms.
+    /// Search for the highest rate at which no request fails and 99 % of the replies come within --p99-ms.
     #[arg(long)]
     find_max: bool,
-    /// The limit for --find-max, in milliseconds.
-    #[arg(long, default_value_t = 10, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=10_000), requires = "find_max")]
+    /// Latency limit for --find-max, in milliseconds.
+    #[arg(long, default_value_t = 10, value_name = "MS", requires = "find_max")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000))]
     p99_ms: u32,
     /// Length of each measurement, in seconds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     seconds: u32,
-    /// The same load before each measurement, in seconds.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(0..=600))]
+    /// Run the load for this many seconds before each measurement begins.
+    #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=600))]
     warm_up: u32,
-    /// Connections to each node.
+    /// Number of connections to each node.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     connections: u8,
-    /// Campaigns to create, with five tracks each.
+    /// Number of campaigns to create. Each promotes five tracks.
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     campaigns: u32,
-    /// Candidates of each request.
+    /// Number of candidate tracks in each request.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=500))]
     candidates: u16,
-    /// Candidates that have a campaign.
+    /// How many of the candidates are promoted by a campaign.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(0..=500))]
     promoted: u16,
-    /// Placements that each request asks for; 0: scores only.
+    /// Number of placements that each request asks for. With 0, requests ask only for scores.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(0..=100))]
     slots: u16,
-    /// Share of the placements that are reported as billable streams, 0 to 1.
+    /// Share of the placements that are reported as billable streams, from 0 to 1.
     #[arg(long, default_value_t = 0.5, value_name = "SHARE", value_parser = value::decimal)]
     reported: f64,
-    /// Seed of the requests.
+    /// Seed from which the requests are generated.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Write a plot of the latencies to this file, as SVG.
+    /// Write a plot of the latencies to this SVG file.
     #[arg(long, value_name = "FILE", value_parser = typed::path())]
     plot: Option<PathBuf>,
     /// Print the result as JSON.
@@ -61,14 +67,15 @@ pub(super) struct Args {
 impl Args {
     fn options(&self) -> Result<Options, Failure> {
         let Self { campaigns, candidates, promoted, slots, reported, seed, .. } = *self;
-        if promoted > candidates || u32::from(promoted) > campaigns {
-            return Err(Failure::usage(format!("--promoted {promoted}: more than --candidates or --campaigns")));
-        }
-        if slots > candidates {
-            return Err(Failure::usage(format!("--slots {slots}: must be at most --candidates ({candidates})")));
-        }
+        let at_most = |option: &str, value: u16, limit_option: &str, limit: u32| match u32::from(value) <= limit {
+            true => Ok(()),
+            false => Err(Failure::usage(format!("{option} {value} must be at most {limit_option}, which is {limit}"))),
+        };
+        at_most("--promoted", promoted, "--candidates", candidates.into())?;
+        at_most("--promoted", promoted, "--campaigns", campaigns)?;
+        at_most("--slots", slots, "--candidates", candidates.into())?;
         if !(0.0..=1.0).contains(&reported) {
-            return Err(Failure::usage(format!("--reported {reported}: must be 0 to 1")));
+            return Err(Failure::usage(format!("--reported {reported} must be a share between 0 and 1")));
         }
         let seconds = |seconds: u32| Duration::from_secs(seconds.into());
         Ok(Options {
@@ -91,32 +98,32 @@ impl Args {
     }
 }
 
-/// Runs it.
+/// Runs the benchmark. Fails with exit code 1 if requests failed.
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let options = args.options()?;
     let output = Output::new(args.json);
     let bar = bar(args.json, None, "{spinner} {msg} {elapsed}");
     bar.set_message("creating the campaigns");
-    let tell = |news: News<'_>| match news {
-        News::Imported(_) => {}
-        News::Begins(rate) => bar.set_message(format!("{rate:.0} requests/s")),
-        News::Measured(trial) if args.find_max => {
+    let tell = |progress: Progress<'_>| match progress {
+        Progress::Measuring(rate) => bar.set_message(format!("sending {rate:.0} requests per second")),
+        Progress::Measured(trial) if args.find_max => {
             let Latency { p50_micros, p99_micros, .. } = trial.latency;
             let [p50, p99] = [p50_micros, p99_micros].map(|micros| micros as f64 / 1e3);
             let failed = trial.failed + trial.shed;
             let rate = trial.rate_per_s;
-            bar.suspend(|| output.note(format!("{rate:>8.0}/s  {p50:.2} ms median, {p99:.2} ms p99, {failed} failed")));
+            let line = format!("{rate:>8.0} per second: median {p50:.2} ms, 99 % within {p99:.2} ms, {failed} failed");
+            bar.suspend(|| output.note(line));
         }
-        News::Measured(_) => bar.set_message("deleting the campaigns"),
+        Progress::Measured(_) => bar.set_message("deleting the campaigns"),
     };
     let report = bench::run(&options, &tell).await;
     bar.finish_and_clear();
     let report = report?;
-    // First: a plot that can't be written must not cost the measurement.
+    // The result is printed first, so that it is not lost if the plot cannot be written.
     output.result(&report, ToString::to_string)?;
     if let Some(file) = &args.plot {
         let svg = bench::plot(&report)?;
-        std::fs::write(file, svg).with_context(|| format!("cannot write the plot to {}", file.display()))?;
+        std::fs::write(file, svg).with_context(|| format!("cannot write the --plot file {}", file.display()))?;
     }
     Ok(if report.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

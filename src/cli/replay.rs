@@ -23,10 +23,16 @@ use andante_tools::{
 /// Time between two updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(100);
 
+const EXAMPLES: &str = "Examples:
+  andante replay --trace trace.csv
+  andante replay --trace auctions.txt.gz --format ipinyou --record run.log
+  andante replay --verify run.log";
+
 /// Options of `andante replay`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// The recorded trace, plain or gzipped.
+    /// The trace to play, plain or gzipped. Required unless --verify is given.
     #[arg(long, value_name = "FILE", required_unless_present = "verify")]
     trace: Option<PathBuf>,
     /// Format of the trace.
@@ -34,37 +40,37 @@ pub(super) struct Args {
     format: Format,
     #[command(flatten)]
     reach: Reach,
-    /// Play only the first rows.
+    /// Play only the first N rows. By default all rows are played.
     #[arg(long, value_name = "N")]
     rows: Option<usize>,
-    /// Rows in flight over all connections.
+    /// Number of rows that are played concurrently, over all connections together.
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=4096))]
     in_flight: u16,
-    /// Connections, each with a thread of its own.
+    /// Number of connections to each node. Each has a thread of its own.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=64))]
     connections: u8,
-    /// Campaigns to create.
+    /// Number of campaigns to create.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     campaigns: u16,
-    /// Candidates per request, each of another campaign.
+    /// Number of candidate tracks in each request. Each belongs to a different campaign.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=500))]
     candidates: u16,
-    /// Price of a delivery, in micros.
+    /// Price of a billed stream, in micros (millionths of a currency unit).
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     price_micros: u64,
-    /// Deliveries that each campaign's budget pays for. Default: more than the replay can use.
+    /// Number of streams that each campaign's budget pays for. By default the budgets never run out.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     deliveries: Option<u64>,
-    /// Length of the flights, in seconds from now.
+    /// How long the campaigns run, in seconds from now.
     #[arg(long, default_value_t = 3_600, value_parser = clap::value_parser!(u64).range(10..=86_400))]
     flight_s: u64,
     /// How long to wait for a node that is down, in milliseconds.
     #[arg(long, default_value_t = 30_000)]
     wait_restart_ms: u64,
-    /// Record sent and acknowledged requests in this file, line by line.
+    /// Write every outcome that is sent or acknowledged to this file, for a later --verify.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Play nothing: compare an earlier record with the node's ledgers.
+    /// Instead of playing a trace, compare a file written by --record with the cluster's ledgers.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["trace", "record"])]
     verify: Option<PathBuf>,
     /// Print the result as JSON.
@@ -72,13 +78,13 @@ pub(super) struct Args {
     pub(super) json: bool,
 }
 
-/// Runs it.
+/// Plays a trace or verifies a record. Fails with exit code 1 if a promise was broken.
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let timeouts = Timeouts { outage: Duration::from_millis(args.wait_restart_ms), ..Timeouts::default() };
     if let Some(path) = &args.verify {
         return verify(path, &args, timeouts).await;
     }
-    let path = args.trace.context("--trace is missing")?;
+    let path = args.trace.context("either --trace or --verify is required")?;
     let format = args.format;
     let mut rows = tokio::task::spawn_blocking(move || trace::read_all(&path, format)).await??;
     rows.truncate(args.rows.unwrap_or(usize::MAX));
@@ -132,13 +138,8 @@ async fn verify(path: &std::path::Path, args: &Args, timeouts: Timeouts) -> anyh
         for note in &findings.notes {
             Output::line(&format!("WRONG      {note}"))?;
         }
-        Output::line(&format!(
-            "verdict    {}: {checked} acknowledged streams reported again; {} lost, {} double billed, {} micros overspent",
-            if ok { "ok" } else { "BROKEN" },
-            findings.lost_outcomes,
-            findings.double_billed,
-            findings.overspend_micros
-        ))?;
+        Output::line(&format!("audit      {checked} billed streams were reported again as a check"))?;
+        Output::line(&format!("verdict    {}: {findings}", if ok { "ok" } else { "BROKEN" }))?;
     }
     Ok(if ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,174 +1,146 @@
-//! The load: requests that are sent when they are due, over several connections.
+//! Creates the benchmark's campaigns, sends requests at a constant rate, and deletes the campaigns.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{DeleteCampaignRequest, OutcomeEvent, OutcomeKind, OutcomeStatus, Placement};
-use andante_client::{BatcherConfig, CallError, Client, ClientConfig, Incomplete, OutcomeBatcher, ScoreRetries};
+use andante_client::{BatcherConfig, Client, ClientConfig, Incomplete, OutcomeBatcher, ScoreRetries};
 use andante_cluster::env::{Clock as _, SystemClock};
-use anyhow::ensure;
+use anyhow::bail;
 use futures::{StreamExt as _, stream};
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
-use tokio::{
-    runtime::Handle,
-    sync::Semaphore,
-    task::{JoinSet, spawn_blocking},
-    time::Instant,
-};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use super::{
-    Mix, News, Options,
+    Mix, Options, Progress,
     report::{Latency, Trial},
 };
-use crate::verify::MIN_STREAM_MS;
+use crate::{
+    load::{Scores, at_rate, open_loop},
+    verify::MIN_STREAM_MS,
+};
 
-/// Requests in flight: more than any cluster answers within a deadline. Further ones are not sent, and counted.
+/// Maximum number of requests in flight. No cluster answers more than these within a deadline.
 const IN_FLIGHT_MAX: usize = 20_000;
-/// Campaigns that are deleted at once.
+/// Number of campaigns that are deleted concurrently.
 const DELETED_AT_ONCE: usize = 64;
-/// The flights end by themselves this long after the measurement, if the campaigns can't be deleted. Real flights are as long,
-/// and how often pacing steps depends on that.
+/// The flights last this much longer than a measurement. The length of a flight decides how often its actor runs, so it
+/// has to be realistic.
 const FLIGHT_AFTER: Duration = Duration::from_secs(7 * 86_400);
-/// Different errors that are told.
-const ERRORS_MAX: usize = 5;
 
-/// A connection to each node.
-struct Lane {
+/// One connection to each node.
+struct Connection {
     client: Client,
     outcomes: OutcomeBatcher,
 }
 
-/// Campaigns that are there, and the connections.
+/// A benchmark whose campaigns exist and which is ready to measure.
 pub struct Load {
-    lanes: Vec<Arc<Lane>>,
-    mix: Arc<Mix>,
+    connections: Arc<[Connection]>,
+    mix: Mix,
     warm_up: Duration,
     length: Duration,
 }
 
-/// What a measurement has counted so far.
-struct Counts {
-    answered: u64,
-    failed: u64,
-    /// Replies that lacked shards.
-    incomplete: u64,
-    placements: u64,
-    billed: u64,
-    latency: Histogram<u64>,
-    by_second: Vec<Histogram<u64>>,
-    errors: BTreeMap<String, u64>,
+/// The request source of one measurement.
+struct Measurement {
+    connections: Arc<[Connection]>,
+    mix: Mix,
+    /// The end of the warm-up. Requests that are due earlier are not counted.
+    start: Instant,
+    counts: Mutex<Counts>,
 }
 
-impl Counts {
-    fn new(seconds: usize) -> Self {
-        let histogram = |digits| Histogram::new(digits).expect("the digits are valid");
-        Self {
-            answered: 0,
-            failed: 0,
-            incomplete: 0,
-            placements: 0,
-            billed: 0,
-            latency: histogram(3),
-            by_second: vec![histogram(2); seconds],
-            errors: BTreeMap::new(),
-        }
-    }
-
-    fn failed(&mut self, error: &CallError) {
-        self.failed += 1;
-        let error = error.to_string();
-        if self.errors.len() < ERRORS_MAX || self.errors.contains_key(&error) {
-            *self.errors.entry(error).or_default() += 1;
-        }
-    }
+struct Counts {
+    scores: Scores,
+    billed: u64,
+    micros_by_second: Vec<Histogram<u64>>,
 }
 
 impl Load {
     /// Creates the campaigns.
     ///
     /// # Errors
-    /// The configuration is invalid, or the campaigns can't be created.
-    pub async fn prepare(options: &Options, tell: &(dyn Fn(News<'_>) + Sync)) -> anyhow::Result<Self> {
+    /// The configuration is invalid, or the campaigns cannot be created.
+    pub async fn prepare(options: &Options) -> anyhow::Result<Self> {
         let Options { client, connections, mix, length, warm_up, .. } = options;
-        // A second try would count as one answer, and cost as two.
+        // A retried score would count as one request and cost as much as two.
         let score_retries = ScoreRetries { incomplete: Incomplete::Accept, ..client.score_retries };
         let config = ClientConfig { score_retries, ..client.clone() };
-        let lane = |_| {
+        let connect = |_| {
             let client = Client::production(config.clone())?;
-            anyhow::Ok(Arc::new(Lane {
-                outcomes: OutcomeBatcher::new(client.clone(), BatcherConfig::default()),
-                client,
-            }))
+            anyhow::Ok(Connection { outcomes: OutcomeBatcher::new(client.clone(), BatcherConfig::default()), client })
         };
-        let lanes = (0..*connections).map(lane).collect::<anyhow::Result<Vec<_>>>()?;
-        let load = Self { lanes, mix: Arc::new(mix.clone()), warm_up: *warm_up, length: *length };
+        let connections = (0..*connections).map(connect).collect::<anyhow::Result<_>>()?;
+        let load = Self { connections, mix: mix.clone(), warm_up: *warm_up, length: *length };
         let end_ms = SystemClock::default().now_ms() + (*length + FLIGHT_AFTER).as_millis() as u64;
-        let imported = load.lanes[0].client.import_campaigns(mix.specs(end_ms).into(), |_| {}).await?;
+        let imported = load.client().import_campaigns(mix.specs(end_ms).into(), |_| {}).await?;
         if let Some(failure) = imported.failures.first() {
             load.clean_up().await;
-            ensure!(imported.failed == 0, "{} campaigns were not created: {}", imported.failed, failure.reason);
+            bail!("the cluster refused {} of the benchmark's campaigns: {}", imported.failed, failure.reason);
         }
-        tell(News::Imported(mix.campaigns));
         Ok(load)
     }
 
-    /// Sends requests at this rate, and measures after the warm-up.
+    /// Sends requests at this rate and measures those that are due after the warm-up.
     ///
     /// # Errors
-    /// The thread that sends has panicked. Requests that fail are counted.
-    pub async fn measure(&self, rate_per_s: f64, tell: &(dyn Fn(News<'_>) + Sync)) -> anyhow::Result<Trial> {
-        tell(News::Begins(rate_per_s));
-        let counts = Arc::new(Mutex::new(Counts::new(self.length.as_secs_f64().ceil() as usize)));
-        let begin = Instant::now();
-        let measured_from = begin + self.warm_up;
-        let sending = Sending {
-            lanes: self.lanes.clone(),
-            mix: self.mix.clone(),
-            rate_per_s,
-            begin,
-            measured_from,
-            until: measured_from + self.length,
-            counts: counts.clone(),
-        };
-        let (handle, in_flight) = (Handle::current(), Arc::new(Semaphore::new(IN_FLIGHT_MAX)));
-        let sending = spawn_blocking(move || sending.run(&handle, &in_flight));
-        tokio::time::sleep_until(measured_from).await;
-        let cpu_before = self.cpu_micros().await;
-        let (mut requests, shed) = sending.await?;
+    /// The runtime is shutting down. Failed requests are counted and are not an error.
+    pub async fn measure(&self, rate_per_s: f64, tell: &(dyn Fn(Progress<'_>) + Sync)) -> anyhow::Result<Trial> {
+        tell(Progress::Measuring(rate_per_s));
+        let micros_by_second = vec![Histogram::new(2)?; self.length.as_secs_f64().ceil() as usize];
+        let counts = Mutex::new(Counts { scores: Scores::default(), billed: 0, micros_by_second });
+        let now = Instant::now();
+        let (start, end) = (now + self.warm_up, now + self.warm_up + self.length);
+        let (connections, mix) = (self.connections.clone(), self.mix.clone());
+        let measurement = Arc::new(Measurement { connections, mix, start, counts });
+        let schedule = at_rate(now, rate_per_s).take_while(move |due| *due < end);
+        let source = measurement.clone();
+        let source = move |number, due| source.clone().send(number, due);
+        let sending = open_loop(schedule.clone(), IN_FLIGHT_MAX, CancellationToken::new(), source);
+        let (sending, cpu_before) = tokio::join!(sending, async {
+            sleep_until(start).await;
+            self.cpu_micros().await
+        });
+        sending?;
         let cpu_after = self.cpu_micros().await;
-        while requests.join_next().await.is_some() {}
 
-        let counts = counts.lock();
-        let sent = counts.answered + counts.failed;
+        let Counts { scores, billed, micros_by_second } = &*measurement.counts.lock();
+        let sent = scores.sent();
         let cpu_micros = cpu_before.zip(cpu_after).and_then(|(before, after)| after.checked_sub(before));
         let trial = Trial {
             rate_per_s,
             sent,
-            shed,
-            answered: counts.answered,
-            failed: counts.failed,
-            incomplete: counts.incomplete,
-            placements: counts.placements,
-            billed: counts.billed,
-            latency: Latency::of(&counts.latency),
-            by_second: counts.by_second.iter().map(Latency::of).collect(),
+            shed: schedule.filter(|due| *due >= start).count() as u64 - sent,
+            answered: scores.answered,
+            failed: scores.failed,
+            incomplete: scores.incomplete,
+            placements: scores.placements,
+            billed: *billed,
+            latency: Latency::of(&scores.latency_micros),
+            by_second: micros_by_second.iter().map(Latency::of).collect(),
             cpu_micros_per_request: cpu_micros.filter(|_| sent > 0).map(|micros| micros as f64 / sent as f64),
-            errors: counts.errors.clone(),
+            errors: scores.errors.clone(),
         };
-        tell(News::Measured(&trial));
+        tell(Progress::Measured(&trial));
         Ok(trial)
     }
 
-    /// CPU time of all nodes together; `None`: one of them does not tell it.
+    fn client(&self) -> &Client {
+        &self.connections[0].client
+    }
+
+    /// The CPU time of all nodes together, or `None` if a node does not report its own.
     async fn cpu_micros(&self) -> Option<u64> {
-        let status = self.lanes[0].client.cluster_status().await.ok()?;
+        let status = self.client().cluster_status().await.ok()?;
         status.nodes.iter().map(|node| Some(node.cpu_micros).filter(|micros| *micros > 0)).sum()
     }
 
-    /// Deletes the campaigns; returns how many are left.
+    /// Deletes the campaigns. Returns how many could not be deleted.
     pub(super) async fn clean_up(&self) -> usize {
         let delete = |i: usize| {
-            let client = self.lanes[i % self.lanes.len()].client.clone();
+            let client = self.connections[i % self.connections.len()].client.clone();
             let request = DeleteCampaignRequest { name: self.mix.campaign(i), ..DeleteCampaignRequest::default() };
             async move { client.delete_campaign(request).await.is_err() }
         };
@@ -177,97 +149,45 @@ impl Load {
     }
 }
 
-/// The requests of a measurement.
-struct Sending {
-    lanes: Vec<Arc<Lane>>,
-    mix: Arc<Mix>,
-    rate_per_s: f64,
-    begin: Instant,
-    measured_from: Instant,
-    until: Instant,
-    counts: Arc<Mutex<Counts>>,
-}
-
-impl Sending {
-    /// Sends each request when it is due. Blocks: the timers of tokio are as coarse as the latencies that are measured.
-    /// Returns the requests that still run, and how many were not sent because too many did.
-    fn run(self, handle: &Handle, in_flight: &Arc<Semaphore>) -> (JoinSet<()>, u64) {
-        let (mut requests, mut shed) = (JoinSet::new(), 0);
-        for number in 0.. {
-            let due = self.begin + Duration::from_secs_f64(number as f64 / self.rate_per_s);
-            if due >= self.until {
-                break;
+impl Measurement {
+    /// Sends one request and reports the outcomes of its placements.
+    async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
+        let Connection { client, outcomes } = &self.connections[number as usize % self.connections.len()];
+        let result = client.score(self.mix.request(number)).await;
+        let (latency, is_counted) = (due.elapsed(), due >= self.start);
+        match &result {
+            _ if !is_counted => {}
+            Ok(reply) => {
+                let mut counts = self.counts.lock();
+                counts.scores.add_reply(reply, latency);
+                counts.micros_by_second[(due - self.start).as_secs() as usize] += latency.as_micros() as u64;
             }
-            let wait = due.saturating_duration_since(Instant::now());
-            if !wait.is_zero() {
-                std::thread::sleep(wait);
-            }
-            while requests.try_join_next().is_some() {}
-            let second = due.checked_duration_since(self.measured_from).map(|after| after.as_secs() as usize);
-            match in_flight.clone().try_acquire_owned() {
-                Ok(permit) => {
-                    let (lane, mix) = (self.lanes[number as usize % self.lanes.len()].clone(), self.mix.clone());
-                    let counts = self.counts.clone();
-                    let request = async move {
-                        one(&lane, &mix, number, (due, second), &counts).await;
-                        drop(permit);
-                    };
-                    requests.spawn_on(request, handle);
-                }
-                Err(_) => shed += u64::from(second.is_some()),
-            }
+            Err(error) => self.counts.lock().scores.add_failure(error),
         }
-        (requests, shed)
+        let placements = result.map(|reply| reply.placements).unwrap_or_default();
+        let billed = report(outcomes, &self.mix, number, placements).await?;
+        if is_counted {
+            self.counts.lock().billed += billed;
+        }
+        Ok(())
     }
 }
 
-/// One request, and the outcomes of its placements. `second`: of the measurement; `None`: it has not begun.
-async fn one(lane: &Lane, mix: &Mix, number: u64, (due, second): (Instant, Option<usize>), counts: &Mutex<Counts>) {
-    let answer = lane.client.score(mix.request(number)).await;
-    let micros = due.elapsed().as_micros() as u64;
-    let answer = match answer {
-        Ok(answer) => answer,
-        Err(error) => {
-            if second.is_some() {
-                counts.lock().failed(&error);
-            }
-            return;
-        }
-    };
-    if let Some(second) = second {
-        let mut counts = counts.lock();
-        counts.answered += 1;
-        counts.incomplete += u64::from(answer.coverage.is_some_and(|coverage| !coverage.missing.is_empty()));
-        counts.placements += answer.placements.len() as u64;
-        counts.latency += micros;
-        if let Some(histogram) = counts.by_second.get_mut(second) {
-            *histogram += micros;
-        }
-    }
-    let billed = report(lane, mix, number, answer.placements).await;
-    if second.is_some() {
-        counts.lock().billed += billed;
-    }
-}
-
-/// Reports a share of the placements as billable streams; returns how many were billed.
-async fn report(lane: &Lane, mix: &Mix, number: u64, placements: Vec<Placement>) -> u64 {
+/// Reports a share of the placements as billable streams. Returns how many were billed.
+async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: Vec<Placement>) -> anyhow::Result<u64> {
     let mut receipts = Vec::new();
-    for (place, placement) in placements.into_iter().enumerate() {
-        // Spread evenly: of a share of a half, each second one.
-        let position = (number * u64::from(mix.slots) + place as u64) as f64;
-        if ((position + 1.0) * mix.reported).floor() <= (position * mix.reported).floor() {
-            continue;
-        }
-        let kind = OutcomeKind::Stream.into();
-        let event = OutcomeEvent { token: placement.token, kind, stream_ms: MIN_STREAM_MS };
-        if let Ok(receipt) = lane.outcomes.send(event).await {
-            receipts.push(receipt);
+    for (slot, placement) in placements.into_iter().enumerate() {
+        // The reported placements are spread evenly. With a share of 0.5, every second one is reported.
+        let position = (number * u64::from(mix.slots) + slot as u64) as f64;
+        if ((position + 1.0) * mix.reported).floor() > (position * mix.reported).floor() {
+            let kind = OutcomeKind::Stream.into();
+            receipts
+                .push(outcomes.send(OutcomeEvent { token: placement.token, kind, stream_ms: MIN_STREAM_MS }).await?);
         }
     }
     let mut billed = 0;
     for receipt in receipts {
         billed += u64::from(receipt.await.is_ok_and(|reported| reported.status == OutcomeStatus::Billed));
     }
-    billed
+    Ok(billed)
 }

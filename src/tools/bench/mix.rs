@@ -3,38 +3,38 @@
 use andante_api::v1::{BillableKind, CampaignSpec, Candidate, ScoreRequest};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-/// Tracks of a campaign.
+/// Number of tracks of each campaign.
 const TRACKS: usize = 5;
 /// Tracks without a campaign.
 const OTHER_TRACKS: u32 = 1_000_000;
-/// Listeners.
+/// Number of different listeners.
 const LISTENERS: u32 = 1_000_000;
 const MARKETS: [&str; 5] = ["US", "GB", "DE", "BR", "SE"];
 const SURFACES: [&str; 3] = ["radio", "autoplay", "mix"];
-/// Price of a delivery. The budgets pay for more than any cluster delivers: nothing but the load limits it.
+/// Price of a delivery. The budgets pay for more than any cluster can deliver, so pacing holds nothing back.
 const PRICE_MICROS: u64 = 2_000;
 const BUDGET_MICROS: u64 = 1 << 50;
-/// Long enough for a track. Campaigns that are deleted stay for as long as a token of theirs may come back.
+/// The hold time covers one track. It is kept short because a deleted campaign stays listed until its tokens expire.
 const HOLD_MS: u64 = 300_000;
 /// An odd number, so that each request has a random sequence of its own.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Campaigns and requests.
+/// Describes the campaigns and requests of a benchmark.
 #[derive(Debug, Clone)]
 pub struct Mix {
     /// Campaigns, with five tracks each.
     pub campaigns: usize,
     /// Candidates of a request.
     pub candidates: usize,
-    /// How many of them have a campaign; at most `candidates` and `campaigns`.
+    /// Candidates that a campaign promotes. This must not exceed `candidates` and `campaigns`.
     pub promoted: usize,
-    /// Placements that a request asks for; 0: scores only.
+    /// Placements that a request asks for. With 0 it asks only for scores.
     pub slots: u32,
-    /// Share of the placements whose outcome is reported, as a billable one.
+    /// Share of the placements that are reported as billable streams.
     pub reported: f64,
-    /// Begins the names of campaigns and tracks.
+    /// The prefix of the names of campaigns and tracks.
     pub name: String,
-    /// Another seed makes other requests.
+    /// The seed from which the requests are made.
     pub seed: u64,
 }
 
@@ -64,7 +64,7 @@ impl Mix {
         format!("{}-{campaign:06}-{track}", self.name)
     }
 
-    /// A request: the same number makes the same one.
+    /// The request with this number. The same number always gives the same request.
     pub fn request(&self, number: u64) -> ScoreRequest {
         let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(SPREAD));
         let mut promoted: Vec<usize> = Vec::with_capacity(self.promoted);

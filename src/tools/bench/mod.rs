@@ -1,7 +1,7 @@
-//! Load at a constant rate, as independent callers cause it: what a cluster answers, how quickly, and what it costs.
+//! Measures how many requests a cluster answers, how quickly, and for how much CPU time.
 //!
-//! Each request is sent when it is due, whatever became of the earlier ones, and its latency counts from then. So a
-//! cluster that stalls can't hide the requests that it held up.
+//! Requests are sent at a constant rate, whether or not earlier ones have been answered. A latency counts from the
+//! moment at which its request was due, so a stall of the cluster shows in every request that it delayed.
 
 mod load;
 mod mix;
@@ -29,22 +29,20 @@ pub struct Options {
     pub mix: Mix,
     /// Requests per second. With `p99_max` the search begins there.
     pub rate_per_s: f64,
-    /// Finds the highest rate at which this part of the latencies, the 99th percentile, stays below this.
+    /// If set, the benchmark searches for the highest rate whose 99th percentile of latency is at most this.
     pub p99_max: Option<Duration>,
     /// Length of a measurement.
     pub length: Duration,
-    /// Time before it, with the same load: connections open, campaigns wake.
+    /// The load runs for this long before each measurement, so that connections open and campaigns get allowances.
     pub warm_up: Duration,
 }
 
-/// What happens meanwhile.
+/// The progress of a benchmark.
 #[derive(Debug)]
-pub enum News<'a> {
-    /// So many campaigns are there.
-    Imported(usize),
-    /// A measurement begins, at this rate per second.
-    Begins(f64),
-    /// It has ended.
+pub enum Progress<'a> {
+    /// A measurement begins with this number of requests per second.
+    Measuring(f64),
+    /// A measurement has ended.
     Measured(&'a Trial),
 }
 
@@ -52,13 +50,13 @@ pub enum News<'a> {
 ///
 /// # Errors
 /// The configuration is invalid, the campaigns can't be created, or no node answers.
-pub async fn run(options: &Options, tell: &(dyn Fn(News<'_>) + Sync)) -> anyhow::Result<Report> {
-    let load = Load::prepare(options, tell).await?;
+pub async fn run(options: &Options, tell: &(dyn Fn(Progress<'_>) + Sync)) -> anyhow::Result<Report> {
+    let load = Load::prepare(options).await?;
     let measured = match options.p99_max {
         None => load.measure(options.rate_per_s, tell).await.map(|trial| vec![trial]),
         Some(p99_max) => search::highest_rate(&load, options.rate_per_s, p99_max, tell).await,
     };
-    // What was measured counts, even if the campaigns stay until the end of their flights.
+    // The measurement is reported even if some campaigns cannot be deleted.
     let left = load.clean_up().await;
     Ok(Report::new(options, measured?, left))
 }

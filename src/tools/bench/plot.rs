@@ -1,10 +1,7 @@
-//! The plot of a benchmark: latencies by the second, or with a search by the rate.
+//! Plots the latencies of a benchmark over time, or over the rate if the benchmark was a search.
 
 use super::report::{Latency, Report};
-use crate::chart::{Axis, BLUE, Curve, GREY, ORANGE, latencies};
-
-/// Labels of the horizontal axis.
-const LABELS: usize = 10;
+use crate::chart::{BLUE, Chart, Curve, GREY, ORANGE};
 
 /// The plot, as SVG.
 ///
@@ -18,8 +15,8 @@ pub fn plot(report: &Report) -> anyhow::Result<String> {
         _ => report.trials.iter().map(|trial| (trial.rate_per_s, trial.latency)).collect(),
     };
     at.sort_by(|(one, _), (other, _)| one.total_cmp(other));
-    let name = if report.p99_max_micros.is_some() { "requests per second" } else { "second" };
-    let to = at.iter().map(|(x, _)| *x).fold(1.0, f64::max);
+    let x_name = if report.p99_max_micros.is_some() { "requests per second" } else { "second" };
+    let x_max = at.iter().map(|(x, _)| *x).fold(1.0, f64::max);
     let curve = |name, colour, micros: fn(&Latency) -> u64| {
         let points = at.iter().filter(|(_, latency)| latency.max_micros > 0);
         Curve { points: points.map(|(x, latency)| (*x, micros(latency) as f64 / 1e3)).collect(), colour, name }
@@ -29,5 +26,5 @@ pub fn plot(report: &Report) -> anyhow::Result<String> {
         curve("99th percentile", ORANGE, |latency| latency.p99_micros),
         curve("99.9th percentile", GREY, |latency| latency.p999_micros),
     ];
-    latencies(&Axis { to, labels: LABELS, name }, curves)
+    Chart { x_name, x_max, curves, ..Chart::default() }.latencies()
 }

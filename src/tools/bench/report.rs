@@ -1,4 +1,4 @@
-//! What a benchmark found: for scripts as JSON, for people as text.
+//! The results of a benchmark, as JSON and as text.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -7,16 +7,16 @@ use serde::Serialize;
 
 use super::Options;
 
-/// Latencies from the moment that each request was due, microseconds.
+/// Latencies, counted from the moment at which each request was due.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Latency {
     /// The median.
     pub p50_micros: u64,
-    /// 90 % were as quick as this.
+    /// The 90th percentile.
     pub p90_micros: u64,
-    /// 99 %.
+    /// The 99th percentile.
     pub p99_micros: u64,
-    /// 99.9 %.
+    /// The 99.9th percentile.
     pub p999_micros: u64,
     /// The longest one.
     pub max_micros: u64,
@@ -41,7 +41,7 @@ pub struct Trial {
     pub shed: u64,
     /// Requests with an answer in time.
     pub answered: u64,
-    /// Requests without one.
+    /// Requests that ended with an error or timed out.
     pub failed: u64,
     /// Answers that lacked shards.
     pub incomplete: u64,
@@ -49,13 +49,13 @@ pub struct Trial {
     pub placements: u64,
     /// Placements whose outcome was reported and billed.
     pub billed: u64,
-    /// Of all answers.
+    /// The latencies of all answers.
     pub latency: Latency,
-    /// Second by second.
+    /// The latencies for each second of the measurement.
     pub by_second: Vec<Latency>,
-    /// CPU time of all nodes together, for each request with its outcomes. `None`: they don't tell it.
+    /// CPU time of all nodes together, per request including its outcomes. `None` if a node does not report it.
     pub cpu_micros_per_request: Option<f64>,
-    /// Why requests failed, and how often; some of the reasons.
+    /// How often each of the first few error messages occurred.
     pub errors: BTreeMap<String, u64>,
 }
 
@@ -70,33 +70,26 @@ impl Trial {
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Latency { p50_micros, p90_micros, p99_micros, p999_micros, max_micros } = self.latency;
-        let ms = |micros: u64| micros as f64 / 1e3;
-        writeln!(
-            f,
-            "rate        {:.0} requests/s: {} answered, {} failed",
-            self.rate_per_s, self.answered, self.failed
-        )?;
-        if self.shed > 0 {
-            writeln!(f, "not sent    {}: too many requests had no answer yet", self.shed)?;
-        }
+        let ms = |micros: u64| format!("{:.2} ms", micros as f64 / 1e3);
+        let Self { rate_per_s, answered, failed, .. } = self;
+        writeln!(f, "rate        {rate_per_s:.0} requests per second: {answered} answered, {failed} failed")?;
         for (error, count) in &self.errors {
-            writeln!(f, "            {count} x {error}")?;
+            writeln!(f, "            {count} failed with: {error}")?;
+        }
+        if self.shed > 0 {
+            writeln!(f, "not sent    {} requests, because too many earlier ones were still unanswered", self.shed)?;
         }
         if self.incomplete > 0 {
-            writeln!(f, "incomplete  {} answers lacked shards", self.incomplete)?;
+            writeln!(f, "incomplete  {} replies lacked shards", self.incomplete)?;
         }
+        let [p50, p90, p99, p999, max] = [p50_micros, p90_micros, p99_micros, p999_micros, max_micros].map(ms);
         writeln!(
             f,
-            "latency     {:.2} ms median, {:.2} ms p90, {:.2} ms p99, {:.2} ms p99.9, {:.2} ms longest",
-            ms(p50_micros),
-            ms(p90_micros),
-            ms(p99_micros),
-            ms(p999_micros),
-            ms(max_micros)
+            "latency     median {p50}, 90 % within {p90}, 99 % within {p99}, 99.9 % within {p999}, longest {max}"
         )?;
         write!(f, "placements  {}, of which {} were billed", self.placements, self.billed)?;
         if let Some(micros) = self.cpu_micros_per_request {
-            write!(f, "\nCPU time    {micros:.0} us per request, of all nodes together")?;
+            write!(f, "\nCPU time    {micros:.0} microseconds per request, summed over all nodes")?;
         }
         Ok(())
     }
@@ -105,13 +98,13 @@ impl fmt::Display for Trial {
 /// All measurements.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
-    /// The measurement that counts: with a search the one at the highest rate that held; `None`: none did.
+    /// The only measurement, or in a search the one at the highest rate that held. `None` if no rate held.
     pub result: Option<Trial>,
-    /// With a search: the limit of the 99th percentile, microseconds.
+    /// The limit of the 99th percentile, if the benchmark was a search.
     pub p99_max_micros: Option<u64>,
     /// All measurements, in order.
     pub trials: Vec<Trial>,
-    /// Campaigns of the benchmark that could not be deleted. Their flights end after an hour.
+    /// Campaigns of the benchmark that could not be deleted. Their flights end after a week.
     pub campaigns_left: usize,
 }
 
@@ -128,7 +121,7 @@ impl Report {
         Self { result: result.cloned(), p99_max_micros, campaigns_left, trials }
     }
 
-    /// Whether the cluster answered what it was asked: with a search, at some rate.
+    /// Whether the cluster answered every request. In a search, one rate at which it did is enough.
     pub fn is_ok(&self) -> bool {
         self.result.as_ref().is_some_and(|trial| trial.answered > 0 && trial.failed == 0 && trial.shed == 0)
     }
@@ -139,15 +132,21 @@ impl fmt::Display for Report {
         match (&self.result, self.p99_max_micros) {
             (Some(trial), None) => write!(f, "{trial}")?,
             (Some(trial), Some(limit)) => {
-                writeln!(f, "highest     rate with a p99 of at most {} ms:", limit as f64 / 1e3)?;
+                writeln!(
+                    f,
+                    "This is the highest rate at which 99 % of the replies came within {} ms:",
+                    limit as f64 / 1e3
+                )?;
                 write!(f, "{trial}")?;
             }
-            (None, _) => f.write_str("no rate held: the lowest one that was tried is too high")?,
+            (None, _) => {
+                f.write_str("Even at the lowest rate, requests failed or were slower than --p99-ms allows.")?
+            }
         }
         if self.campaigns_left > 0 {
             write!(
                 f,
-                "\nleft over   {} campaigns could not be deleted; they end within the hour",
+                "\nleft over   {} campaigns could not be deleted; their flights end in a week",
                 self.campaigns_left
             )?;
         }

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use super::{News, load::Load, report::Trial};
+use super::{Progress, load::Load, report::Trial};
 
-/// The search ends when the highest rate that held and the lowest that did not differ by less than this.
+/// The search ends when the highest rate that held and the lowest that did not differ by less than this factor.
 const PRECISION: f64 = 1.05;
-/// Measurements, at most.
+/// Maximum number of measurements.
 const TRIALS_MAX: usize = 16;
 
-/// The next rate to try, from those that held and those that did not; `None`: the answer is known.
+/// The next rate to try, given the earlier rates and whether each held. Returns `None` when the search is over.
 fn next(first: f64, trials: &[(f64, bool)]) -> Option<f64> {
     let highest = trials.iter().filter(|(_, held)| *held).map(|(rate, _)| *rate).reduce(f64::max);
-    // What fails once may be a hiccup of the machine; what fails below a rate that held surely was one.
+    // A failure below a rate that held was caused by noise, so the search ignores it.
     let failed = trials.iter().filter(|(rate, held)| !held && highest.is_none_or(|highest| *rate > highest));
     let lowest = failed.map(|(rate, _)| *rate).reduce(f64::min);
     match (highest, lowest) {
@@ -28,7 +28,7 @@ pub(super) async fn highest_rate(
     load: &Load,
     first: f64,
     p99_max: Duration,
-    tell: &(dyn Fn(News<'_>) + Sync),
+    tell: &(dyn Fn(Progress<'_>) + Sync),
 ) -> anyhow::Result<Vec<Trial>> {
     let mut trials: Vec<Trial> = Vec::new();
     while trials.len() < TRIALS_MAX {

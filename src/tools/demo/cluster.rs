@@ -25,14 +25,18 @@ use andante_server::{
     node::{Node, NodeConfig, PeerConfig},
 };
 
-/// Connections of the load generator and the reporter.
+/// Maximum number of client connections to a node.
 const MAX_CONNECTIONS: u32 = 16;
 /// How long a stopping node waits for requests in flight.
 const DRAIN: Duration = Duration::from_secs(5);
-/// How long the cluster may take to become healthy.
-const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time between two checks of the cluster's health.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the cluster may take to become healthy. It needs a few seconds, but far longer on an overloaded machine.
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(300);
+/// The timeout of one check of the cluster's health.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time between two checks of the cluster's health. A check asks every shard, so frequent checks slow the cluster down.
+const STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two checks of a starting node's readiness.
+const READY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Nodes with their gRPC APIs.
 pub(super) struct LocalCluster {
@@ -54,8 +58,8 @@ struct Running {
 }
 
 impl LocalCluster {
-    /// Starts `nodes` nodes with their data in `dir`, on free ports of this machine, and waits until the cluster is healthy.
-    /// The nodes use no TLS among themselves, as they are one process.
+    /// Starts `nodes` nodes with their data in `dir`, on free ports of this machine, and waits until the cluster is
+    /// healthy. The nodes use no TLS among themselves, as they are one process.
     pub(super) async fn start(env: &(dyn Fn() -> Env + Sync), dir: &Path, nodes: usize) -> anyhow::Result<Self> {
         let free = (Ipv4Addr::LOCALHOST, 0).into();
         let member = |i: usize| {
@@ -83,10 +87,16 @@ impl LocalCluster {
         let config = NodeConfig { peers, ..NodeConfig::new(member.data_dir.clone()) };
         let node = Arc::new(Node::start(member.env.clone(), config).await?);
         member.peer = node.peer_addr();
-        // After the node's start: a client retries a refused connection at once, but waits for an unanswered one.
+        // A node that has not caught up answers scores without the shards that its catalog lacks. In production a
+        // readiness probe keeps clients away until then. Here the node does not listen, so clients try another one.
+        let deadline = Instant::now() + HEALTHY_TIMEOUT;
+        while let Err(reason) = node.ready() {
+            ensure!(Instant::now() < deadline, "it did not become ready: {reason}");
+            sleep(READY_INTERVAL).await;
+        }
         let http = (Ipv4Addr::LOCALHOST, 0).into();
         let listeners =
-            Listeners::bind(&member.env, member.grpc, http).await.context("cannot listen on this machine")?;
+            Listeners::bind(&member.env, member.grpc, http).await.context("cannot listen on a loopback port")?;
         member.grpc = listeners.grpc_addr();
         let stop = CancellationToken::new();
         let serving = tokio::spawn({
@@ -103,8 +113,8 @@ impl LocalCluster {
         let deadline = Instant::now() + HEALTHY_TIMEOUT;
         loop {
             let Some(running) = self.members.iter().find_map(|member| member.running.as_ref()) else { return Ok(()) };
-            let status = running.node.cluster_status(deadline).await;
-            // Neither a slow disk nor a full one is in the way.
+            let status = running.node.cluster_status(Instant::now() + STATUS_TIMEOUT).await;
+            // The status verdict also warns of slow and nearly full disks, which do not matter here.
             let is_whole = |group: &ShardStatus| !group.under_replicated && group.probe_error.is_empty();
             let is_ready = |node: &NodeStatus| node.error.is_empty() && node.catalog_shards_behind == 0;
             let is_complete = status.nodes.len() == self.members.len() && status.nodes.iter().all(is_ready);
@@ -112,7 +122,7 @@ impl LocalCluster {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "the cluster did not become healthy: {}", status.verdict);
-            sleep(POLL_INTERVAL).await;
+            sleep(STATUS_INTERVAL).await;
         }
     }
 
@@ -124,12 +134,13 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Restarts the only node gracefully: it finishes requests in flight and gives unissued tokens back. Returns the downtime.
+    /// Restarts the only node gracefully: it finishes requests in flight and returns its unissued tokens. Returns the
+    /// downtime.
     pub(super) async fn restart(&mut self) -> anyhow::Result<Duration> {
         let stopped = Instant::now();
         if let Some(Running { node, stop, serving }) = self.members[0].running.take() {
             stop.cancel();
-            serving.await.context("the API panicked")??;
+            serving.await.context("the gRPC server panicked")??;
             node.shutdown().await?;
         }
         self.run(0).await?;
@@ -163,7 +174,7 @@ impl LocalCluster {
         self.until_healthy().await
     }
 
-    /// Crashes a campaign's actor; `false`: it has none.
+    /// Crashes a campaign's actor. Returns `false` if no actor was running.
     pub(super) async fn crash_actor(&self, campaign: &str) -> bool {
         for Running { node, .. } in self.members.iter().filter_map(|member| member.running.as_ref()) {
             if node.crash_actor(campaign).await.is_some() {

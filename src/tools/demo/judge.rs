@@ -2,10 +2,9 @@
 
 use crate::{
     demo::{
-        Options, Plan,
+        DEFAULT_REQUESTS_PER_S, Options, Plan,
         faults::Faults,
         load::Played,
-        reporter::Reported,
         verdict::{self, Delivery, ON_PLAN_SHARE, Verdict},
     },
     verify::{self, MeteredClient, Tally},
@@ -16,17 +15,15 @@ pub(super) async fn judge(
     client: &mut MeteredClient,
     options: &Options,
     plan: &Plan,
-    played: Played,
-    reported: Reported,
+    played: &Played,
     faults: &Faults,
 ) -> anyhow::Result<Verdict> {
-    let mut findings = played.findings;
-    findings.add(reported.findings);
-    let audit = verify::repeat_tokens(client, &reported.counted).await?;
+    let mut findings = played.findings.clone();
+    let audit = verify::repeat_tokens(client, &played.billed_tokens).await?;
     findings.add(audit.findings);
     let mut deliveries = Vec::new();
     let (mut billed_after_crash, mut stranded_micros) = (0, 0);
-    for (planned, tally) in plan.day.campaigns.iter().zip(&reported.tallies) {
+    for (planned, tally) in plan.day.campaigns.iter().zip(&played.tallies) {
         let campaign = client.campaign(&tally.name).await?;
         findings.add(tally.compare(&campaign));
         let ledger = campaign.ledger.unwrap_or_default();
@@ -46,27 +43,29 @@ pub(super) async fn judge(
     let possible_share = delivered_micros as f64 / planned_micros.saturating_sub(stranded_micros).max(1) as f64;
     let mut shares: Vec<f64> = deliveries.iter().map(Delivery::share).collect();
     shares.sort_by(f64::total_cmp);
-    let sum = |f: fn(&Tally) -> u64| reported.tallies.iter().map(f).sum::<u64>();
-    Ok(Verdict {
-        ok: findings.clean() && played.errors == 0 && sum(|t| t.billed.acked) > 0,
-        requests: played.requests,
-        dropped_requests: played.dropped,
-        requests_per_s: (played.requests as f64 / plan.flight.length.as_secs_f64()).round() as u64,
+    let sum = |f: fn(&Tally) -> u64| played.tallies.iter().map(f).sum::<u64>();
+    let scores = &played.scores;
+    let verdict = Verdict {
+        ok: false,
+        requests: scores.sent(),
+        dropped_requests: plan.day.requests.len() as u64 - scores.sent(),
+        requests_per_s: (scores.sent() as f64 / plan.flight.length.as_secs_f64()).round() as u64,
         planned_requests_per_s: plan.requests_per_s,
-        target_requests_per_s: options.target_requests_per_s(),
-        errors: played.errors,
-        waited: played.waited,
-        incomplete: played.incomplete,
-        requests_placed: played.requests_placed,
-        placements: played.placements,
+        target_requests_per_s: options.requests_per_s.unwrap_or(DEFAULT_REQUESTS_PER_S),
+        errors: scores.failed,
+        waited: played.retried,
+        incomplete: scores.incomplete,
+        incomplete_by_reason: scores.incomplete_by_reason.clone(),
+        requests_placed: scores.placed,
+        placements: scores.placements,
         billed: sum(|t| t.billed.acked),
         released: sum(|t| t.released.acked),
-        events: reported.events,
-        event_retries: reported.retries,
-        repeated: reported.repeated + audit.checked,
+        events: played.events,
+        event_retries: played.event_retries,
+        repeated: played.repeated + audit.checked,
         too_late: sum(|t| t.too_late),
-        score_p50_us: played.latency.value_at_quantile(0.5),
-        score_p99_us: played.latency.value_at_quantile(0.99),
+        score_p50_us: scores.latency_micros.value_at_quantile(0.5),
+        score_p99_us: scores.latency_micros.value_at_quantile(0.99),
         campaigns: deliveries.len() as u64,
         planned_micros,
         delivered_micros,
@@ -83,5 +82,6 @@ pub(super) async fn judge(
         billed_after_crash,
         findings,
         deliveries,
-    })
+    };
+    Ok(verdict.judged())
 }

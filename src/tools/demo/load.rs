@@ -1,209 +1,200 @@
-//! The load generator: sends each request when it is due, and passes the placements to the reporter.
+//! Plays the requests of a day and reports the outcomes of their placements.
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use futures::future::join_all;
-use hdrhistogram::Histogram;
+use andante_api::v1::{OutcomeStatus, Placement};
+use andante_client::{BatcherConfig, OutcomeBatcher, Reported};
+use futures::future::try_join_all;
+use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::StdRng};
 use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep, sleep_until},
+    sync::Semaphore,
+    time::{Instant, sleep, timeout_at},
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     demo::{
-        Flight, Progress, outcomes,
-        reporter::Placed,
-        traffic::{Day, Request},
+        Flight, Progress,
+        outcomes::{self, Step},
+        traffic::{Day, SLOTS},
     },
-    verify::{Findings, MeteredClient},
+    load::{Scores, open_loop},
+    verify::{Event, EventResult, Findings, MeteredClient, Tally},
 };
-use andante_api::v1::{Candidate, ScoreRequest};
 
-/// Concurrent requests.
-pub(super) const WORKERS: usize = 48;
-/// Wait before a retry while no node answers.
-const RETRY_WAIT: Duration = Duration::from_millis(20);
-/// A request that can't be sent within this time after it was due is dropped. So a slow machine sheds load, and the day
-/// does not become longer; a restarted node still gets the requests of its short absence.
+/// Maximum number of concurrent score calls.
+const SCORES_IN_FLIGHT_MAX: usize = 48;
+/// Maximum number of requests that wait for their turn, for their reply or for the outcomes of their placements.
+const REQUESTS_IN_FLIGHT_MAX: usize = 20_000;
+/// A request that cannot be sent within this time after it was due is dropped, so a slow machine does not make the day
+/// longer. The requests that fall into the short restart of a single node are still sent.
 const LATE_MAX: Duration = Duration::from_secs(1);
+/// Outcomes are collected for this long. A batch costs each shard a log entry and each replica a sync, however few
+/// events it holds. With the client's default of 10 ms, these entries would keep a small machine busy.
+const BATCH_PERIOD: Duration = Duration::from_millis(100);
+/// Enough batches to keep reporting to the other shards while some shards elect a new leader.
+const BATCHES_IN_FLIGHT: usize = 32;
+/// One billed token in this many is reported again during the day, to check that it does not bill twice.
+const REPEAT_EVERY: usize = 50;
+/// The spend is recorded for each quarter of an hour of the day.
+pub(super) const SLICES: usize = 96;
 
 /// The latency of one request.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sample {
-    /// Start of the request, as a share of the day.
+    /// When the request was due, as a share of the day.
     pub(super) at: f64,
-    pub(super) micros: u32,
+    pub(super) latency: Duration,
 }
 
-/// The results of the requests.
+/// What a day has counted so far.
+#[derive(Default)]
 pub(super) struct Played {
-    /// Requests sent.
-    pub(super) requests: u64,
-    /// Requests dropped, because the machine was too slow.
-    pub(super) dropped: u64,
-    /// Requests with at least one placement.
-    pub(super) requests_placed: u64,
-    pub(super) placements: u64,
-    /// Requests without a valid answer.
-    pub(super) errors: u64,
-    /// Requests that were retried during an outage.
-    pub(super) waited: u64,
-    /// Replies that lacked shards.
-    pub(super) incomplete: u64,
-    pub(super) latency: Histogram<u64>,
+    pub(super) scores: Scores,
+    /// Score requests that had to be retried.
+    pub(super) retried: u64,
     pub(super) samples: Vec<Sample>,
+    /// One tally per campaign.
+    pub(super) tallies: Vec<Tally>,
+    /// Tokens with an acknowledged billable stream.
+    pub(super) billed_tokens: Vec<Vec<u8>>,
+    /// The money billed for the placements of each of the [`SLICES`].
+    pub(super) spend_micros: Vec<u64>,
+    /// Acknowledged events.
+    pub(super) events: u64,
+    /// Retries of events that had no conclusive answer.
+    pub(super) event_retries: u64,
+    /// Acknowledged streams that were reported again as a check.
+    pub(super) repeated: u64,
     pub(super) findings: Findings,
 }
 
-impl Played {
-    pub(super) fn new() -> Self {
-        Played {
-            requests: 0,
-            dropped: 0,
-            requests_placed: 0,
-            placements: 0,
-            errors: 0,
-            waited: 0,
-            incomplete: 0,
-            latency: Histogram::new_with_bounds(1, 60_000_000, 3).expect("the bounds are valid"),
-            samples: Vec::new(),
-            findings: Findings::default(),
-        }
-    }
-
-    fn merge(&mut self, other: Played) {
-        self.requests += other.requests;
-        self.dropped += other.dropped;
-        self.requests_placed += other.requests_placed;
-        self.placements += other.placements;
-        self.errors += other.errors;
-        self.waited += other.waited;
-        self.incomplete += other.incomplete;
-        self.latency += other.latency;
-        self.samples.extend(other.samples);
-        self.findings.add(other.findings);
-    }
-}
-
-/// The requests of a day, and what is needed to send them.
+/// The request source of a day.
 pub(super) struct Load {
-    pub(super) day: Arc<Day>,
-    pub(super) flight: Flight,
-    pub(super) seed: u64,
-    /// Placements requested at once.
-    pub(super) slots: u32,
-    /// How long a request is retried during an outage.
-    pub(super) outage: Duration,
-    pub(super) placed: mpsc::Sender<Placed>,
+    day: Arc<Day>,
+    campaigns: HashMap<String, usize>,
+    flight: Flight,
+    client: MeteredClient,
+    outcomes: OutcomeBatcher,
+    scoring: Semaphore,
+    progress: Arc<Progress>,
+    pub(super) played: Mutex<Played>,
 }
 
 impl Load {
-    /// Sends all requests when they are due.
-    pub(super) async fn play(self, client: &MeteredClient, progress: &Progress) -> Played {
-        let next = AtomicUsize::new(0);
-        let campaigns = self.day.positions();
-        let workers = (0..WORKERS).map(|_| self.worker(&next, &campaigns, client.clone(), progress));
-        let mut played = Played::new();
-        for part in join_all(workers).await {
-            played.merge(part);
-        }
-        played
+    pub(super) fn new(day: Arc<Day>, flight: Flight, client: MeteredClient, progress: Arc<Progress>) -> Arc<Self> {
+        let batches =
+            BatcherConfig { max_age: BATCH_PERIOD, batches_in_flight: BATCHES_IN_FLIGHT, ..BatcherConfig::default() };
+        Arc::new(Self {
+            campaigns: day.positions(),
+            outcomes: OutcomeBatcher::new(client.inner().clone(), batches),
+            scoring: Semaphore::new(SCORES_IN_FLIGHT_MAX),
+            played: Mutex::new(Played { tallies: day.tallies(), spend_micros: vec![0; SLICES], ..Played::default() }),
+            day,
+            flight,
+            client,
+            progress,
+        })
     }
 
-    async fn worker(
-        &self,
-        next: &AtomicUsize,
-        campaigns: &HashMap<String, usize>,
-        mut client: MeteredClient,
-        progress: &Progress,
-    ) -> Played {
-        let mut played = Played::new();
-        let Flight { start, length } = self.flight;
-        loop {
-            let index = next.fetch_add(1, Ordering::Relaxed);
-            let Some(request) = self.day.requests.get(index) else { return played };
-            let due = start + length.mul_f64(request.at);
-            sleep_until(due).await;
-            // After its flight no campaign delivers.
-            if Instant::now() < (due + LATE_MAX).min(start + length) {
-                self.send(index, request, campaigns, &mut client, &mut played).await;
-            } else {
-                played.dropped += 1;
+    /// Sends the day's requests at the times of `schedule`, and waits for their outcomes. If the schedule is longer
+    /// than the day, the requests repeat.
+    pub(super) async fn play(
+        self: Arc<Self>,
+        schedule: impl Iterator<Item = Instant> + Send + 'static,
+    ) -> anyhow::Result<()> {
+        let source = move |number, due| self.clone().send(number, due);
+        open_loop(schedule, REQUESTS_IN_FLIGHT_MAX, CancellationToken::new(), source).await.map(drop)
+    }
+
+    async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
+        let placements = self.score(number, due).await;
+        self.progress.requests.fetch_max(number + 1, Ordering::Relaxed);
+        // The outcomes depend only on the seed and the request, so that a seed repeats them.
+        let mut rng = StdRng::seed_from_u64(self.day.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let listen = |placement| self.listen(placement, self.flight.share_at(due), outcomes::of_placement(&mut rng));
+        try_join_all(placements.into_iter().map(listen)).await.map(drop)
+    }
+
+    /// Sends one score request, unless it is too late for it. Returns its placements.
+    async fn score(&self, number: u64, due: Instant) -> Vec<Placement> {
+        // No campaign delivers after the end of its flight.
+        let latest = (due + LATE_MAX).min(self.flight.at(1.0));
+        let Ok(_permit) = timeout_at(latest, self.scoring.acquire()).await else { return Vec::new() };
+        if Instant::now() > latest {
+            return Vec::new();
+        }
+        let mut client = self.client.clone();
+        let answer = client.score_with_retries(self.day.score_request(number)).await;
+        let mut played = self.played.lock();
+        played.retried += u64::from(client.retries > self.client.retries);
+        match answer {
+            Ok((reply, latency)) => {
+                played.scores.add_reply(&reply, latency);
+                played.samples.push(Sample { at: self.flight.share_at(due), latency });
+                if reply.placements.len() > SLOTS as usize {
+                    played.findings.wrong_answer(format!("request {number} got more placements than it had slots"));
+                }
+                reply.placements
             }
-            progress.requests.fetch_add(1, Ordering::Relaxed);
+            Err(error) => {
+                played.scores.add_failure(&error);
+                played.findings.note(format!("request {number} failed: {error}"));
+                Vec::new()
+            }
         }
     }
 
-    /// Sends one request, with retries during an outage.
-    pub(super) async fn send(
-        &self,
-        index: usize,
-        request: &Request,
-        campaigns: &HashMap<String, usize>,
-        client: &mut MeteredClient,
-        played: &mut Played,
-    ) {
-        let candidate = |(track, relevance): &(u32, f32)| Candidate {
-            track_id: self.day.track_id(*track),
-            relevance: (*relevance).into(),
+    /// Reports the events of a placement that was made at the share `at` of the day. Each event is sent only after the
+    /// previous one has a final result.
+    async fn listen(&self, placement: Placement, at: f64, steps: Vec<Step>) -> anyhow::Result<()> {
+        let Placement { campaign: name, token, .. } = placement;
+        let Some(&campaign) = self.campaigns.get(&name) else {
+            self.played.lock().findings.wrong_answer(format!("a placement named the unknown campaign `{name}`"));
+            return Ok(());
         };
-        let message = ScoreRequest {
-            listener_id: format!("listener-{}", request.listener),
-            surface: request.surface.into(),
-            market: request.market.into(),
-            candidates: request.candidates.iter().map(candidate).collect(),
-            slots: self.slots,
-            ..ScoreRequest::default()
-        };
-        played.requests += 1;
-        let first = Instant::now();
-        let mut retries = 0;
-        let response = loop {
-            let started = Instant::now();
-            match client.score(message.clone()).await {
-                Ok(response) => {
-                    let micros = started.elapsed().as_micros() as u64;
-                    played.latency.saturating_record(micros);
-                    let at = started.duration_since(self.flight.start).div_duration_f64(self.flight.length);
-                    played.samples.push(Sample { at, micros: u32::try_from(micros).unwrap_or(u32::MAX) });
-                    break response;
+        self.played.lock().tallies[campaign].placed += 1;
+        for Step { after_ms, event } in steps {
+            sleep(Duration::from_millis(after_ms)).await;
+            let Some(answer) = self.report(&token, event).await? else { break };
+            let result = event.result(&answer);
+            let is_repeated = {
+                let mut played = self.played.lock();
+                played.tallies[campaign].add(event, result);
+                played.findings.check_result(&name, event, result);
+                played.events += u64::from(result == EventResult::Counted);
+                if result != EventResult::Counted || event.expected() != OutcomeStatus::Billed {
+                    continue;
                 }
-                Err(error) if error.transient() && first.elapsed() < self.outage => {
-                    retries += 1;
-                    sleep(RETRY_WAIT).await;
-                }
-                Err(error) => {
-                    played.errors += 1;
-                    played.findings.note(format!("request {index}: {error}"));
-                    return;
-                }
-            }
-        };
-        played.waited += u64::from(retries > 0);
-        played.incomplete += u64::from(response.coverage.is_some_and(|coverage| !coverage.missing.is_empty()));
-        if response.placements.len() > self.slots as usize {
-            played.findings.wrong_answer(format!("request {index}: more placements than slots"));
-        }
-        played.requests_placed += u64::from(!response.placements.is_empty());
-        // The outcomes depend on the seed and the request only, so that a seed repeats them.
-        let mut rng = StdRng::seed_from_u64(self.seed ^ (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        for placement in response.placements {
-            let Some(campaign) = campaigns.get(&placement.campaign).copied() else {
-                played.findings.wrong_answer(format!("request {index}: unknown campaign `{}`", placement.campaign));
-                continue;
+                let price_micros = played.tallies[campaign].price_micros;
+                played.spend_micros[((at * SLICES as f64) as usize).min(SLICES - 1)] += price_micros;
+                self.progress.billed_micros.fetch_add(price_micros, Ordering::Relaxed);
+                played.billed_tokens.push(token.clone());
+                played.billed_tokens.len().is_multiple_of(REPEAT_EVERY)
             };
-            played.placements += 1;
-            let placed = Placed { campaign, token: placement.token, steps: outcomes::of_placement(&mut rng) };
-            // Fails only if the reporter has panicked, which ends the demo.
-            let _closed = self.placed.send(placed).await;
+            // If the answer is inconclusive, the audit at the end checks the token.
+            if is_repeated && let Some(answer) = self.report(&token, event).await?.filter(|answer| !answer.open()) {
+                let mut played = self.played.lock();
+                played.repeated += 1;
+                played.findings.repeated(answer.status);
+            }
         }
+        Ok(())
+    }
+
+    /// Reports one event with the next batch. Returns `None` if the node refused the whole batch.
+    async fn report(&self, token: &[u8], event: Event) -> anyhow::Result<Option<Reported>> {
+        let answer = self.outcomes.send(event.for_token(token)).await?.await;
+        let mut played = self.played.lock();
+        match &answer {
+            Ok(answer) => played.event_retries += u64::from(answer.tries.saturating_sub(1)),
+            Err(error) => played.findings.wrong_answer(format!("a node refused a report of outcomes: {error}")),
+        }
+        Ok(answer.ok())
     }
 }

@@ -1,13 +1,12 @@
-//! A compressed day of listening against a cluster in this process, through the gRPC API, with a crashed actor and a crashed
-//! node, and a verdict. An only node restarts instead of crashing.
+//! Plays a compressed day of listening against a cluster in this process, through the gRPC API. An actor and a node
+//! crash during the day. A cluster of one node is restarted instead.
 //!
-//! [`capacity`] measures how many requests the machine sustains, [`traffic`] makes the day from a seed, [`load`] sends its
-//! requests, [`reporter`] reports the outcomes, [`faults`] crashes actor and node, and [`judge`] compares the ledgers.
+//! `capacity` chooses the request rate, `traffic` makes the day from a seed, and `load` sends its requests and
+//! outcomes. `faults` causes the crashes, and `judge` compares the ledgers with what was acknowledged.
 //!
-//! The campaigns' flights last as long as the day, so unused money must be free again in time to be delivered. It is:
-//! each placement is settled or released within a second, a crashed actor and a stopping node give unissued tokens back at
-//! once, and an allowance closes with its last token. Only the unissued tokens of a crashed node are given back after the
-//! day; the verdict shows their money as stranded.
+//! The flights last only as long as the day, so unused money must become free quickly. Each placement is settled or
+//! released after about a second, and an allowance closes with its last token. A crashed actor and a stopping node
+//! return their unissued tokens at once. Only the unissued tokens of a crashed node stay reserved until after the day.
 
 mod capacity;
 mod cluster;
@@ -18,7 +17,6 @@ mod outcomes;
 mod plot;
 mod profile;
 mod report;
-mod reporter;
 mod traffic;
 mod verdict;
 
@@ -34,53 +32,35 @@ use std::{
 };
 
 use andante_cluster::env::Env;
-use anyhow::{Context, ensure};
-use tokio::{
-    sync::mpsc,
-    time::{Instant, interval, sleep_until},
-};
+use anyhow::ensure;
+use tokio::time::{Instant, sleep_until};
 
 pub use verdict::{Delivery, ON_PLAN_SHARE, Verdict};
 
 use crate::{
-    demo::{
-        cluster::LocalCluster,
-        load::Load,
-        plot::{Mark, Spend},
-        traffic::Day,
-    },
+    demo::{capacity::RATES_PER_S, cluster::LocalCluster, load::Load, traffic::Day},
     verify::{MeteredClient, Timeouts},
 };
 use andante_api::v1::CampaignSpec;
 use andante_client::ClientConfig;
 
-/// Requests per second on a machine that sustains them.
+/// The highest request rate that the demo chooses by itself.
 pub const DEFAULT_REQUESTS_PER_S: u64 = 2_000;
-/// Fewer requests per second make no day.
-const REQUESTS_PER_S_MIN: u64 = 20;
-/// Shortest time from the begin of the import to the start of the flights.
+/// The flights start at least this long after the import begins.
 const LEAD_MIN: Duration = Duration::from_millis(300);
-/// Time between two points of the spend curve.
-const SPEND_PERIOD: Duration = Duration::from_millis(50);
 
 /// What to play.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
     /// Length of the day.
     pub seconds: u64,
-    /// Requests per second, on the average of the day. `None`: as many as the machine sustains, up to
-    /// [`DEFAULT_REQUESTS_PER_S`].
+    /// Requests per second, averaged over the day. With `None` the demo chooses a rate that the machine handles with
+    /// ease.
     pub requests_per_s: Option<u64>,
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: usize,
-    /// Makes the day.
+    /// The seed from which the campaigns, requests and outcomes are made.
     pub seed: u64,
-}
-
-impl Options {
-    fn target_requests_per_s(&self) -> u64 {
-        self.requests_per_s.unwrap_or(DEFAULT_REQUESTS_PER_S)
-    }
 }
 
 /// The state of a running demo.
@@ -92,7 +72,7 @@ pub struct Progress {
     pub requests_total: AtomicU64,
     /// Micros billed.
     pub billed_micros: AtomicU64,
-    /// Micros planned.
+    /// The sum of the budgets, in micros.
     pub planned_micros: AtomicU64,
     phase: parking_lot::Mutex<String>,
 }
@@ -129,7 +109,7 @@ impl fmt::Display for Progress {
 pub struct Outcome {
     /// The figures.
     pub verdict: Verdict,
-    /// The report.
+    /// The report, as a complete HTML page.
     pub html: String,
 }
 
@@ -154,72 +134,49 @@ pub async fn run(
     let nodes = options.nodes;
     progress.enter(if nodes == 1 { "starting the node" } else { "forming the cluster" });
     let mut cluster = LocalCluster::start(env, dir, nodes).await?;
-    let timeouts = Timeouts::default();
-    let mut client = MeteredClient::new(ClientConfig::new(cluster.addresses()), timeouts)?;
-    let plan = plan(&options, &mut client, timeouts, &progress).await?;
+    let mut client = MeteredClient::new(ClientConfig::new(cluster.addresses()), Timeouts::default())?;
+    let plan = plan(&options, &mut client, &progress).await?;
 
-    progress.enter("playing");
+    progress.enter("playing the day");
     let (day, flight) = (plan.day.clone(), plan.flight);
-    let (placed, queue) = mpsc::channel(reporter::QUEUE);
-    let reporting = tokio::spawn(reporter::run(client.clone(), queue, day.tallies(), progress.clone()));
-    let sampling = tokio::spawn(sample_spend(flight, progress.clone()));
-    let load =
-        Load { day: day.clone(), flight, seed: options.seed, slots: traffic::SLOTS, outage: timeouts.outage, placed };
-    let mut observer = client.clone();
-    let (played, faults) = tokio::join!(
-        load.play(&client, &progress),
-        faults::inject(&mut cluster, &mut observer, &day, flight, &progress)
-    );
-    let faults = faults?;
-    progress.enter("waiting for the last outcomes");
-    let reported = reporting.await.context("the reporter panicked")?;
-    let spend = sampling.await?;
+    let load = Load::new(day.clone(), flight, client.clone(), progress.clone());
+    let schedule: Vec<Instant> = day.requests.iter().map(|request| flight.at(request.at)).collect();
+    let ((), faults) = tokio::try_join!(load.clone().play(schedule.into_iter()), async {
+        let faults = faults::inject(&mut cluster, &mut client, &day, flight, &progress).await?;
+        sleep_until(flight.at(1.0)).await;
+        progress.enter("waiting for the last outcomes");
+        Ok(faults)
+    })?;
 
     progress.enter("comparing the ledgers");
-    let samples = played.samples.clone();
-    let verdict = judge::judge(&mut client, &options, &plan, played, reported, &faults).await?;
+    let played = std::mem::take(&mut *load.played.lock());
+    let verdict = judge::judge(&mut client, &options, &plan, &played, &faults).await?;
     cluster.end().await?;
-    let marks = [
-        Mark { at: faults::ACTOR_CRASH_AT, what: format!("the actor of {} crashed", faults.campaign) },
-        Mark { at: faults::NODE_CRASH_AT, what: faults.node.clone() },
-    ];
-    let html = report::render(&report::Material {
-        verdict: &verdict,
-        seconds: options.seconds,
-        node_fault: &faults.node,
-        spend: &spend,
-        samples: &samples,
-        marks: &marks,
-    })?;
+    let html = report::render(&verdict, options.seconds, &played.spend_micros, &played.samples)?;
     Ok(Outcome { verdict, html })
 }
 
 /// Measures the machine, makes a day that fits it, and imports the day's campaigns.
-async fn plan(
-    options: &Options,
-    client: &mut MeteredClient,
-    timeouts: Timeouts,
-    progress: &Progress,
-) -> anyhow::Result<Plan> {
+async fn plan(options: &Options, client: &mut MeteredClient, progress: &Progress) -> anyhow::Result<Plan> {
     let Options { seconds, seed, .. } = *options;
-    progress.enter("measuring this machine");
-    let capacity = capacity::measure(client, seed, timeouts.outage).await?;
-    let requests_per_s = options
-        .requests_per_s
-        .unwrap_or_else(|| capacity.sustained_requests_per_s().clamp(REQUESTS_PER_S_MIN, DEFAULT_REQUESTS_PER_S));
-    progress.enter("making the day");
+    progress.enter("measuring the speed of this machine");
+    // If the user has chosen the rate, the trial only has to open the connections and to time an import.
+    let rates_per_s = if options.requests_per_s.is_some() { &RATES_PER_S[..1] } else { &RATES_PER_S };
+    let capacity = capacity::measure(client, seed, rates_per_s).await?;
+    let requests_per_s = options.requests_per_s.unwrap_or(capacity.requests_per_s);
+    progress.enter("generating the requests");
     let count = (seconds * requests_per_s) as usize;
     let mut day = tokio::task::spawn_blocking(move || Day::new("demo", seed, count)).await?;
     let planned_micros = day.campaigns.iter().map(|campaign| campaign.spec.budget_micros).sum();
     progress.requests_total.store(day.requests.len() as u64, Ordering::Relaxed);
     progress.planned_micros.store(planned_micros, Ordering::Relaxed);
     progress.enter(format!("importing {} campaigns", day.campaigns.len()));
-    let lead = (capacity.import * 2).max(LEAD_MIN);
+    let lead = (capacity.import * 3).max(LEAD_MIN);
     let flight = Flight::import(client, &mut day, Duration::from_secs(seconds), lead).await?;
     Ok(Plan { day: Arc::new(day), requests_per_s, flight })
 }
 
-/// The time of the campaigns' flights, which is the time of the day.
+/// The flight of all campaigns, which lasts exactly as long as the day.
 #[derive(Debug, Clone, Copy)]
 struct Flight {
     start: Instant,
@@ -227,6 +184,16 @@ struct Flight {
 }
 
 impl Flight {
+    /// The moment at which this share of the day has passed.
+    fn at(&self, share: f64) -> Instant {
+        self.start + self.length.mul_f64(share)
+    }
+
+    /// The share of the day that has passed at this moment.
+    fn share_at(&self, moment: Instant) -> f64 {
+        moment.duration_since(self.start).div_duration_f64(self.length)
+    }
+
     /// Imports the campaigns with flights that begin after `lead`. If the import takes longer, the day is shorter.
     async fn import(
         client: &mut MeteredClient,
@@ -241,23 +208,10 @@ impl Flight {
         }
         let specs: Vec<CampaignSpec> = day.campaigns.iter().map(|campaign| campaign.spec.clone()).collect();
         let import = client.import(&specs).await?;
-        ensure!(import.failed == 0, "campaigns were refused: {:?}", import.failures.first());
+        ensure!(import.failed == 0, "the cluster refused campaigns of the demo: {:?}", import.failures.first());
         let now_ms = client.server_info().await?.now_ms;
-        ensure!(now_ms < end_ms, "the import took longer than the day");
+        ensure!(now_ms < end_ms, "importing the campaigns took longer than the whole day; raise --seconds");
         let start = Instant::now() + Duration::from_millis(start_ms.saturating_sub(now_ms));
         Ok(Flight { start, length: Duration::from_millis(end_ms - start_ms.max(now_ms)) })
     }
-}
-
-/// Samples the billed money during the day.
-async fn sample_spend(Flight { start, length }: Flight, progress: Arc<Progress>) -> Vec<Spend> {
-    let mut period = interval(SPEND_PERIOD);
-    let mut spend = Vec::new();
-    sleep_until(start).await;
-    while start.elapsed() <= length + SPEND_PERIOD {
-        period.tick().await;
-        let at = start.elapsed().div_duration_f64(length);
-        spend.push(Spend { at, micros: progress.billed_micros.load(Ordering::Relaxed) });
-    }
-    spend
 }

@@ -1,7 +1,5 @@
 //! The outcomes of a placement, compressed into a second.
 
-use std::collections::VecDeque;
-
 use rand::{Rng, RngExt};
 
 use crate::{
@@ -25,25 +23,24 @@ pub(super) struct Step {
 }
 
 /// The events of one placement, in order. The last one settles or releases the token.
-pub(super) fn of_placement(rng: &mut impl Rng) -> VecDeque<Step> {
+pub(super) fn of_placement(rng: &mut impl Rng) -> Vec<Step> {
     let step = |after_ms, event| Step { after_ms, event };
     if rng.random::<f64>() < SHARE_NOT_USED {
-        return [step(rng.random_range(100..500), Event::of(OutcomeKind::NotUsed))].into();
+        return vec![step(rng.random_range(100..500), Event::of(OutcomeKind::NotUsed))];
     }
-    let mut steps: VecDeque<Step> =
-        [step(rng.random_range(START_MS.0..START_MS.1), Event::of(OutcomeKind::Impression))].into();
+    let mut steps = vec![step(rng.random_range(START_MS.0..START_MS.1), Event::of(OutcomeKind::Impression))];
     let played_ms = profile::played_ms(rng);
     let (longest, compressed) = LONGEST_MS;
     let play_ms = played_ms.min(longest) * compressed / longest;
     if played_ms < MIN_STREAM_MS {
-        steps.push_back(step(play_ms, Event::stream(played_ms)));
-        steps.push_back(step(0, Event::of(OutcomeKind::Skip)));
-        steps.push_back(step(0, Event::of(OutcomeKind::NotUsed)));
+        steps.push(step(play_ms, Event::stream(played_ms)));
+        steps.push(step(0, Event::of(OutcomeKind::Skip)));
+        steps.push(step(0, Event::of(OutcomeKind::NotUsed)));
     } else {
         if rng.random::<f64>() < SHARE_SAVED {
-            steps.push_back(step(play_ms / 2, Event::of(OutcomeKind::Save)));
+            steps.push(step(play_ms / 2, Event::of(OutcomeKind::Save)));
         }
-        steps.push_back(step(play_ms, Event::stream(played_ms)));
+        steps.push(step(play_ms, Event::stream(played_ms)));
     }
     steps
 }
@@ -64,7 +61,7 @@ mod tests {
             let steps = of_placement(&mut rng);
             let took: u64 = steps.iter().map(|s| s.after_ms).sum();
             assert!(took < 1_200, "{steps:?}");
-            let last = steps.back().unwrap().event;
+            let last = steps.last().unwrap().event;
             let ends = matches!(last.expected(), OutcomeStatus::Billed | OutcomeStatus::Released);
             assert!(ends, "{steps:?}");
             billed += u32::from(last.expected() == OutcomeStatus::Billed);

@@ -1,141 +1,143 @@
-//! The HTML report: a single file.
+//! The HTML report, which is a single file. It takes its sentences from the verdict, as the terminal does.
 
 use askama::Template;
 
 use crate::demo::{
     load::Sample,
-    plot::{self, Mark, Spend},
-    verdict::Verdict,
+    plot,
+    verdict::{Delivery, Verdict, money, ms, percent},
 };
 
-/// Number of campaigns listed by name: those with the lowest delivery.
-const WORST: usize = 10;
+/// The report lists this many of the campaigns with the lowest delivery.
+const LOWEST: usize = 10;
 
 #[derive(Template)]
 #[template(path = "report.html", config = "demo/askama.toml")]
 struct Page<'a> {
     verdict: &'a Verdict,
     seconds: u64,
-    node_fault: &'a str,
-    load: String,
-    p50_ms: String,
-    p99_ms: String,
-    delivered: String,
+    /// The headline figures, each with its caption.
+    figures: [(String, &'static str); 4],
     spend: String,
     latency: String,
     deliveries: String,
-    worst: Vec<Row<'a>>,
-}
-
-struct Row<'a> {
-    campaign: &'a str,
-    planned: String,
-    delivered: String,
-    share: String,
-}
-
-/// The content of the report.
-pub(super) struct Material<'a> {
-    pub(super) verdict: &'a Verdict,
-    pub(super) seconds: u64,
-    pub(super) node_fault: &'a str,
-    pub(super) spend: &'a [Spend],
-    pub(super) samples: &'a [Sample],
-    pub(super) marks: &'a [Mark],
+    /// Rows with a campaign's name, budget, billed money and delivered share.
+    lowest: Vec<[String; 4]>,
 }
 
 /// Renders the page.
-pub(super) fn render(material: &Material<'_>) -> anyhow::Result<String> {
-    let verdict = material.verdict;
-    let mut worst: Vec<_> = verdict.deliveries.iter().collect();
-    worst.sort_by(|a, b| a.share().total_cmp(&b.share()));
-    let units = |micros: u64| format!("{:.2}", micros as f64 / 1e6);
+pub(super) fn render(
+    verdict: &Verdict,
+    seconds: u64,
+    spend_micros: &[u64],
+    samples: &[Sample],
+) -> anyhow::Result<String> {
+    let mut lowest: Vec<_> = verdict.deliveries.iter().collect();
+    lowest.sort_by(|a, b| a.share().total_cmp(&b.share()));
+    let row =
+        |d: &Delivery| [d.campaign.clone(), money(d.planned_micros), money(d.delivered_micros), percent(d.share())];
     let page = Page {
         verdict,
-        seconds: material.seconds,
-        node_fault: material.node_fault,
-        load: verdict.load(),
-        p50_ms: ms(verdict.score_p50_us),
-        p99_ms: ms(verdict.score_p99_us),
-        delivered: percent(verdict.delivered_share),
-        spend: plot::spend(material.spend, verdict.planned_micros, material.marks)?,
-        latency: plot::latency(material.samples)?,
-        deliveries: plot::deliveries(&verdict.deliveries)?,
-        worst: worst
-            .into_iter()
-            .take(WORST)
-            .map(|d| Row {
-                campaign: &d.campaign,
-                planned: units(d.planned_micros),
-                delivered: units(d.delivered_micros),
-                share: percent(d.share()),
-            })
-            .collect(),
+        seconds,
+        figures: [
+            (percent(verdict.delivered_share), "of the budgets delivered"),
+            (format!("{} of {}", verdict.answered(), verdict.planned_requests()), "planned requests sent and answered"),
+            (verdict.incomplete.to_string(), "replies lacked shards"),
+            (ms(verdict.score_p50_us), "median score latency"),
+        ],
+        spend: plot::spend(verdict, spend_micros)?,
+        latency: plot::latency(verdict, samples)?,
+        deliveries: plot::deliveries(verdict)?,
+        lowest: lowest.into_iter().take(LOWEST).map(row).collect(),
     };
     Ok(page.render()?)
 }
 
-fn percent(share: f64) -> String {
-    format!("{:.1} %", 100.0 * share)
-}
-
-fn ms(us: u64) -> String {
-    format!("{:.1}", us as f64 / 1e3)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::{demo::verdict::Delivery, verify::Findings};
+
+    /// A day that kept every promise, although the machine fell behind and some replies lacked shards.
+    fn day() -> Verdict {
+        let delivery =
+            |i: u64| Delivery { campaign: format!("demo-{i}"), planned_micros: 100, delivered_micros: 70 + i };
+        Verdict {
+            requests: 9_483,
+            dropped_requests: 517,
+            incomplete: 117,
+            incomplete_by_reason: [("MISSING_REASON_CATALOG", 117)].into(),
+            billed: 1_000,
+            planned_micros: 2_000_000,
+            nodes: 3,
+            deliveries: (0..30).map(delivery).collect(),
+            ..Verdict::default()
+        }
+        .judged()
+    }
+
+    fn html(verdict: &Verdict) -> String {
+        let sample = |i: u32| Sample { at: f64::from(i) / 500.0, latency: Duration::from_micros(300) * (1 + i % 7) };
+        render(verdict, 20, &[19_000; 96], &(0..500).map(sample).collect::<Vec<_>>()).unwrap()
+    }
 
     #[test]
-    fn the_report_is_one_file_with_figures_plots_and_broken_promises() {
-        let mut findings = Findings::default();
-        findings.note("a <token> billed twice".into());
-        let verdict = Verdict {
-            planned_micros: 2_000_000,
-            delivered_micros: 1_900_000,
-            delivered_share: 0.95,
-            score_p99_us: 4_321,
-            nodes: 3,
-            findings,
-            deliveries: (0..30)
-                .map(|i| Delivery {
-                    campaign: format!("demo-{i}"),
-                    planned_micros: 100_000,
-                    delivered_micros: 80_000 + i * 600,
-                })
-                .collect(),
-            ..Verdict::default()
-        };
-        let spend: Vec<Spend> =
-            (0..100).map(|i| Spend { at: f64::from(i) / 100.0, micros: u64::from(i as u32) * 19_000 }).collect();
-        let samples: Vec<Sample> =
-            (0..5_000).map(|i| Sample { at: f64::from(i) / 5_000.0, micros: 300 + (i as u32 * 7919) % 900 }).collect();
-        let marks = [Mark { at: 0.35, what: "the actor of demo-1 crashed".into() }];
-        let material = Material {
-            verdict: &verdict,
-            seconds: 20,
-            node_fault: "node 2 crashed",
-            spend: &spend,
-            samples: &samples,
-            marks: &marks,
-        };
-        let html = render(&material).unwrap();
-        let parts = [
-            "95.0 %",
-            "4.3 ms",
-            "a &#60;token&#62; billed twice",
-            "demo-0",
-            "the actor of demo-1 crashed",
-            "3 nodes: ",
-            "node 2 crashed",
-        ];
-        for part in parts {
-            assert!(html.contains(part), "{part}");
+    fn both_reports_account_for_every_request_and_show_incomplete_replies() {
+        let verdict = Verdict { errors: 3, ..day() }.judged();
+        let (html, text) = (html(&verdict), verdict.to_string());
+        for report in [&html, &text] {
+            assert!(report.contains("Of 10000 requests, 9480 were answered, 3 failed and 517 were not sent"), "{text}");
+            assert!(report.contains("117 replies lacked shards (MISSING_REASON_CATALOG in 117)"), "{text}");
         }
+        assert!(html.contains("<b>9480 of 10000</b>") && html.contains("<b>117</b>"));
+    }
+
+    #[test]
+    fn each_fault_breaks_exactly_its_own_promise_in_both_reports() {
+        let kept = day();
+        assert!(kept.ok && html(&kept).contains("every promise kept"));
+        assert!(!html(&kept).contains("BROKEN") && !kept.to_string().contains("BROKEN"));
+        let faults: [fn(&mut Verdict); 6] = [
+            |verdict| verdict.findings.overspend_micros = 1,
+            |verdict| verdict.findings.lost_outcomes = 1,
+            |verdict| verdict.findings.double_billed = 1,
+            |verdict| verdict.findings.wrong_answers = 1,
+            |verdict| verdict.errors = 1,
+            |verdict| verdict.billed = 0,
+        ];
+        for (broken, fault) in faults.iter().enumerate() {
+            let mut verdict = day();
+            fault(&mut verdict);
+            let verdict = verdict.judged();
+            let (html, text) = (html(&verdict), verdict.to_string());
+            assert!(!verdict.ok && !html.contains("every promise kept"), "{text}");
+            assert!(text.ends_with("BROKEN: 5 of 6 promises were kept"), "{text}");
+            for (i, promise) in verdict.promises().iter().enumerate() {
+                for report in [&html, &text] {
+                    let line = report.lines().find(|line| line.contains(promise.text)).expect(promise.text);
+                    assert_eq!(line.contains("BROKEN"), i == broken, "{line}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_two_faults_have_colours_of_their_own() {
+        let svg = plot::spend(&day(), &[19_000; 96]).unwrap();
+        let lines = svg.lines().filter(|line| line.contains("stroke-width=\"2\""));
+        let colours: std::collections::BTreeSet<_> = lines.map(|line| &line.split('#').nth(1).unwrap()[..6]).collect();
+        assert_eq!(colours.len(), 4, "two curves and two faults: {colours:?}");
+    }
+
+    #[test]
+    fn the_page_is_one_file_that_escapes_its_text() {
+        let mut verdict = day();
+        verdict.findings.wrong_answer("a <token> billed twice".into());
+        let html = html(&verdict.judged());
+        assert!(html.contains("a &#60;token&#62; billed twice"));
+        assert!(html.contains("demo-9<") && !html.contains("demo-10<"), "only the lowest campaigns are listed");
         assert_eq!(html.matches("<svg").count(), 3);
-        let elsewhere = html.replace("http://www.w3.org/2000/svg", "");
-        assert!(!elsewhere.contains("http"), "the page loads no other file");
+        assert!(!html.replace("http://www.w3.org/2000/svg", "").contains("http"), "the page loads no other file");
     }
 }

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{demo::profile, verify::Tally};
-use andante_api::v1::{BillableKind, CampaignSpec};
+use andante_api::v1::{BillableKind, CampaignSpec, Candidate, ScoreRequest};
 
 /// Campaigns of a day with many requests.
-pub(super) const CAMPAIGNS_MAX: usize = 240;
+const CAMPAIGNS_MAX: usize = 240;
 /// Campaigns of the smallest day.
 const CAMPAIGNS_MIN: usize = 8;
 /// With fewer requests per campaign a budget would pay for a few deliveries only, and pacing would show little.
@@ -25,7 +25,7 @@ pub(super) const SLOTS: u32 = 2;
 const SESSIONS: usize = 2_000;
 /// Prices of a delivery in micros: lowest and highest.
 const PRICES_MICROS: (u64, u64) = (500, 20_000);
-/// Share of a campaign's opportunities that its budget pays for: lowest and highest. The average lets pacing choose.
+/// Share of a campaign's opportunities that its budget pays for: lowest and highest. Pacing has to choose.
 const BUDGET_SHARE: (f64, f64) = (0.15, 0.45);
 /// Spread of the logarithm of relevance.
 const RELEVANCE_SPREAD: f64 = 0.5;
@@ -45,11 +45,11 @@ const HOLD_MS: u64 = 10_000;
 pub(super) struct Request {
     /// When it is due, as a share of the day.
     pub(super) at: f64,
-    pub(super) listener: u32,
-    pub(super) market: &'static str,
-    pub(super) surface: &'static str,
+    listener: u32,
+    market: &'static str,
+    surface: &'static str,
     /// Ranks of the tracks, with their relevance.
-    pub(super) candidates: Vec<(u32, f32)>,
+    candidates: Vec<(u32, f32)>,
 }
 
 /// One campaign of the day.
@@ -63,8 +63,9 @@ pub(super) struct Planned {
 /// A day's requests and campaigns. The import sets the times of the flights.
 #[derive(Debug, Clone)]
 pub(super) struct Day {
-    /// Begins the names of campaigns and tracks, so that two days don't compete.
+    /// The prefix of the names of campaigns and tracks, which keeps two days from competing.
     name: &'static str,
+    pub(super) seed: u64,
     pub(super) requests: Vec<Request>,
     pub(super) campaigns: Vec<Planned>,
 }
@@ -84,11 +85,11 @@ impl Day {
     pub(super) fn with_campaigns(name: &'static str, seed: u64, count: usize, campaigns: usize) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let catalogue = campaigns * TRACKS_PER_CAMPAIGN;
-        let (mut campaigns, owner) = make_campaigns(name, &mut rng, campaigns, catalogue);
+        let (mut campaigns, campaign_of_track) = make_campaigns(name, &mut rng, campaigns, catalogue);
         let requests = make_requests(&mut rng, count, catalogue);
         for request in &requests {
             for (track, _) in &request.candidates {
-                if let Some(campaign) = owner[*track as usize].map(|i| &mut campaigns[i])
+                if let Some(campaign) = campaign_of_track[*track as usize].map(|i| &mut campaigns[i])
                     && (campaign.spec.markets.is_empty() || campaign.spec.markets.iter().any(|m| m == request.market))
                 {
                     campaign.opportunities += 1;
@@ -101,12 +102,24 @@ impl Day {
             // A budget pays for one delivery at least.
             campaign.spec.budget_micros = (deliveries as u64).max(1) * campaign.spec.price_micros;
         }
-        Day { name, requests, campaigns }
+        Day { name, seed, requests, campaigns }
     }
 
-    /// Id of the track with this rank.
-    pub(super) fn track_id(&self, rank: u32) -> String {
-        track_id(self.name, rank)
+    /// The message for the request with this number. Numbers beyond the day begin again with its first request.
+    pub(super) fn score_request(&self, number: u64) -> ScoreRequest {
+        let request = &self.requests[number as usize % self.requests.len()];
+        let candidate = |&(rank, relevance): &(u32, f32)| Candidate {
+            track_id: track_id(self.name, rank),
+            relevance: relevance.into(),
+        };
+        ScoreRequest {
+            listener_id: format!("listener-{}", request.listener),
+            surface: request.surface.into(),
+            market: request.market.into(),
+            candidates: request.candidates.iter().map(candidate).collect(),
+            slots: SLOTS,
+            ..ScoreRequest::default()
+        }
     }
 
     /// Positions of the campaigns by name.
@@ -125,17 +138,17 @@ pub(super) fn billable_share() -> f64 {
     (1.0 - profile::SHARE_UNDER_30_S) * (1.0 - SHARE_NOT_USED)
 }
 
-/// `count` campaigns, and the owner of each track.
+/// `count` campaigns, and for each track the index of the campaign that promotes it.
 fn make_campaigns(day: &str, rng: &mut StdRng, count: usize, catalogue: usize) -> (Vec<Planned>, Vec<Option<usize>>) {
-    let mut owner = vec![None; catalogue];
+    let mut campaign_of_track = vec![None; catalogue];
     let campaigns = (0..count)
         .map(|i| {
             let count = rng.random_range(CAMPAIGN_TRACKS.0..=CAMPAIGN_TRACKS.1);
             let mut tracks = Vec::with_capacity(count);
             while tracks.len() < count {
                 let track = rng.random_range(0..catalogue);
-                if owner[track].is_none() {
-                    owner[track] = Some(i);
+                if campaign_of_track[track].is_none() {
+                    campaign_of_track[track] = Some(i);
                     tracks.push(track_id(day, track as u32));
                 }
             }
@@ -161,7 +174,7 @@ fn make_campaigns(day: &str, rng: &mut StdRng, count: usize, catalogue: usize) -
             Planned { spec, opportunities: 0 }
         })
         .collect();
-    (campaigns, owner)
+    (campaigns, campaign_of_track)
 }
 
 /// A session with its remaining plays.

@@ -1,29 +1,27 @@
-//! The demo's result.
+//! The demo's result: its figures, the promises that it checks, and the sentences that both reports use.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::Serialize;
 
 use crate::verify::Findings;
 
-/// Largest deviation from the plan that counts as on plan.
+/// The largest deviation from the plan that still counts as on plan.
 pub const ON_PLAN_SHARE: f64 = 0.05;
-/// Smallest part of the planned requests that counts as the whole load: a restart alone costs some.
-const FULL_LOAD_SHARE: f64 = 0.95;
 
 /// The delivery of one campaign.
 #[derive(Debug, Clone, Serialize)]
 pub struct Delivery {
-    /// Its name.
+    /// The name of the campaign.
     pub campaign: String,
-    /// Its budget.
+    /// The budget of the campaign.
     pub planned_micros: u64,
     /// Money billed.
     pub delivered_micros: u64,
 }
 
 impl Delivery {
-    /// Delivered over planned.
+    /// The share of the budget that was billed.
     pub fn share(&self) -> f64 {
         self.delivered_micros as f64 / self.planned_micros.max(1) as f64
     }
@@ -32,27 +30,29 @@ impl Delivery {
 /// The figures of a demo.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Verdict {
-    /// Whether every promise was kept and no request failed.
+    /// Whether every one of the promises that the report lists was kept.
     pub ok: bool,
     /// Score requests sent.
     pub requests: u64,
-    /// Requests of the day that were dropped, because the machine was too slow.
+    /// Requests of the day that were not sent, because the machine fell behind.
     pub dropped_requests: u64,
-    /// Requests per second sent, on the average of the day.
+    /// Requests sent per second, averaged over the day.
     pub requests_per_s: u64,
-    /// Requests per second planned: the target, or fewer if the machine does not sustain it.
+    /// Requests planned per second. This is below the target if the demo chose a lower rate for this machine.
     pub planned_requests_per_s: u64,
-    /// Requests per second requested by the user, or the default.
+    /// The rate that the user asked for, or else the highest rate that the demo would choose.
     pub target_requests_per_s: u64,
-    /// Requests without a valid answer.
+    /// Requests that were sent and ended with an error.
     pub errors: u64,
     /// Requests retried during an outage.
     pub waited: u64,
     /// Replies that lacked shards.
     pub incomplete: u64,
+    /// The number of those replies that gave each reason.
+    pub incomplete_by_reason: BTreeMap<&'static str, u64>,
     /// Requests with at least one placement.
     pub requests_placed: u64,
-    /// Placements.
+    /// Placements in all replies.
     pub placements: u64,
     /// Billed placements.
     pub billed: u64,
@@ -70,29 +70,29 @@ pub struct Verdict {
     pub score_p50_us: u64,
     /// 99th percentile of Score's latency.
     pub score_p99_us: u64,
-    /// Campaigns.
+    /// Number of campaigns.
     pub campaigns: u64,
     /// Sum of the budgets.
     pub planned_micros: u64,
     /// Sum of the money billed.
     pub delivered_micros: u64,
-    /// Delivered over planned.
+    /// The share of all budgets that was billed.
     pub delivered_share: f64,
-    /// Money still set aside at the end: unissued tokens of a crashed node, which are given back later.
+    /// Money that is still reserved at the end, mostly for unissued tokens of the crashed node. It is released later.
     pub stranded_micros: u64,
-    /// Whether the delivery is within 5 % of the plan without the stranded money.
+    /// Whether the delivery is within 5 % of the budgets minus the stranded money.
     pub on_plan: bool,
-    /// Delivered over planned: the lowest of all campaigns.
+    /// The lowest share of its budget that a campaign delivered.
     pub delivered_share_min: f64,
-    /// Delivered over planned: 10th percentile of the campaigns.
+    /// The 10th percentile of those shares.
     pub delivered_share_p10: f64,
-    /// Delivered over planned: median of the campaigns.
+    /// The median of those shares.
     pub delivered_share_p50: f64,
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: u64,
     /// Shards whose leader crashed.
     pub shards_left: u64,
-    /// Downtime of an only node; with several nodes the time until the crashed one was in sync again.
+    /// The downtime of a single node. With several nodes, the time from the restart until the cluster was healthy.
     pub restart_ms: u64,
     /// The campaign whose actor crashed.
     pub crashed_campaign: String,
@@ -112,78 +112,160 @@ pub(super) fn quantile(sorted: &[f64], at: f64) -> f64 {
     sorted.get((last as f64 * at).round() as usize).copied().unwrap_or(0.0)
 }
 
-impl Verdict {
-    /// The load in words, and why it was lower than planned or requested.
-    pub fn load(&self) -> String {
-        let Self { requests_per_s: sent, planned_requests_per_s: planned, target_requests_per_s: target, .. } = self;
-        if (*sent as f64) < FULL_LOAD_SHARE * *planned as f64 {
-            let dropped = self.dropped_requests;
-            format!(
-                "the machine managed {sent} requests a second instead of {planned} planned; {dropped} requests were dropped"
-            )
-        } else if planned < target {
-            format!("{sent} requests a second; this machine does not sustain the default of {target}")
-        } else {
-            format!("{sent} requests a second, as planned")
-        }
+pub(super) fn percent(share: f64) -> String {
+    format!("{:.1} %", 100.0 * share)
+}
+
+pub(super) fn ms(micros: u64) -> String {
+    format!("{:.1} ms", micros as f64 / 1e3)
+}
+
+pub(super) fn money(micros: u64) -> String {
+    format!("{:.2}", micros as f64 / 1e6)
+}
+
+/// A promise that the demo checks.
+pub(super) struct Promise {
+    pub(super) text: &'static str,
+    pub(super) is_kept: bool,
+    /// The figure that decides.
+    pub(super) evidence: String,
+}
+
+impl Promise {
+    pub(super) fn result(&self) -> &'static str {
+        if self.is_kept { "kept" } else { "BROKEN" }
     }
 }
 
+impl Verdict {
+    /// Sets `ok` from the promises, so that the two cannot disagree.
+    pub(super) fn judged(self) -> Self {
+        Self { ok: self.promises().iter().all(|promise| promise.is_kept), ..self }
+    }
+
+    pub(super) fn promises(&self) -> [Promise; 6] {
+        let Findings { overspend_micros, lost_outcomes, double_billed, wrong_answers, .. } = self.findings;
+        let Self { events, repeated, errors, requests, billed, .. } = *self;
+        [
+            ("No budget is overspent", overspend_micros == 0, format!("{overspend_micros} micros over budget")),
+            ("No acknowledged outcome is lost", lost_outcomes == 0, format!("{lost_outcomes} of {events} lost")),
+            (
+                "No outcome counts twice",
+                double_billed == 0,
+                format!("{double_billed} counted twice, after {repeated} billings were reported again"),
+            ),
+            ("Every answer follows the API contract", wrong_answers == 0, format!("{wrong_answers} wrong answers")),
+            ("Every request that is sent gets a reply", errors == 0, format!("{errors} of the {requests} sent failed")),
+            ("At least one placement is billed", billed > 0, format!("{billed} were billed")),
+        ]
+        .map(|(text, is_kept, evidence)| Promise { text, is_kept, evidence })
+    }
+
+    pub(super) fn planned_requests(&self) -> u64 {
+        self.requests + self.dropped_requests
+    }
+
+    pub(super) fn answered(&self) -> u64 {
+        self.requests - self.errors
+    }
+
+    /// What happened during the day, as labelled sentences.
+    pub(super) fn summary(&self) -> Vec<(&'static str, String)> {
+        let Self { placements, billed, released, campaigns, crashed_campaign, billed_after_crash, .. } = self;
+        let Self { restart_ms, shards_left, waited, event_retries, .. } = self;
+        let (median, p99) = (ms(self.score_p50_us), ms(self.score_p99_us));
+        let placed = percent(self.requests_placed as f64 / self.answered().max(1) as f64);
+        let mut settled = format!("Of {placements} placements, {billed} were billed and {released} were released.");
+        if let open @ 1.. = placements.saturating_sub(billed + released) {
+            settled += &format!(" The outcomes of the other {open} came too late or were not acknowledged.");
+        }
+        let (delivered, share) = (money(self.delivered_micros), percent(self.delivered_share));
+        let mut budgets = format!("The campaigns spent {delivered} of {} ({share}).", money(self.planned_micros));
+        if self.stranded_micros > 0 {
+            budgets += &format!(" Another {} is still reserved for unused tokens.", money(self.stranded_micros));
+        }
+        let [lowest, middle] = [self.delivered_share_min, self.delivered_share_p50].map(percent);
+        let node = match self.nodes {
+            1 => format!("The node was restarted and was down for {restart_ms} ms."),
+            _ => {
+                format!("A node that led {shards_left} shards crashed. It caught up {restart_ms} ms after its restart.")
+            }
+        };
+        vec![
+            ("load", self.load()),
+            ("requests", self.requests()),
+            ("replies", format!("{placed} of the replies had a placement. {}", self.coverage())),
+            ("latency", format!("The median score took {median}, and 99 % took at most {p99}.")),
+            ("placements", settled),
+            ("budgets", budgets),
+            ("campaigns", format!("Of {campaigns} campaigns, the median delivered {middle} and the lowest {lowest}.")),
+            (
+                "actor",
+                format!(
+                    "The actor of {crashed_campaign} crashed. The campaign billed {billed_after_crash} more placements."
+                ),
+            ),
+            ("node", node),
+            (
+                "retries",
+                format!("The client retried {waited} score requests. Outcomes needed {event_retries} retries."),
+            ),
+        ]
+    }
+
+    fn load(&self) -> String {
+        let Self { requests_per_s: sent, planned_requests_per_s: planned, target_requests_per_s: target, .. } = self;
+        if self.dropped_requests > 0 && sent < planned {
+            format!("The demo sent {sent} requests per second instead of {planned} planned.")
+        } else if planned < target {
+            format!("The demo sent {sent} requests per second, a rate that it chose for this machine.")
+        } else {
+            format!("The demo sent {sent} requests per second.")
+        }
+    }
+
+    fn requests(&self) -> String {
+        let (planned, answered) = (self.planned_requests(), self.answered());
+        match (self.errors, self.dropped_requests) {
+            (0, 0) => format!("All {planned} requests were answered."),
+            (failed, 0) => format!("Of {planned} requests, {answered} were answered and {failed} failed."),
+            (0, dropped) => format!("Of {planned} requests, {answered} were answered and {dropped} {NOT_SENT}"),
+            (failed, dropped) => {
+                format!("Of {planned} requests, {answered} were answered, {failed} failed and {dropped} {NOT_SENT}")
+            }
+        }
+    }
+
+    fn coverage(&self) -> String {
+        if self.incomplete == 0 {
+            return "No reply lacked a shard.".into();
+        }
+        let reasons: Vec<_> =
+            self.incomplete_by_reason.iter().map(|(why, count)| format!("{why} in {count}")).collect();
+        let (count, reasons) = (self.incomplete, reasons.join(", "));
+        format!("{count} replies lacked shards ({reasons}), so some campaigns did not compete in them.")
+    }
+}
+
+const NOT_SENT: &str = "were not sent because the demo fell behind.";
+
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let percent = |share: f64| 100.0 * share;
-        let placed = percent(self.requests_placed as f64 / self.requests.max(1) as f64);
-        writeln!(f, "load        {}", self.load())?;
-        writeln!(f, "requests    {} ({} errors); {placed:.0} % got a placement", self.requests, self.errors)?;
-        writeln!(f, "score       p50 {} us, p99 {} us", self.score_p50_us, self.score_p99_us)?;
-        writeln!(
-            f,
-            "placements  {}: {} billed, {} released; {} events acknowledged",
-            self.placements, self.billed, self.released, self.events
-        )?;
-        writeln!(
-            f,
-            "delivered   {:.1} % of plan ({:.2} of {:.2}, {:.2} stranded) by {} campaigns; least {:.0} %, median {:.0} %",
-            percent(self.delivered_share),
-            self.delivered_micros as f64 / 1e6,
-            self.planned_micros as f64 / 1e6,
-            self.stranded_micros as f64 / 1e6,
-            self.campaigns,
-            percent(self.delivered_share_min),
-            percent(self.delivered_share_p50),
-        )?;
-        writeln!(
-            f,
-            "crash       the actor of {} crashed; {} deliveries were billed after that",
-            self.crashed_campaign, self.billed_after_crash
-        )?;
-        let Self { restart_ms, waited, event_retries, shards_left, incomplete, .. } = self;
-        if self.nodes == 1 {
-            write!(f, "restart     the node was down for {restart_ms} ms")?;
-        } else {
-            write!(
-                f,
-                "outage      the leader of {shards_left} shards crashed, and was in sync {restart_ms} ms after its start"
-            )?;
+        for (label, sentence) in self.summary() {
+            writeln!(f, "{label:<11} {sentence}")?;
         }
-        writeln!(
-            f,
-            "; {waited} requests waited, {incomplete} replies lacked shards, {event_retries} events were retried"
-        )?;
-        writeln!(f, "audit       {} acknowledged billings reported again", self.repeated)?;
-        let findings = &self.findings;
-        for note in &findings.notes {
+        writeln!(f)?;
+        let promises = self.promises();
+        for promise in &promises {
+            writeln!(f, "{:<11} {}: {}.", promise.result(), promise.text, promise.evidence)?;
+        }
+        for note in &self.findings.notes {
             writeln!(f, "WRONG       {note}")?;
         }
-        write!(
-            f,
-            "verdict     {}: {} lost, {} double billed, {} micros overspent, {} wrong answers",
-            if self.ok { "ok" } else { "BROKEN" },
-            findings.lost_outcomes,
-            findings.double_billed,
-            findings.overspend_micros,
-            findings.wrong_answers
-        )
+        let kept = promises.iter().filter(|promise| promise.is_kept).count();
+        let result = if self.ok { "ok" } else { "BROKEN" };
+        write!(f, "\nverdict     {result}: {kept} of {} promises were kept", promises.len())
     }
 }
 
@@ -192,23 +274,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_verdict_says_why_the_load_was_lower() {
-        let load = |requests_per_s, planned_requests_per_s, target_requests_per_s| {
+    fn the_verdict_says_why_the_load_was_lower_than_the_target() {
+        for (requests_per_s, planned_requests_per_s, expected) in [
+            (2_000, 2_000, "The demo sent 2000 requests per second."),
+            (500, 500, "The demo sent 500 requests per second, a rate that it chose for this machine."),
+            (420, 2_000, "The demo sent 420 requests per second instead of 2000 planned."),
+        ] {
             let dropped_requests = 20 * (planned_requests_per_s - requests_per_s);
-            Verdict {
-                requests_per_s,
-                planned_requests_per_s,
-                target_requests_per_s,
-                dropped_requests,
-                ..Verdict::default()
-            }
-            .load()
-        };
-        assert_eq!(load(1_990, 2_000, 2_000), "1990 requests a second, as planned");
-        assert_eq!(load(850, 860, 2_000), "850 requests a second; this machine does not sustain the default of 2000");
-        assert_eq!(
-            load(420, 2_000, 2_000),
-            "the machine managed 420 requests a second instead of 2000 planned; 31600 requests were dropped"
-        );
+            let target = Verdict { target_requests_per_s: 2_000, ..Verdict::default() };
+            assert_eq!(Verdict { requests_per_s, planned_requests_per_s, dropped_requests, ..target }.load(), expected);
+        }
     }
 }

@@ -1,12 +1,11 @@
-//! Plays a recorded trace against a running cluster, and checks from the outside that nothing was lost, billed twice or
-//! overspent, even if nodes crashed meanwhile.
+//! Plays a recorded trace against a running cluster. It then checks from the outside that nothing was lost, billed
+//! twice or overspent, even if nodes crashed in the meantime.
 //!
-//! Each row becomes a score request for one slot. A placement gets an impression and a billable stream, a click adds a
-//! save; each Report has one event. The rows are split among lanes ([`lane`]), each with one thread, one connection and
-//! many rows in flight. Lanes share nothing but the progress counters.
+//! Each row becomes a score request for one slot. A placement gets an impression and a billable stream, and a click
+//! adds a save. Each event is reported in a call of its own.
 
 mod campaigns;
-mod lane;
+mod player;
 mod record;
 mod summary;
 
@@ -21,25 +20,35 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, ensure};
-use tokio::time::Instant;
+use anyhow::ensure;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use record::Record;
 pub use summary::Summary;
 
 use crate::{
+    replay::player::{Player, Results},
     trace::Row,
-    verify::{self, Findings, MeteredClient, Timeouts},
+    verify::{self, Event, Findings, MeteredClient, Timeouts},
 };
+use andante_api::v1::OutcomeKind;
 use andante_client::ClientConfig;
+
+/// The longest wait for all campaigns to get tokens. If it passes, the first rows may get no placement.
+const WARM_UP_MAX: Duration = Duration::from_secs(10);
+/// Time between two checks of the campaigns during the warm-up.
+const WARM_UP_POLL: Duration = Duration::from_millis(25);
+/// Checks between two scores of a campaign. They last several ticks, which is enough for a grant.
+const POLLS_PER_SCORE: u32 = 20;
 
 /// What to replay, and how.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Addresses and credentials. The timeouts replace the deadlines.
     pub client: ClientConfig,
-    /// Prefix of the campaigns' names; unique per run.
+    /// The prefix of the campaigns' names. It must differ from run to run.
     pub prefix: String,
     /// Connections, each with its own thread.
     pub connections: usize,
@@ -47,11 +56,11 @@ pub struct Options {
     pub in_flight: usize,
     /// Campaigns to create. Their names spread them over the shards.
     pub campaigns: usize,
-    /// Candidates per request, each of another campaign.
+    /// Candidates per request. Each belongs to a different campaign.
     pub candidates: usize,
     /// Price of a delivery.
     pub price_micros: u64,
-    /// Deliveries that each campaign's budget pays for; `None`: more than the replay uses.
+    /// Deliveries that each campaign's budget pays for. With `None` the budget is more than the replay can use.
     pub deliveries: Option<u64>,
     /// Length of the flights, which start at once.
     pub flight: Duration,
@@ -59,7 +68,7 @@ pub struct Options {
     pub timeouts: Timeouts,
     /// File for the record of sent and acknowledged events.
     pub record: Option<PathBuf>,
-    /// Ends the replay early: rows in flight are finished, and the verdict covers the played rows.
+    /// Ends the replay early. The rows in flight are finished, and the verdict covers the rows that were played.
     pub stop: CancellationToken,
 }
 
@@ -88,8 +97,8 @@ struct Play {
     click: bool,
 }
 
-/// Relevance is the predicted click probability over its average so far, which a personalization service would know.
-fn plays(rows: &[Row]) -> Arc<[Play]> {
+/// A row's relevance is its predicted click probability divided by the average so far, which a ranker would know.
+fn plays(rows: &[Row]) -> Vec<Play> {
     let mut sum = 0.0;
     rows.iter()
         .enumerate()
@@ -107,47 +116,29 @@ fn plays(rows: &[Row]) -> Arc<[Play]> {
 /// The cluster refuses the campaigns, or does not answer within the timeouts.
 #[boxed]
 pub async fn run(rows: &[Row], options: &Options, progress: Arc<Progress>) -> anyhow::Result<Summary> {
-    ensure!(!rows.is_empty(), "the trace has no rows");
+    ensure!(!rows.is_empty(), "there is nothing to replay: the trace is empty, or --rows is 0");
     progress.rows_total.store(rows.len() as u64, Ordering::Relaxed);
-    ensure!(options.candidates >= 1 && options.candidates <= options.campaigns, "1 to `campaigns` candidates per row");
+    let Options { candidates, campaigns, .. } = *options;
+    ensure!(
+        (1..=campaigns).contains(&candidates),
+        "--candidates {candidates} must be between 1 and --campaigns ({campaigns}), because each candidate belongs to a \
+         different campaign"
+    );
     let mut client = MeteredClient::new(options.client.clone(), options.timeouts)?;
-    let planned = campaigns::create(&mut client, options).await?;
-    let mut writer = None;
-    if let Some(path) = &options.record {
-        record::begin(path, &planned)?;
-        writer = Some(record::Writer::open(path)?);
-    }
-    let mut result = lane::LaneResult::new(&planned);
-    campaigns::wake(&mut client, &planned, &mut result.tallies, &mut writer).await?;
-    let plays = plays(rows);
+    let campaigns = campaigns::create(&mut client, options).await?;
+    let writer = options.record.as_deref().map(|path| record::Writer::create(path, &campaigns)).transpose()?;
+    let results = Mutex::new(Results::new(&campaigns));
+    let player =
+        Arc::new(Player { options: options.clone(), campaigns, plays: plays(rows), progress, writer, results });
+    wake(&player, &mut client).await?;
     let started = Instant::now();
-    let lanes = options.connections.clamp(1, options.in_flight.max(1));
-    let handles: Vec<_> = (0..lanes)
-        .map(|index| {
-            let lane = lane::Lane {
-                index,
-                lanes,
-                in_flight: (options.in_flight / lanes).max(1),
-                candidates: options.candidates,
-                campaigns: planned.clone(),
-                plays: plays.clone(),
-                progress: progress.clone(),
-                record: options.record.clone(),
-                stop: options.stop.clone(),
-            };
-            let (config, timeouts) = (options.client.clone(), options.timeouts);
-            // Each lane has its own thread and runtime, so its tasks never move between cores.
-            tokio::task::spawn_blocking(move || lane.run(config, timeouts))
-        })
-        .collect();
-    for handle in handles {
-        result.merge(handle.await.context("a lane panicked")??);
-    }
+    player.play_all().await?;
     let took = started.elapsed();
 
+    let mut result = std::mem::replace(&mut *player.results.lock(), Results::new(&[]));
     let mut findings = std::mem::take(&mut result.findings);
     findings.add(verify::compare_ledgers(&mut client, &result.tallies).await?);
-    let audit = verify::repeat_tokens(&mut client, &result.counted).await?;
+    let audit = verify::repeat_tokens(&mut client, &result.billed_tokens).await?;
     findings.add(audit.findings);
     // The repeated reports must not change the ledgers.
     let mut after = verify::compare_ledgers(&mut client, &result.tallies).await?;
@@ -155,11 +146,38 @@ pub async fn run(rows: &[Row], options: &Options, progress: Arc<Progress>) -> an
         after.note("the ledgers changed when acknowledged events were repeated".into());
         findings.add(after);
     }
-    let played = progress.rows.load(Ordering::Relaxed);
+    let played = player.progress.rows.load(Ordering::Relaxed);
     Ok(Summary::new(played, took, result, audit.checked, audit.forgotten, findings))
 }
 
-/// Compares a recorded replay with a running cluster: the ledgers, and every acknowledged token by a repeated report.
+/// Scores each campaign until it has an allowance, because an actor asks for one only after its campaign has seen
+/// traffic. The placements of these scores are released.
+async fn wake(player: &Player, client: &mut MeteredClient) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let mut asleep: Vec<_> = player.campaigns.iter().enumerate().collect();
+    for round in 0.. {
+        if asleep.is_empty() || started.elapsed() > WARM_UP_MAX {
+            break;
+        }
+        for &(index, campaign) in asleep.iter().filter(|_| round % POLLS_PER_SCORE == 0) {
+            // If an error persists, the replay itself reports it.
+            let reply = client.score(campaigns::request("warm-up".into(), [campaign], 1.0)).await.unwrap_or_default();
+            for placement in reply.placements {
+                player.report(client, index, &placement, Event::of(OutcomeKind::NotUsed)).await?;
+            }
+        }
+        sleep(WARM_UP_POLL).await;
+        for (index, campaign) in std::mem::take(&mut asleep) {
+            if client.campaign(&campaign.name).await?.ledger.is_none_or(|ledger| ledger.open_allowances == 0) {
+                asleep.push((index, campaign));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Compares the record of an earlier replay with the ledgers, and reports every acknowledged billing again. Returns the
+/// findings and the number of billings that were reported.
 ///
 /// # Errors
 /// The cluster does not answer.

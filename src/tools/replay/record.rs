@@ -1,6 +1,6 @@
 //! The record of sent and acknowledged events, in a file that survives crashes of the replay.
 //!
-//! Lines of text, each appended with one write before the replay goes on:
+//! The file consists of lines of text. Each is appended with one write before the replay continues:
 //! - `andante-record 1`
 //! - `campaign INDEX NAME PRICE_MICROS`
 //! - `sent INDEX KIND TOKEN`: before the first attempt
@@ -32,32 +32,28 @@ pub struct Record {
     pub counted: Vec<Vec<u8>>,
 }
 
-/// Starts a record. Replaces an existing file.
-pub(super) fn begin(path: &Path, planned: &[Planned]) -> anyhow::Result<()> {
-    let mut text = format!("{HEADER}\n");
-    for (i, campaign) in planned.iter().enumerate() {
-        text += &format!("campaign {i} {} {}\n", campaign.name, campaign.price_micros);
-    }
-    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Appends to a record. Each lane has its own writer; the system appends lines atomically.
+/// Appends to a record. Threads may share a writer, because the system appends each line atomically.
 pub(super) struct Writer {
     file: File,
 }
 
 impl Writer {
-    pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
-        let file = OpenOptions::new().append(true).open(path);
-        Ok(Writer { file: file.with_context(|| format!("cannot append to {}", path.display()))? })
+    /// Starts a record. Replaces an existing file.
+    pub(super) fn create(path: &Path, planned: &[Planned]) -> anyhow::Result<Self> {
+        let mut text = format!("{HEADER}\n");
+        for (i, campaign) in planned.iter().enumerate() {
+            text += &format!("campaign {i} {} {}\n", campaign.name, campaign.price_micros);
+        }
+        let file = std::fs::write(path, text).and_then(|()| OpenOptions::new().append(true).open(path));
+        Ok(Writer { file: file.with_context(|| format!("cannot write the --record file {}", path.display()))? })
     }
 
-    pub(super) fn sent(&mut self, campaign: usize, kind: OutcomeKind, token: &[u8]) -> std::io::Result<()> {
-        self.file.write_all(format!("sent {campaign} {} {}\n", kind_name(kind), hex(token)).as_bytes())
+    pub(super) fn sent(&self, campaign: usize, kind: OutcomeKind, token: &[u8]) -> std::io::Result<()> {
+        (&self.file).write_all(format!("sent {campaign} {} {}\n", kind_name(kind), hex(token)).as_bytes())
     }
 
     pub(super) fn done(
-        &mut self,
+        &self,
         campaign: usize,
         kind: OutcomeKind,
         result: EventResult,
@@ -68,7 +64,7 @@ impl Writer {
             EventResult::Unknown => "unknown",
             EventResult::TooLate | EventResult::NotApplied | EventResult::Wrong(_) => "not-counted",
         };
-        self.file.write_all(format!("done {campaign} {} {result} {}\n", kind_name(kind), hex(token)).as_bytes())
+        (&self.file).write_all(format!("done {campaign} {} {result} {}\n", kind_name(kind), hex(token)).as_bytes())
     }
 }
 
@@ -76,9 +72,9 @@ impl Record {
     /// Reads a record. Events without a result count as unknown. An incomplete last line is ignored.
     ///
     /// # Errors
-    /// The file can't be read, or is no record.
+    /// The file cannot be read or is not a record.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+        let file = File::open(path).with_context(|| format!("cannot read the --verify file {}", path.display()))?;
         let mut record = Record::default();
         let mut open: BTreeMap<(String, &'static str), usize> = BTreeMap::new();
         let mut tokens = BTreeSet::new();
@@ -89,11 +85,11 @@ impl Record {
             if input.read_line(&mut line)? == 0 || !line.ends_with('\n') {
                 break;
             }
-            let bad = || anyhow!("{}, line {number}: `{}` is not a line of a record", path.display(), line.trim_end());
+            let bad = || anyhow!("{}, line {number}: `{}` is not a valid record line", path.display(), line.trim_end());
             let fields: Vec<&str> = line.split_ascii_whitespace().collect();
             match fields.as_slice() {
                 ["andante-record", "1"] if number == 1 => {}
-                _ if number == 1 => bail!("{} is not the record of a replay", path.display()),
+                _ if number == 1 => bail!("{} was not written by `andante replay --record`", path.display()),
                 ["campaign", index, name, price] => {
                     if index.parse() != Ok(record.tallies.len()) {
                         return Err(bad());
@@ -177,8 +173,7 @@ mod tests {
     fn a_record_reads_back_and_events_without_a_result_are_unknown() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("r");
-        begin(&path, &planned()).unwrap();
-        let mut writer = Writer::open(&path).unwrap();
+        let mut writer = Writer::create(&path, &planned()).unwrap();
         for token in [[1, 0xab], [2, 0xcd]] {
             writer.sent(0, OutcomeKind::Stream, &token).unwrap();
             writer.sent(0, OutcomeKind::Impression, &token).unwrap();

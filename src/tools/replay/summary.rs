@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::{replay::lane::LaneResult, verify::Findings};
+use crate::{replay::player::Results, verify::Findings};
 
 /// The figures of a replay.
 #[derive(Debug, Clone, Serialize)]
@@ -44,7 +44,7 @@ pub struct Summary {
     pub took_ms: u64,
     /// Rows per second.
     pub rows_per_s: f64,
-    /// Billed per second.
+    /// Streams billed per second.
     pub billed_per_s: f64,
     /// Median latency of Score.
     pub score_p50_us: u64,
@@ -63,7 +63,7 @@ impl Summary {
     pub(super) fn new(
         rows: u64,
         took: Duration,
-        result: LaneResult,
+        result: Results,
         audited: u64,
         forgotten: u64,
         findings: Findings,
@@ -82,8 +82,8 @@ impl Summary {
             impressions: sum(|t| t.impressions.acked),
             saves: sum(|t| t.saves.acked),
             too_late: sum(|t| t.too_late),
-            failed: result.failed,
-            incomplete: result.incomplete,
+            failed: result.scores.failed,
+            incomplete: result.scores.incomplete,
             retries: result.retries,
             repeated: result.repeated,
             audited,
@@ -92,8 +92,8 @@ impl Summary {
             took_ms: took.as_millis() as u64,
             rows_per_s: rounded(rows),
             billed_per_s: rounded(billed),
-            score_p50_us: at(&result.score_micros, 0.5),
-            score_p99_us: at(&result.score_micros, 0.99),
+            score_p50_us: at(&result.scores.latency_micros, 0.5),
+            score_p99_us: at(&result.scores.latency_micros, 0.99),
             report_p50_us: at(&result.report_micros, 0.5),
             report_p99_us: at(&result.report_micros, 0.99),
             findings,
@@ -103,32 +103,36 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let share = 100.0 * self.placed as f64 / self.rows.max(1) as f64;
-        writeln!(f, "rows       {} in {:.1} s: {:.0}/s", self.rows, self.took_ms as f64 / 1000.0, self.rows_per_s)?;
-        writeln!(f, "placed     {} ({share:.1} % of the rows)", self.placed)?;
-        writeln!(f, "billed     {}: {:.0}/s, {} unknown", self.billed, self.billed_per_s, self.billed_unknown)?;
-        writeln!(f, "recorded   {} impressions, {} saves; {} too late", self.impressions, self.saves, self.too_late)?;
-        writeln!(f, "retried    {} calls (longest outage {} ms)", self.retries, self.longest_outage_ms)?;
-        writeln!(f, "score      p50 {} us, p99 {} us", self.score_p50_us, self.score_p99_us)?;
-        writeln!(f, "report     p50 {} us, p99 {} us", self.report_p50_us, self.report_p99_us)?;
-        writeln!(
-            f,
-            "audit      {} acknowledged streams reported again, {} of them too old to check",
-            self.audited + self.repeated,
-            self.forgotten
-        )?;
-        let findings = &self.findings;
+        let Self { rows, placed, billed, impressions, saves, too_late, retries, findings, .. } = self;
+        let (seconds, share) = (self.took_ms as f64 / 1e3, 100.0 * *placed as f64 / (*rows).max(1) as f64);
+        let latency = |p50_us: u64, p99_us: u64| {
+            format!("median {:.2} ms, 99th percentile {:.2} ms", p50_us as f64 / 1e3, p99_us as f64 / 1e3)
+        };
+        writeln!(f, "rows       {rows} in {seconds:.1} s, which is {:.0} per second", self.rows_per_s)?;
+        writeln!(f, "placed     {placed} rows got a placement ({share:.1} %)")?;
+        if self.incomplete > 0 {
+            writeln!(f, "incomplete {} replies lacked shards", self.incomplete)?;
+        }
+        writeln!(f, "billed     {billed} streams, which is {:.0} per second", self.billed_per_s)?;
+        if self.billed_unknown > 0 {
+            writeln!(
+                f,
+                "unknown    {} more streams got no final answer and may have been billed",
+                self.billed_unknown
+            )?;
+        }
+        writeln!(f, "recorded   {impressions} impressions and {saves} saves; {too_late} outcomes came too late")?;
+        writeln!(f, "retried    {retries} calls; the longest retried report took {} ms", self.longest_outage_ms)?;
+        writeln!(f, "score      {}", latency(self.score_p50_us, self.score_p99_us))?;
+        writeln!(f, "report     {}", latency(self.report_p50_us, self.report_p99_us))?;
+        let (again, old) = (self.audited + self.repeated, self.forgotten);
+        writeln!(f, "audit      {again} billed streams were reported again as a check; {old} were too old to check")?;
         for note in &findings.notes {
             writeln!(f, "WRONG      {note}")?;
         }
-        write!(
-            f,
-            "verdict    {}: {} lost, {} double billed, {} micros overspent, {} wrong answers",
-            if self.ok { "ok" } else { "BROKEN" },
-            findings.lost_outcomes,
-            findings.double_billed,
-            findings.overspend_micros,
-            findings.wrong_answers
-        )
+        if *billed == 0 {
+            writeln!(f, "WRONG      nothing was billed, so the replay could not check the billing")?;
+        }
+        write!(f, "verdict    {}: {findings}", if self.ok { "ok" } else { "BROKEN" })
     }
 }

@@ -27,6 +27,7 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
     let verdict = &outcome.verdict;
     assert!(verdict.ok, "{verdict}");
     assert!(verdict.billed > 0 && verdict.billed_after_crash > 0 && verdict.waited > 0, "{verdict}");
+    assert_eq!(verdict.incomplete, 0, "{verdict}");
     assert!(outcome.html.contains("every promise kept"));
 }
 
@@ -38,6 +39,8 @@ async fn a_day_in_which_a_leader_dies_keeps_every_promise() {
     let verdict = &outcome.verdict;
     assert!(verdict.ok, "{verdict}");
     assert!(verdict.billed > 0 && verdict.billed_after_crash > 0 && verdict.shards_left > 0, "{verdict}");
+    // The restarted node gets no request before its catalog has caught up.
+    assert_eq!(verdict.incomplete_by_reason.get("MISSING_REASON_CATALOG"), None, "{verdict}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -95,6 +95,10 @@ impl FakeNode {
                 ledger.open_micros = if self.fault == Fault::Overspends { spec.budget_micros } else { 0 };
                 return OutcomeStatus::Billed;
             }
+            OutcomeKind::NotUsed => {
+                ledger.released += 1;
+                return OutcomeStatus::Released;
+            }
             _ => return OutcomeStatus::InvalidEvent,
         }
         OutcomeStatus::Recorded

@@ -127,8 +127,14 @@ async fn a_stopped_replay_finishes_what_is_under_way_and_judges_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreachable_node_is_an_error_after_the_timeout_not_a_hang() {
-    let mut options = options("127.0.0.1:1".into(), None);
-    options.timeouts = Timeouts { call: Duration::from_millis(50), outage: Duration::from_millis(100) };
+    // A socket that is bound but does not listen refuses every connection.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let addr = socket.local_addr().unwrap();
+    let mut options = options(addr.to_string(), None);
+    // The last attempt gets a tenth of this time, in which even a busy machine must deliver the refusal.
+    options.timeouts = Timeouts { call: Duration::from_millis(50), outage: Duration::from_secs(5) };
     let error = replay::run(&rows(1), &options, Arc::new(Progress::default())).await.unwrap_err();
-    assert!(error.to_string().contains("no node answers at http://127.0.0.1:1"), "{error}");
+    assert!(error.to_string().contains(&format!("http://{addr}")), "{error}");
+    assert!(error.to_string().contains("no node answers"), "{error}");
 }

@@ -2,18 +2,22 @@
 
 use std::time::Duration;
 
+use andante_cluster::env::Backoff;
 use tokio::time::Instant;
 
 use crate::verify::{Event, EventResult};
 use andante_api::v1::{self, Campaign, OutcomeStatus};
 use andante_client::{CallError, Client, ClientConfig, ConfigError, Deadlines, Incomplete, Reported, ScoreRetries};
 
+/// The waits between the attempts of a score during an outage.
+const SCORE_RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
+
 /// Timeouts of a [`MeteredClient`].
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
-    /// For one score.
+    /// The timeout of one attempt to score.
     pub call: Duration,
-    /// For all attempts of any other call together: longer than a restart takes.
+    /// The timeout of all attempts of a call together. It should be longer than a restart takes.
     pub outage: Duration,
 }
 
@@ -29,9 +33,10 @@ pub struct MeteredClient {
     client: Client,
     /// Scores fail at once during an outage, so that their callers can count it.
     scores: Client,
+    outage: Duration,
     /// Retries so far.
     pub retries: u64,
-    /// Longest time from the first attempt to the answer of a retried call.
+    /// Longest time from the first attempt to the answer of a retried report.
     pub longest_outage: Duration,
 }
 
@@ -47,7 +52,7 @@ impl MeteredClient {
         let score_retries = ScoreRetries { incomplete: Incomplete::Accept, ..config.score_retries };
         let client = Client::production(ClientConfig { deadlines, score_retries, ..config })?;
         let (client, scores) = (client.with_fail_fast(false), client.with_fail_fast(true));
-        Ok(MeteredClient { client, scores, retries: 0, longest_outage: Duration::ZERO })
+        Ok(MeteredClient { client, scores, outage, retries: 0, longest_outage: Duration::ZERO })
     }
 
     /// One score. Fails at once if no node is reachable.
@@ -56,6 +61,30 @@ impl MeteredClient {
     /// See [`CallError`].
     pub async fn score(&mut self, request: v1::ScoreRequest) -> Result<v1::ScoreResponse, CallError> {
         self.scores.score(request).await
+    }
+
+    /// Retries a score until a node answers. Returns the reply and the latency of the attempt that was answered.
+    ///
+    /// # Errors
+    /// A node refused the request, or no node answered within [`Timeouts::outage`]. Only the latter error is transient.
+    pub async fn score_with_retries(
+        &mut self,
+        request: v1::ScoreRequest,
+    ) -> Result<(v1::ScoreResponse, Duration), CallError> {
+        let (first, mut backoff) = (Instant::now(), SCORE_RETRY);
+        loop {
+            let started = Instant::now();
+            match self.scores.score(request.clone()).await {
+                Err(error) if error.transient() && first.elapsed() < self.outage => self.retries += 1,
+                result => return result.map(|reply| (reply, started.elapsed())),
+            }
+            backoff.sleep().await;
+        }
+    }
+
+    /// The client underneath, whose calls are not counted.
+    pub fn inner(&self) -> &Client {
+        &self.client
     }
 
     /// Reports one event until it has a final result or the timeout passes.
@@ -71,12 +100,7 @@ impl MeteredClient {
     /// # Errors
     /// The server refuses the report.
     pub async fn report_all<T: AsRef<[u8]>>(&mut self, tokens: &[T], event: Event) -> Result<Vec<Reported>, CallError> {
-        let one = |token: &T| v1::OutcomeEvent {
-            token: token.as_ref().to_vec(),
-            kind: event.kind as i32,
-            stream_ms: event.stream_ms,
-        };
-        self.report_events(tokens.iter().map(one).collect()).await
+        self.report_events(tokens.iter().map(|token| event.for_token(token.as_ref())).collect()).await
     }
 
     /// Reports events until all have final results or the timeout passes.

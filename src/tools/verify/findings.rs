@@ -1,10 +1,13 @@
 //! Broken promises.
 
+use std::fmt;
+
 use serde::Serialize;
 
+use crate::verify::{Event, EventResult};
 use andante_api::v1::OutcomeStatus;
 
-/// Most notes; the first ones show the cause.
+/// Maximum number of notes. The first ones usually show the cause.
 const MAX_NOTES: usize = 20;
 
 /// Broken promises: counts, and notes about the first ones.
@@ -14,7 +17,7 @@ pub struct Findings {
     pub lost_outcomes: u64,
     /// Events in the ledgers that were counted twice or never sent.
     pub double_billed: u64,
-    /// Money settled or set aside beyond budgets, in micros.
+    /// Money settled or reserved beyond budgets, in micros.
     pub overspend_micros: u64,
     /// Answers that break the contract.
     pub wrong_answers: u64,
@@ -41,10 +44,18 @@ impl Findings {
         self.note(note);
     }
 
-    /// Checks the answer to an acknowledged billing that was reported again. Only DUPLICATE proves that the ledger has it;
-    /// `false`: the answer is inconclusive, because the allowance closed too long ago.
+    /// Counts the result of a campaign's event if it breaks the contract.
+    pub fn check_result(&mut self, campaign: &str, event: Event, result: EventResult) {
+        if let EventResult::Wrong(status) = result {
+            let (status, expected) = (status.as_str_name(), event.expected().as_str_name());
+            self.wrong_answer(format!("{campaign}: {event} was answered with {status} instead of {expected}"));
+        }
+    }
+
+    /// Checks the answer to an acknowledged billing that was reported again. Only DUPLICATE proves that the ledger has
+    /// it. Returns `false` if the answer is inconclusive, because the allowance closed too long ago.
     pub fn repeated(&mut self, status: OutcomeStatus) -> bool {
-        let note = || format!("an acknowledged billing, reported again, answered {}", status.as_str_name());
+        let note = || format!("an acknowledged billing was reported again and answered with {}", status.as_str_name());
         match status {
             OutcomeStatus::Duplicate => {}
             OutcomeStatus::ClosedUnknown => return false,
@@ -71,6 +82,13 @@ impl Findings {
         for note in other.notes {
             self.note(note);
         }
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { lost_outcomes: lost, double_billed: twice, overspend_micros: over, wrong_answers: wrong, .. } = self;
+        write!(f, "{lost} outcomes lost, {twice} billed twice, {over} micros overspent, {wrong} wrong answers")
     }
 }
 

@@ -1,6 +1,8 @@
 //! Events, and what the answer to one means.
 
-use andante_api::v1::{OutcomeKind, OutcomeStatus};
+use std::fmt;
+
+use andante_api::v1::{OutcomeEvent, OutcomeKind, OutcomeStatus};
 use andante_client::Reported;
 
 /// Shortest billable stream of a campaign without a setting of its own, in milliseconds.
@@ -9,9 +11,9 @@ pub const MIN_STREAM_MS: u64 = 30_000;
 /// One event to report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Event {
-    /// Its kind.
+    /// What the listener did.
     pub kind: OutcomeKind,
-    /// With STREAM: the playing time in milliseconds.
+    /// The playing time of a stream.
     pub stream_ms: u64,
 }
 
@@ -24,7 +26,7 @@ pub enum EventResult {
     TooLate,
     /// Not applied by any attempt before the timeout.
     NotApplied,
-    /// Applied or not: no attempt had a conclusive answer.
+    /// No attempt had a conclusive answer, so the event may or may not have been applied.
     Unknown,
     /// An answer that breaks the contract.
     Wrong(OutcomeStatus),
@@ -41,6 +43,11 @@ impl Event {
         Event { kind: OutcomeKind::Stream, stream_ms }
     }
 
+    /// The message that reports this event for a token.
+    pub fn for_token(self, token: &[u8]) -> OutcomeEvent {
+        OutcomeEvent { token: token.to_vec(), kind: self.kind.into(), stream_ms: self.stream_ms }
+    }
+
     /// The answer to the first report, for a campaign that bills streams of the default length.
     pub fn expected(self) -> OutcomeStatus {
         match self.kind {
@@ -50,8 +57,8 @@ impl Event {
         }
     }
 
-    /// The result according to the last answer. DUPLICATE acknowledges the event only if an earlier attempt may have been
-    /// applied; otherwise the node counted an event that was never sent.
+    /// The result according to the last answer. DUPLICATE acknowledges the event only if an earlier attempt may have
+    /// been applied; otherwise the node counted an event that was never sent.
     pub fn result(self, reported: &Reported) -> EventResult {
         match reported.status {
             status if status == self.expected() => EventResult::Counted,
@@ -62,6 +69,15 @@ impl Event {
             OutcomeStatus::Unavailable => EventResult::NotApplied,
             OutcomeStatus::Unknown => EventResult::Unknown,
             other => EventResult::Wrong(other),
+        }
+    }
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            OutcomeKind::Stream => write!(f, "a stream of {} ms", self.stream_ms),
+            kind => write!(f, "the outcome {}", kind.as_str_name()),
         }
     }
 }

@@ -8,7 +8,7 @@ use andante_api::v1::{Campaign, OutcomeKind, OutcomeStatus};
 pub struct Count {
     /// Acknowledged.
     pub acked: u64,
-    /// Sent without a conclusive answer: applied or not.
+    /// Sent without a conclusive answer, so they may or may not have been applied.
     pub unknown: u64,
 }
 
@@ -20,19 +20,14 @@ impl Count {
             EventResult::TooLate | EventResult::NotApplied | EventResult::Wrong(_) => {}
         }
     }
-
-    fn merge(&mut self, other: Count) {
-        self.acked += other.acked;
-        self.unknown += other.unknown;
-    }
 }
 
 /// The events of one campaign.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Its name.
+    /// The campaign's name.
     pub name: String,
-    /// Its price; constant while the record is kept.
+    /// The campaign's price, which must not change while the record is kept.
     pub price_micros: u64,
     /// Placements received.
     pub placed: u64,
@@ -74,20 +69,8 @@ impl Tally {
         }
     }
 
-    /// Adds another part of the same campaign's record.
-    pub fn merge(&mut self, other: &Tally) {
-        self.placed += other.placed;
-        self.billed.merge(other.billed);
-        self.impressions.merge(other.impressions);
-        self.short_streams.merge(other.short_streams);
-        self.skips.merge(other.skips);
-        self.saves.merge(other.saves);
-        self.released.merge(other.released);
-        self.too_late += other.too_late;
-    }
-
-    /// Compares the campaign's ledger with this record: it has each acknowledged event once and no event that was never
-    /// sent, each billing costs the price, and settled plus set-aside money stays within the budget.
+    /// Compares the campaign's ledger with this record. The ledger must have each acknowledged event once and no event
+    /// that was never sent. Each billing must cost the price, and settled plus reserved money must fit the budget.
     pub fn compare(&self, campaign: &Campaign) -> Findings {
         let mut findings = Findings::default();
         let (Some(ledger), Some(spec)) = (&campaign.ledger, &campaign.spec) else {
@@ -95,27 +78,27 @@ impl Tally {
             return findings;
         };
         let counts = [
-            ("billed", self.billed, ledger.billed),
+            ("billings", self.billed, ledger.billed),
             ("impressions", self.impressions, ledger.impressions),
             ("short streams", self.short_streams, ledger.short_streams),
             ("skips", self.skips, ledger.skips),
             ("saves", self.saves, ledger.saves),
-            ("released", self.released, ledger.released),
+            ("releases", self.released, ledger.released),
         ];
         for (what, count, in_ledger) in counts {
-            let most = count.acked + count.unknown;
+            let (name, acked, most) = (&self.name, count.acked, count.acked + count.unknown);
             if in_ledger < count.acked {
                 findings.lost_outcomes += count.acked - in_ledger;
-                findings.note(format!("{}: {} {what} acknowledged, {in_ledger} in the ledger", self.name, count.acked));
+                findings.note(format!("{name}: {acked} {what} were acknowledged, but the ledger has {in_ledger}"));
             } else if in_ledger > most {
                 findings.double_billed += in_ledger - most;
-                findings.note(format!("{}: at most {most} {what} sent, {in_ledger} in the ledger", self.name));
+                findings.note(format!("{name}: at most {most} {what} were sent, but the ledger has {in_ledger}"));
             }
         }
         let exact = ledger.billed.saturating_mul(self.price_micros);
         if ledger.settled_micros != exact {
             findings.wrong_answer(format!(
-                "{}: {} billed at {} micros are {exact}, but the ledger settled {}",
+                "{}: {} billings at {} micros make {exact} micros, but the ledger has settled {}",
                 self.name, ledger.billed, self.price_micros, ledger.settled_micros
             ));
         }
@@ -123,7 +106,7 @@ impl Tally {
         if used > spec.budget_micros {
             findings.overspend_micros += used - spec.budget_micros;
             findings.note(format!(
-                "{}: {} settled + {} set aside exceed the budget {}",
+                "{}: {} settled and {} reserved micros exceed the budget of {}",
                 self.name, ledger.settled_micros, ledger.open_micros, spec.budget_micros
             ));
         }
@@ -171,11 +154,9 @@ mod tests {
         t.add(Event::stream(4_000), EventResult::Counted);
         t.add(Event::of(OutcomeKind::NotUsed), EventResult::Unknown);
         t.add(Event::of(OutcomeKind::Save), EventResult::TooLate);
-        let mut whole = t.clone();
-        whole.merge(&t);
-        assert_eq!(whole.billed, Count { acked: 2, unknown: 0 });
-        assert_eq!(whole.short_streams, Count { acked: 2, unknown: 0 });
-        assert_eq!(whole.released, Count { acked: 0, unknown: 2 });
-        assert_eq!((whole.saves, whole.too_late), (Count::default(), 2));
+        assert_eq!(t.billed, Count { acked: 1, unknown: 0 });
+        assert_eq!(t.short_streams, Count { acked: 1, unknown: 0 });
+        assert_eq!(t.released, Count { acked: 0, unknown: 1 });
+        assert_eq!((t.saves, t.too_late), (Count::default(), 1));
     }
 }

@@ -1,5 +1,5 @@
-//! Settles beside etcd's puts: three nodes each, with TLS between them, every write on the disks of a majority before it
-//! is answered, and the same gRPC stack on the clients' side. One per call, and 100 per call.
+//! Settles beside etcd's puts: three nodes each, with TLS between them, every write on the disks of a majority before
+//! it is answered, and the same gRPC stack on the clients' side. One per call, and 100 per call.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -85,32 +85,29 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// Puts per second, with so many in each call.
+    /// Measures puts per second, with `batch` puts in each call.
     async fn measure(&self, batch: usize, clients: usize, length: Duration) -> anyhow::Result<Figure> {
-        /// No key is put twice, in no round.
+        /// Counts across rounds, so that no key is put twice.
         static KEYS: AtomicUsize = AtomicUsize::new(0);
         let pids: Vec<u32> = self.processes.iter().map(Process::id).collect();
-        let call = |i: usize| {
-            let client = Grpc::new(self.channels[i % self.channels.len()].clone());
-            move |_| {
-                let mut client = client.clone();
-                async move {
-                    let first = KEYS.fetch_add(batch, Ordering::Relaxed);
-                    let put = |key: usize| api::Put { key: key.to_string().into(), value: vec![7; VALUE_BYTES] };
-                    client.ready().await?;
-                    if batch == 1 {
-                        let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
-                        let codec = ProstCodec::<api::Put, api::Answer>::default();
-                        client.unary(Request::new(put(first)), path, codec).await?;
-                    } else {
-                        let path = PathAndQuery::from_static("/etcdserverpb.KV/Txn");
-                        let codec = ProstCodec::<api::Transaction, api::Answer>::default();
-                        let success =
-                            (first..first + batch).map(|key| api::Operation { put: Some(put(key)) }).collect();
-                        client.unary(Request::new(api::Transaction { success }), path, codec).await?;
-                    }
-                    Ok(())
+        let channels = self.channels.clone();
+        let call = move |client: usize, _| {
+            let mut client = Grpc::new(channels[client % channels.len()].clone());
+            async move {
+                let first = KEYS.fetch_add(batch, Ordering::Relaxed);
+                let put = |key: usize| api::Put { key: key.to_string().into(), value: vec![7; VALUE_BYTES] };
+                client.ready().await?;
+                if batch == 1 {
+                    let path = PathAndQuery::from_static("/etcdserverpb.KV/Put");
+                    let codec = ProstCodec::<api::Put, api::Answer>::default();
+                    client.unary(Request::new(put(first)), path, codec).await?;
+                } else {
+                    let path = PathAndQuery::from_static("/etcdserverpb.KV/Txn");
+                    let codec = ProstCodec::<api::Transaction, api::Answer>::default();
+                    let success = (first..first + batch).map(|key| api::Operation { put: Some(put(key)) }).collect();
+                    client.unary(Request::new(api::Transaction { success }), path, codec).await?;
                 }
+                Ok(())
             }
         };
         Ok(load(clients, length, &pids, call).await?.times(batch))

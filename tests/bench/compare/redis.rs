@@ -1,5 +1,5 @@
-//! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them, and
-//! takes a token from each winner. Redis is one process and writes nothing to its disk.
+//! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them,
+//! and takes a token from each winner. Redis is one process and writes nothing to its disk.
 
 use std::{
     net::Ipv4Addr,
@@ -72,13 +72,11 @@ impl Redis {
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
-        let call = |i: usize| {
-            let connection = self.connections[i % CONNECTIONS].clone();
-            let (script, requests) = (self.script.clone(), requests.clone());
-            move |number: usize| {
-                let (script, connection, requests) = (script.clone(), connection.clone(), requests.clone());
-                async move { score(&script, connection, &requests[number % requests.len()]).await.map(drop) }
-            }
+        let (connections, script, requests) = (self.connections.clone(), self.script.clone(), requests.clone());
+        let call = move |client: usize, number: u64| {
+            let (script, connection, requests) =
+                (script.clone(), connections[client % CONNECTIONS].clone(), requests.clone());
+            async move { score(&script, connection, &requests[number as usize % requests.len()]).await.map(drop) }
         };
         load(clients, length, &[self.process.id()], call).await
     }

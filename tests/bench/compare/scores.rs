@@ -1,11 +1,11 @@
-//! Score requests to whoever answers them.
+//! Measures the throughput of any server that answers score requests.
 
 use std::{
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use andante_api::v1::{
@@ -13,9 +13,12 @@ use andante_api::v1::{
     score_service_client::ScoreServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
-use andante_tools::bench::Mix;
+use andante_tools::{
+    bench::Mix,
+    load::{CancellationToken, closed_loop},
+};
 use anyhow::ensure;
-use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tonic::{
     Request,
     transport::{Channel, Endpoint},
@@ -62,7 +65,7 @@ impl Scored {
         Ok(Self { channels: connect(addresses)?, pids })
     }
 
-    /// A cluster, with the campaigns.
+    /// Imports the campaigns into a cluster.
     pub(crate) async fn with_campaigns(cluster: &Cluster) -> anyhow::Result<Self> {
         let pids = cluster.members.iter().filter_map(|member| member.pid()).collect();
         let scored = Self::new(&cluster.addresses(), pids)?;
@@ -75,69 +78,66 @@ impl Scored {
         Ok(scored)
     }
 
-    /// One reply.
+    /// Sends one request.
     pub(crate) async fn reply(&self, request: &ScoreRequest) -> anyhow::Result<ScoreResponse> {
         Ok(ScoreServiceClient::new(self.channels[0].clone()).score(deadlined(request.clone())).await?.into_inner())
     }
 
-    /// Keeps so many requests under way, and measures after the warm-up.
+    /// Keeps `clients` requests in flight, and measures after the warm-up.
     pub(crate) async fn measure(
         &self,
         requests: &Arc<[ScoreRequest]>,
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
-        let call = |i: usize| {
-            let (client, requests) =
-                (ScoreServiceClient::new(self.channels[i % self.channels.len()].clone()), requests.clone());
-            move |number: usize| {
-                let (mut client, request) = (client.clone(), requests[number % requests.len()].clone());
-                async move {
-                    client.score(deadlined(request)).await?;
-                    anyhow::Ok(())
-                }
-            }
+        let requests = requests.clone();
+        self.measure_with(move |number| requests[number as usize % requests.len()].clone(), clients, length).await
+    }
+
+    /// Like [`Self::measure`], but `request` makes each request from its number.
+    pub(crate) async fn measure_with(
+        &self,
+        request: impl Fn(u64) -> ScoreRequest + Send + Sync + 'static,
+        clients: usize,
+        length: Duration,
+    ) -> anyhow::Result<Figure> {
+        let channels = self.channels.clone();
+        let call = move |client: usize, number| {
+            let mut client = ScoreServiceClient::new(channels[client % channels.len()].clone());
+            let request = deadlined(request(number));
+            async move { Ok(client.score(request).await.map(drop)?) }
         };
         load(clients, length, &self.pids, call).await
     }
 }
 
-pub(crate) fn deadlined(request: ScoreRequest) -> Request<ScoreRequest> {
+fn deadlined(request: ScoreRequest) -> Request<ScoreRequest> {
     let mut request = Request::new(request);
     request.set_timeout(DEADLINE);
     request
 }
 
-/// Each client makes one call after the other. `client`: makes the calls of a client, which get a number of their own.
-pub(crate) async fn load<Call, Answered>(
+/// Measures the throughput and the CPU time of the processes `pids` under a closed loop, after a warm-up. `call` gets
+/// the index of the client and the number of the call.
+pub(crate) async fn load<Call: Future<Output = anyhow::Result<()>> + Send + 'static>(
     clients: usize,
     length: Duration,
     pids: &[u32],
-    client: impl Fn(usize) -> Call,
-) -> anyhow::Result<Figure>
-where
-    Call: Fn(usize) -> Answered + Send + 'static,
-    Answered: Future<Output = anyhow::Result<()>> + Send,
-{
-    let (begun, done) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-    let until = Instant::now() + WARM_UP + length;
-    let mut tasks = JoinSet::new();
-    for i in 0..clients {
-        let (call, begun, done) = (client(i), begun.clone(), done.clone());
-        tasks.spawn(async move {
-            while Instant::now() < until {
-                call(begun.fetch_add(1, Ordering::Relaxed)).await?;
-                done.fetch_add(1, Ordering::Relaxed);
-            }
-            anyhow::Ok(())
-        });
-    }
-    tokio::time::sleep(WARM_UP).await;
-    let (meter, before) = (Meter::start(pids), done.load(Ordering::Relaxed));
-    tokio::time::sleep(length).await;
-    let figure = meter.stop(done.load(Ordering::Relaxed) - before);
-    while let Some(ended) = tasks.join_next().await {
-        ended??;
-    }
-    Ok(figure)
+    call: impl Fn(usize, u64) -> Call + Send + Sync + 'static,
+) -> anyhow::Result<Figure> {
+    // A client starts a call whenever it finishes one, so counting the starts counts the finished calls.
+    let (started, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
+    let counter = started.clone();
+    let calling = closed_loop(clients, u64::MAX, stop.clone(), move |client, number| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        call(client, number)
+    });
+    let measuring = async {
+        sleep(WARM_UP).await;
+        let (meter, before) = (Meter::start(pids), started.load(Ordering::Relaxed));
+        sleep(length).await;
+        stop.cancel();
+        Ok(meter.stop(started.load(Ordering::Relaxed) - before))
+    };
+    Ok(tokio::try_join!(calling, measuring)?.1)
 }

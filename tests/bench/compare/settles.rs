@@ -1,12 +1,6 @@
-//! Outcomes reported to a cluster of ours.
+//! Measures how many outcomes a cluster settles.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{
     CampaignSpec, Candidate, ImportCampaignsRequest, OutcomeEvent, OutcomeKind, OutcomeResult, OutcomeStatus,
@@ -14,9 +8,10 @@ use andante_api::v1::{
     outcome_service_client::OutcomeServiceClient, score_service_client::ScoreServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
+use andante_tools::load::{CancellationToken, closed_loop};
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tonic::{Request, transport::Channel};
 
 use super::{
@@ -58,7 +53,7 @@ impl Settled {
         Ok(Self { channels, pids: cluster.members.iter().filter_map(|member| member.pid()).collect() })
     }
 
-    /// Settles per second, with so many in each call; every one must be billed.
+    /// Measures settles per second, with `batch` events in each call. Every event must be billed.
     pub(crate) async fn measure(
         &self,
         batch: usize,
@@ -67,69 +62,62 @@ impl Settled {
         length: Duration,
     ) -> anyhow::Result<Figure> {
         let tokens = Arc::new(Mutex::new(self.fetch(tokens).await?));
-        let call = |i: usize| {
-            let client = OutcomeServiceClient::new(self.channels[i % self.channels.len()].clone());
+        let channels = self.channels.clone();
+        let call = move |client: usize, _| {
+            let mut client = OutcomeServiceClient::new(channels[client % channels.len()].clone());
             let tokens = tokens.clone();
-            move |_| {
-                let (mut client, tokens) = (client.clone(), tokens.clone());
-                async move {
-                    let own = {
-                        let mut tokens = tokens.lock();
-                        let left =
-                            tokens.len().checked_sub(batch).context("all tokens are used: measure for less long")?;
-                        tokens.split_off(left)
-                    };
-                    let kind = OutcomeKind::Stream.into();
-                    let events = own.into_iter().map(|token| OutcomeEvent { token, kind, stream_ms: 60_000 });
-                    let mut request = Request::new(ReportRequest { events: events.collect() });
-                    request.set_timeout(DEADLINE);
-                    let results = client.report(request).await?.into_inner().results;
-                    // A duplicate was billed by the first try of a call that the node had to repeat.
-                    let is_billed = |result: &OutcomeResult| match result.status() {
-                        OutcomeStatus::Billed => true,
-                        OutcomeStatus::Duplicate => result.retried,
-                        _ => false,
-                    };
-                    let bad = results.iter().find(|result| !is_billed(result));
-                    ensure!(bad.is_none(), "not billed: {bad:?}");
-                    Ok(())
-                }
+            async move {
+                let own = {
+                    let mut tokens = tokens.lock();
+                    let left = tokens.len().checked_sub(batch).context("the tokens ran out; lower --seconds")?;
+                    tokens.split_off(left)
+                };
+                let kind = OutcomeKind::Stream.into();
+                let events = own.into_iter().map(|token| OutcomeEvent { token, kind, stream_ms: 60_000 });
+                let mut request = Request::new(ReportRequest { events: events.collect() });
+                request.set_timeout(DEADLINE);
+                let results = client.report(request).await?.into_inner().results;
+                // A duplicate was billed by the first try of a call that the node had to repeat.
+                let is_billed = |result: &OutcomeResult| match result.status() {
+                    OutcomeStatus::Billed => true,
+                    OutcomeStatus::Duplicate => result.retried,
+                    _ => false,
+                };
+                let bad = results.iter().find(|result| !is_billed(result));
+                ensure!(bad.is_none(), "not billed: {bad:?}");
+                Ok(())
             }
         };
         Ok(load(clients, length, &self.pids, call).await?.times(batch))
     }
 
-    /// Tokens of placements, by many requests at once.
+    /// Collects at least `count` tokens.
     async fn fetch(&self, count: usize) -> anyhow::Result<Vec<Vec<u8>>> {
-        let fetched = Arc::new(AtomicUsize::new(0));
-        let mut tasks = JoinSet::new();
-        for (i, channel) in self.channels.iter().enumerate() {
-            let (mut client, fetched) = (ScoreServiceClient::new(channel.clone()), fetched.clone());
-            tasks.spawn(async move {
-                let mut tokens = Vec::new();
-                while fetched.load(Ordering::Relaxed) < count {
-                    let candidate = |i| Candidate { track_id: track(i), relevance: 1.0 };
-                    let mut request = Request::new(ScoreRequest {
-                        listener_id: format!("listener-{i}-{}", tokens.len()),
-                        surface: "radio".into(),
-                        market: "DE".into(),
-                        candidates: (0..CAMPAIGNS).map(candidate).collect(),
-                        slots: CAMPAIGNS as u32,
-                        ..ScoreRequest::default()
-                    });
-                    request.set_timeout(DEADLINE);
-                    let placements = client.score(request).await?.into_inner().placements;
-                    fetched.fetch_add(placements.len(), Ordering::Relaxed);
-                    tokens.extend(placements.into_iter().map(|placement| placement.token));
-                }
-                anyhow::Ok(tokens)
+        let (tokens, enough) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
+        let (channels, shared) = (self.channels.clone(), (tokens.clone(), enough.clone()));
+        let fetching = closed_loop(channels.len(), u64::MAX, enough, move |client, number| {
+            let (mut client, (tokens, enough)) = (ScoreServiceClient::new(channels[client].clone()), shared.clone());
+            let mut request = Request::new(ScoreRequest {
+                listener_id: format!("listener-{number}"),
+                surface: "radio".into(),
+                market: "DE".into(),
+                candidates: (0..CAMPAIGNS).map(|i| Candidate { track_id: track(i), relevance: 1.0 }).collect(),
+                slots: CAMPAIGNS as u32,
+                ..ScoreRequest::default()
             });
-        }
-        let mut tokens = Vec::new();
-        while let Some(fetched) = tokio::time::timeout(10 * DEADLINE, tasks.join_next()).await.context("no tokens")? {
-            tokens.extend(fetched??);
-        }
-        Ok(tokens)
+            request.set_timeout(DEADLINE);
+            async move {
+                let placements = client.score(request).await?.into_inner().placements;
+                let mut tokens = tokens.lock();
+                tokens.extend(placements.into_iter().map(|placement| placement.token));
+                if tokens.len() >= count {
+                    enough.cancel();
+                }
+                Ok(())
+            }
+        });
+        timeout(10 * DEADLINE, fetching).await.context("the cluster issued too few tokens")??;
+        Ok(std::mem::take(&mut tokens.lock()))
     }
 }
 

@@ -38,7 +38,7 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
         let imported = client.import_campaigns(campaigns.collect(), |_| {}).await?;
         ensure!(imported.failed == 0, "{:?}", imported.failures.first());
     }
-    let load = Load::prepare(&options, &|_| {}).await?;
+    let load = Load::prepare(&options).await?;
     let (mut before, mut meanwhile) = (Vec::new(), Vec::new());
     let windows = args.seconds.div_ceil(WINDOW.as_secs()) as usize;
     for _ in 0..2 * windows {

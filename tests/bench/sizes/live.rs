@@ -1,12 +1,14 @@
 //! Scores with placements that ask for all campaigns, popular ones more often.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use andante_api::v1::score_service_client::ScoreServiceClient;
 use andante_client::ClientConfig;
 use andante_tools::bench::{Load, Mix, Options};
 
-use super::{Args, Column, memory_bytes, one_node, pids, scores};
+use super::{
+    Args, Column, memory_bytes, one_node, pids,
+    scores::{self, Scored},
+};
 
 /// Requests under way while throughput is measured.
 const CLIENTS: usize = 64;
@@ -32,24 +34,21 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     let cluster = one_node();
     let empty_bytes = memory_bytes(&cluster, "VmRSS")?;
     let options = options(&cluster.addresses(), size, args.rate, Duration::from_secs(args.seconds));
-    let load = Load::prepare(&options, &|_| {}).await?;
-    let (channels, mix, pids) = (scores::connect(&cluster.addresses())?, Arc::new(options.mix), pids(&cluster));
-    let client = |i: usize| {
-        let (client, mix) = (ScoreServiceClient::new(channels[i % channels.len()].clone()), mix.clone());
-        move |number: usize| {
-            let (mut client, request) = (client.clone(), scores::deadlined(mix.request(number as u64)));
-            async move { client.score(request).await.map(drop).map_err(anyhow::Error::from) }
-        }
+    let load = Load::prepare(&options).await?;
+    let scored = Scored::new(&cluster.addresses(), pids(&cluster))?;
+    let throughput = || {
+        let mix = options.mix.clone();
+        scored.measure_with(move |number| mix.request(number), CLIENTS, options.length)
     };
     let metric = |name: &str| cluster.members[0].metric(name).unwrap_or(f64::NAN);
-    let waking = scores::load(CLIENTS, options.length, &pids, client).await?;
+    let waking = throughput().await?;
     // Scores without placements are cheap: a node that hands out nothing would look quick.
     let counted =
         || ["handed_out_placements", "asked_candidates"].map(|what| metric(&format!("andante_score_{what}_total")));
-    let [placed_before, scored_before] = counted();
-    let awake = scores::load(CLIENTS, options.length, &pids, client).await?;
-    let [placed, scored] = counted();
-    let placements = (placed - placed_before) / (scored - scored_before) * mix.candidates as f64;
+    let [placed_before, candidates_before] = counted();
+    let awake = throughput().await?;
+    let [placed, candidates] = counted();
+    let placements = (placed - placed_before) / (candidates - candidates_before) * options.mix.candidates as f64;
     let trial = load.measure(options.rate_per_s, &|_| {}).await?;
     let live = metric("andante_running_actors");
     let bytes = memory_bytes(&cluster, "VmRSS")?.saturating_sub(empty_bytes);
