@@ -1,4 +1,4 @@
-//! `andante demo`: the main job on an embedded default, with crashes and a verdict.
+//! `andante demo` plays a simulated day on a cluster in this process, with crashes, and gives a verdict.
 
 use std::{
     path::PathBuf,
@@ -17,22 +17,28 @@ use andante_tools::demo::{self, Options, Progress};
 /// Time between two updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(100);
 
+const EXAMPLES: &str = "Examples:
+  andante demo
+  andante demo --seconds 60 --requests-per-s 1000 --report day.html";
+
 /// Options of `andante demo`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// Length of the day.
+    /// Length of the simulated day in seconds, from 5 to 600.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(5..=600))]
     seconds: u64,
-    /// Requests per second, on the average of the day. Default: as many as this machine sustains, up to 2000.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(100..=100_000))]
+    /// Score requests per second, averaged over the day, from 100 to 100000. By default the demo chooses a rate of up
+    /// to 2000 that this machine handles with ease.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=100_000))]
     requests_per_s: Option<u64>,
-    /// Nodes, all in this process; a single one is restarted instead of crashed.
+    /// Number of nodes, from 1 to 9. They all run in this process. A single node is restarted instead of crashed.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     nodes: u8,
-    /// Seed of the simulated day.
+    /// Seed from which the campaigns, requests and outcomes are generated.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// File for the HTML report.
+    /// Write the HTML report to this file.
     #[arg(long, default_value = "andante-demo.html", value_name = "FILE")]
     report: PathBuf,
     /// Print the verdict as JSON.
@@ -40,9 +46,9 @@ pub(super) struct Args {
     pub(super) json: bool,
 }
 
-/// Runs it.
+/// Runs the demo. Fails with exit code 1 if a promise was broken.
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let dir = tempfile::tempdir().context("no temporary folder for the node's data")?;
+    let dir = tempfile::tempdir().context("cannot create a temporary directory for the nodes' data")?;
     let progress = Arc::new(Progress::default());
     let bar = bar(args.json, Some(1), "{bar:40} {pos}/{len} requests  {msg}");
     let drawing = tokio::spawn(draw(bar.clone(), progress.clone(), args.json));
@@ -53,7 +59,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     bar.finish_and_clear();
     let outcome = outcome?;
     std::fs::write(&args.report, &outcome.html)
-        .with_context(|| format!("cannot write the report to {}", args.report.display()))?;
+        .with_context(|| format!("cannot write the --report file {}", args.report.display()))?;
     let verdict = &outcome.verdict;
     if args.json {
         Output::line(&serde_json::to_string(verdict)?)?;
@@ -70,7 +76,11 @@ async fn draw(bar: ProgressBar, progress: Arc<Progress>, json: bool) {
     loop {
         bar.set_length(progress.requests_total.load(Ordering::Relaxed).max(1));
         bar.set_position(progress.requests.load(Ordering::Relaxed));
-        bar.set_message(format!("{:.0} % of the budgets  {}", 100.0 * progress.billed_share(), progress.phase()));
+        bar.set_message(format!(
+            "{:.0} % of the budgets billed; {}",
+            100.0 * progress.billed_share(),
+            progress.phase()
+        ));
         tokio::time::sleep(REDRAW).await;
     }
 }

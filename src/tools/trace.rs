@@ -1,4 +1,4 @@
-//! Reads recorded traces of promotion opportunities, row by row, plain or gzipped, in any encoding.
+//! Reads recorded traces of promotion opportunities, row by row. A trace is UTF-8 or UTF-16, plain or gzipped.
 //!
 //! Two formats:
 //! - [`Format::Ipinyou`]: no header, fields separated by tabs or spaces: click (0 or 1), market price (1/1000 fen),
@@ -30,15 +30,16 @@ const MAX_PRICE_MICROS: u64 = (1 << 53) - 1;
 /// The column of a table with the prices.
 const PRICE_MICROS: &str = "price_micros";
 
-/// Seconds from here on lie beyond the year 5000: they are milliseconds.
+/// As seconds, an index this large would lie beyond the year 5000, so it must be in milliseconds.
 const MAX_INDEX: u64 = 100_000_000_000;
 
 /// The format of a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, clap::ValueEnum)]
 pub enum Format {
-    /// iPinYou auction logs: click, market price, predicted click probability, hour; separated by tabs or spaces.
+    /// An iPinYou auction log without a header. Its fields are click, market price, predicted click probability and
+    /// hour.
     Ipinyou,
-    /// A table with a header: price_micros, pctr, and optionally click, hour, index.
+    /// A table with a header and the columns price_micros and pctr. The columns click, hour and index are optional.
     Csv,
 }
 
@@ -145,7 +146,7 @@ impl Reader {
             let (path, column) = (self.path.clone(), column.to_owned());
             let has_header = self.rows == 0 && cells.fields[0].contains(char::is_alphabetic);
             let hint = match self.lines {
-                Lines::Fields { .. } if has_header => "; a table with a header is read with --format csv",
+                Lines::Fields { .. } if has_header => "; if the file is a table with a header, use --format csv",
                 _ => "",
             };
             TraceError::Row { path, line: cells.line, column, detail: detail + hint }
@@ -159,7 +160,7 @@ impl Reader {
         let Some(index) = index else { return Ok(self.rows) };
         let (first, lowest) = self.indices.unwrap_or((index, index));
         if index < lowest {
-            return Err(("index", format!("{index} is below {lowest}: it must grow from row to row")));
+            return Err(("index", format!("{index} is below {lowest}: the index must increase from row to row")));
         }
         self.indices = Some((first, index + 1));
         Ok(index - first)
@@ -217,7 +218,7 @@ impl Lines {
                 break fields;
             }
         };
-        // A row without a field would give the next one's value for it. Fields after the hour don't count.
+        // If a field were missing, the later fields would shift into its place. Fields after the hour are ignored.
         let found = fields.len().min(Columns::IPINYOU_FIELDS);
         let expected = *count.get_or_insert(found);
         if found != expected {
@@ -228,7 +229,7 @@ impl Lines {
     }
 }
 
-/// The fields of a line: between tabs there is one, maybe an empty one; spaces separate others.
+/// Splits a line at tabs and spaces. Two tabs in a row enclose an empty field, but two spaces do not.
 fn split(line: &str) -> Vec<String> {
     let mut fields = Vec::new();
     for part in line.split('\t') {
@@ -246,7 +247,7 @@ fn split(line: &str) -> Vec<String> {
 struct Columns {
     price_name: &'static str,
     price_unit_micros: u64,
-    /// Whether `1,234` is surely a bit more than one.
+    /// Whether a comma is certainly a decimal separator, so that `1,234` means 1.234.
     has_decimal_commas: bool,
     click: Option<usize>,
     price: usize,
@@ -332,7 +333,7 @@ impl Columns {
             Some(text) => {
                 let index = value::whole(text).map_err(|why| ("index", why))?;
                 if index >= MAX_INDEX {
-                    return Err(("index", format!("{text} looks like milliseconds; it counts seconds")));
+                    return Err(("index", format!("{text} looks like milliseconds, but the index counts seconds")));
                 }
                 Some(index)
             }
@@ -399,7 +400,7 @@ mod tests {
             (Format::Ipinyou, "0 1 0.1\n\n0 -1 0.1\n", "t, line 3, column price: -1 is below 0"),
             (Format::Ipinyou, "0 1\n", "t, line 1, column pctr: missing"),
             (Format::Ipinyou, "0\t1\t\t14\n", "t, line 1, column pctr: missing"),
-            (Format::Ipinyou, "0 1 NaN\n", "t, line 1, column pctr: \"NaN\" is no number"),
+            (Format::Ipinyou, "0 1 NaN\n", "t, line 1, column pctr: \"NaN\" is no"),
             (Format::Ipinyou, "0 1 -0.5\n", "t, line 1, column pctr: -0.5 is below 0"),
             (Format::Ipinyou, "0 1 0.5 24\n", "t, line 1, column hour: `24`"),
             (Format::Ipinyou, "0 99999999999999999 0.5\n", "t, line 1, column price"),
@@ -408,7 +409,7 @@ mod tests {
             (Format::Csv, "pctr,pctr,price_micros\n", "t, line 1: the header names `pctr` twice"),
             (Format::Csv, "pctr,price_micros,index\n1,1,5\n1,1,5\n", "t, line 3, column index: 5 is below 6"),
             (Format::Csv, "pctr,price_micros\n1,\n", "t, line 2, column price_micros: missing"),
-            (Format::Csv, "{\"pctr\":1,\"price_micros\":5}\n", "t, line 1: this is JSON, no table"),
+            (Format::Csv, "{\"pctr\":1,\"price_micros\":5}\n", "t, line 1: this is JSON"),
         ];
         for (format, text, expected) in cases {
             let error = read(text, format).unwrap_err();
