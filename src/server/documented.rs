@@ -1,6 +1,7 @@
-//! Docs of fields as help texts, so that the meaning of a setting stands once.
+//! Turns the doc comments of fields into help texts, so that the meaning of a setting is written only once.
 
-/// Declares a struct whose docs of fields operators read, too: `MEANINGS` has them. Such docs have no links.
+/// Declares a struct whose field docs are also shown to operators, through `MEANINGS`. These docs must not contain
+/// links.
 macro_rules! documented {
     (
         $(#[$attribute:meta])*
@@ -40,6 +41,9 @@ mod tests {
     fn docs_of_fields_become_help_texts() {
         let (field, meaning) = ClusterSettings::MEANINGS[3];
         assert_eq!(field, "heal_after_ms");
-        assert_eq!(meaning, "Time a node may be unreachable before its replicas are rebuilt elsewhere; 0 disables it");
+        assert_eq!(
+            meaning,
+            "How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never"
+        );
     }
 }

@@ -23,7 +23,7 @@
 //!     only in its cell, and only until its allowance closes.
 //!   - Plans ([`PLANS`]): planned spend goes on from what was spent at the latest change.
 //!   - Holders on every node ([`HOLDERS`]): the book has always granted allowances to any holder; from this level on every
-//!     node has cells, and asks their owners for allowances.
+//!     node has cells, and asks the campaigns' leaders for allowances.
 //!   - `OwnerCommand` ([`OWNER_COMMANDS`]): the book remembers what a request asked for, and refuses another one that
 //!     comes with its id. Deleted campaigns leave their final ledgers.
 //!   - `CreateMany` ([`CREATE_MANY`]): imports create the campaigns of a shard by one command.

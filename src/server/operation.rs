@@ -58,20 +58,22 @@ pub fn would_be(spec: &v1::OperationSpec, directory: &Directory, voters: &BTreeS
     let removed = || {
         let can_vote = directory.nodes.keys().any(|other| *other != node && !voters.contains(other));
         let passes_on = voters.contains(&node) && can_vote;
-        let vote = passes_on.then(|| "; another node gets its vote for the directory".to_owned());
-        let price = weakness(directory, Some(node)).map(|weakness| format!("; afterwards {weakness}"));
+        let vote = passes_on.then(|| ". Another node would take over its vote in the directory".to_owned());
+        let price = weakness(directory, Some(node)).map(|weakness| format!(". After that, {weakness}"));
         vote.into_iter().chain(price).collect::<String>()
     };
     match spec.kind() {
         OperationKind::Drain => {
-            format!("node {node} would hold and lead nothing, and accept no replicas until it is uncordoned")
+            format!("node {node} would give up all its replicas and accept no new ones until it is uncordoned")
         }
-        OperationKind::Decommission => format!("node {node} would be removed from the cluster, and stop{}", removed()),
+        OperationKind::Decommission => {
+            format!("node {node} would be removed from the cluster and would stop{}", removed())
+        }
         OperationKind::Replace => format!("node {node} would be removed from the cluster{}", removed()),
         OperationKind::Cordon if spec.until_ms == 0 => {
             format!("node {node} would accept no new replicas until it is uncordoned")
         }
-        OperationKind::Cordon => format!("node {node} would accept no new replicas for that time"),
+        OperationKind::Cordon => format!("node {node} would accept no new replicas until the time that you gave"),
         OperationKind::Uncordon => format!("node {node} would accept new replicas again"),
         _ => String::new(),
     }

@@ -23,7 +23,8 @@ documented! {
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
     #[serde(default, deny_unknown_fields)]
     pub struct Settings {
-        /// Time between a shard's ticks; shorter reacts sooner and writes more.
+        /// How often a shard's leader does its periodic work, such as granting and closing allowances. With a shorter
+        /// time, pacing reacts sooner and the node writes more.
         pub tick_ms: u64,
         /// The cluster's `skew_margin_ms` until the cluster has one.
         pub skew_margin_ms: u64,
@@ -31,36 +32,40 @@ documented! {
         pub close_grace_ms: u64,
         /// The cluster's `retry_window_ms` until the cluster has one.
         pub retry_window_ms: u64,
-        /// Longest time in which an allowance's tokens are handed out; shorter returns stranded money sooner and renews
-        /// the allowances of slow campaigns more often.
+        /// The longest time for which a node hands out tokens from one allowance. A shorter time returns unused money
+        /// sooner, but campaigns with little traffic need new allowances more often.
         pub allowance_life_max_ms: u64,
-        /// Ended campaigns are purged after this long; default 90 days.
+        /// How long an ended campaign is kept before it is removed automatically. The default is 90 days.
         pub purge_after_ms: u64,
-        /// At most this share of a reply's candidates is promoted, (0, 1].
+        /// The largest share of a request's candidates that may become placements, above 0 and at most 1. With 0.1, a
+        /// request with 50 candidates gets at most 5 placements.
         pub promoted_share: f64,
-        /// Campaigns that this node accepts; each takes about 2 KB of memory, 12 KB while it delivers.
+        /// The node refuses to create campaigns once the cluster has this many. The limit protects the node's memory.
         pub max_campaigns: u64,
-        /// Score requests in flight before new ones are refused.
+        /// The maximum number of score requests that the node handles at once. It refuses further ones.
         pub max_scores_in_flight: u32,
-        /// Outcome events in flight before new ones are refused; each takes about 200 bytes of memory.
+        /// The maximum number of outcome events that the node handles at once. It refuses further ones. Each takes
+        /// about 200 bytes of memory.
         pub max_events_in_flight: u32,
-        /// A campaign whose actor fails this often within the window is quarantined.
+        /// If a campaign's actor fails this many times within `restart_window_ms`, the campaign is quarantined and
+        /// stops delivering.
         pub max_restarts: u32,
-        /// The window for `max_restarts`.
+        /// The period in which failures count towards `max_restarts`.
         pub restart_window_ms: u64,
-        /// Log entries of a shard after which a snapshot is written and the log cut; fewer write more often and make
-        /// rebuilds quicker.
+        /// A shard writes a snapshot and shortens its log after this many log entries. A lower number causes more disk
+        /// writes but makes rebuilding from the log faster.
         pub snapshot_every_entries: u64,
-        /// New campaigns are refused while the disk has less free space; 0: never.
+        /// The node refuses new campaigns while its disk has less free space than this. The default is 512 MiB, and 0
+        /// turns the check off.
         pub min_free_bytes: u64,
         /// The cluster's `heal_after_ms` until the cluster has one.
         pub heal_after_ms: u64,
-        /// Time between rotations of the delivery tokens' keys, at least twice as long as an old key is kept; shorter
-        /// limits the use of a leaked key; default 30 days.
+        /// How often the key that signs delivery tokens is replaced. A shorter time limits the damage from a leaked
+        /// key. It must be at least twice the time for which an old key stays valid. The default is 30 days.
         pub token_key_rotation_ms: u64,
-        /// Deadline of Score if the caller sets none.
+        /// The deadline of a `Score` call if the caller sets none.
         pub score_deadline_ms: u64,
-        /// Deadline of every other call if the caller sets none.
+        /// The deadline of any other call if the caller sets none.
         pub report_deadline_ms: u64,
     }
 }
@@ -104,7 +109,8 @@ fn within(field: &'static str, value: u64, min: u64, max: u64) -> Result<(), Set
     if (min..=max).contains(&value) {
         return Ok(());
     }
-    Err(SettingsError { field, reason: format!("must be {min} to {max}, is {value}") })
+    let unit = if field.ends_with("_ms") { " ms" } else { "" };
+    Err(SettingsError { field, reason: format!("must be from {min}{unit} to {max}{unit}, but is {value}{unit}") })
 }
 
 impl Settings {
@@ -139,7 +145,7 @@ impl Settings {
         if !(self.promoted_share > 0.0 && self.promoted_share <= 1.0) {
             return Err(SettingsError {
                 field: "promoted_share",
-                reason: format!("must be above 0 and at most 1, is {}", self.promoted_share),
+                reason: format!("must be above 0 and at most 1, but is {}", self.promoted_share),
             });
         }
         Ok(())
@@ -159,7 +165,7 @@ mod tests {
     fn an_error_names_the_field_and_its_limits() {
         let settings = Settings { tick_ms: 5, ..Settings::default() };
         let error = settings.validate().unwrap_err();
-        assert_eq!(error.to_string(), "settings.tick_ms: must be 10 to 1000, is 5");
+        assert_eq!(error.to_string(), "settings.tick_ms: must be from 10 ms to 1000 ms, but is 5 ms");
     }
 
     #[test]

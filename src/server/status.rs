@@ -302,19 +302,22 @@ fn verdict(
 fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &ShardStatus) -> Vec<String> {
     let mut flaws = Vec::new();
     if !seen.is_current {
-        flaws.push("this node's copy of the directory may be stale".to_owned());
+        flaws.push("this node's copy of the directory may be out of date".to_owned());
     }
     let list = |is: &dyn Fn(&NodeStatus) -> bool| -> Option<String> {
         let ids: Vec<String> = nodes.iter().filter(|node| is(node)).map(|node| node.node_id.to_string()).collect();
-        Some(ids.join(", ")).filter(|ids| !ids.is_empty())
+        (!ids.is_empty()).then(|| format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", ")))
     };
     if let Some(down) = list(&|node| !node.error.is_empty()) {
-        flaws.push(format!("node {down} does not answer"));
+        flaws.push(format!("{down} {} not answer", if down.starts_with("nodes") { "do" } else { "does" }));
     }
-    let behind = shards.iter().chain([root]).filter(|shard| shard.under_replicated).count();
-    if behind > 0 {
-        flaws.push(format!("{} under-replicated", count_of(behind, "shard is", "shards are")));
-    }
+    let behind = match (shards.iter().filter(|shard| shard.under_replicated).count(), root.under_replicated) {
+        (0, false) => None,
+        (0, true) => Some("the directory is".to_owned()),
+        (behind, false) => Some(count_of(behind, "shard is", "shards are")),
+        (behind, true) => Some(format!("{} and the directory are", count_of(behind, "shard", "shards"))),
+    };
+    flaws.extend(behind.map(|behind| format!("{behind} under-replicated")));
     let moving = seen.directory.replicas.values().filter(|replicas| !replicas.settled()).count();
     if moving > 0 {
         flaws.push(count_of(moving, "shard is moving", "shards are moving"));
@@ -326,7 +329,7 @@ fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &S
     let ailing = |ailment: Ailment| Some(ailment.of_nodes(&list(&|node| ailment.is_of(seen, node.node_id))?));
     flaws.extend(Ailment::ALL.into_iter().filter_map(ailing));
     if seen.conditions.values().any(|condition| !condition.refused_copies.is_empty()) {
-        flaws.push("a copy of a node was refused".to_owned());
+        flaws.push("a node that was started from copied data was refused".to_owned());
     }
     if seen.is_restoring() {
         flaws.push("the campaigns are being restored".to_owned());
@@ -337,8 +340,8 @@ fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &S
     flaws
 }
 
-/// A number with its noun.
-fn count_of(count: usize, one: &str, more: &str) -> String {
+/// A number with the singular or plural form of its noun, such as "1 shard" or "3 shards".
+pub fn count_of(count: usize, one: &str, more: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { more })
 }
 

@@ -24,7 +24,7 @@ use crate::config::{Config, LogFormat};
 /// Starts logging for the process; panics are logged too. Call it once.
 ///
 /// # Errors
-/// The filter is invalid, or logging was started before.
+/// The filter is invalid, or logging has already been started.
 pub fn start(config: &Config) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(config.log_directives()).context("log_filter")?;
     // Colours only on terminals, and not if somebody wants none (no-color.org).
@@ -34,7 +34,7 @@ pub fn start(config: &Config) -> anyhow::Result<()> {
         LogFormat::Text => lines.with_filter(filter).boxed(),
         LogFormat::Json => lines.json().map_event_format(WithSeverity).with_filter(filter).boxed(),
     };
-    tracing_subscriber::registry().with(lines).try_init().context("logging was started before")?;
+    tracing_subscriber::registry().with(lines).try_init().context("logging has already been started")?;
     log_panics();
     Ok(())
 }

@@ -85,7 +85,7 @@ impl ServerTls {
     /// Gets the first certificate and renews it from now on.
     ///
     /// # Errors
-    /// A file can't be read, certificate and key do not match, or the cluster has no authority.
+    /// A file can't be read, certificate and key do not match, or the cluster has no certificate authority.
     pub async fn start(source: CertificateSource, host: &Host, env: &Env) -> anyhow::Result<Self> {
         let provider = Arc::new(ring::default_provider());
         let mut renewal = match source {
@@ -105,7 +105,10 @@ impl ServerTls {
         };
         let first = renewal.check().await?.context("there is no certificate")?;
         let current = Arc::new(Current { certified: ArcSwap::from_pointee(first), expiry: OnceLock::new() });
-        tracing::info!(fingerprint = current.fingerprint(), "clients trust the authority with this fingerprint");
+        tracing::info!(
+            fingerprint = current.fingerprint(),
+            "clients should trust the certificate authority with this fingerprint"
+        );
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
@@ -119,13 +122,13 @@ impl ServerTls {
                     Ok(Some(new)) => {
                         renewed.certified.store(Arc::new(new));
                         renewed.show_expiry();
-                        tracing::info!(fingerprint = renewed.fingerprint(), "new server certificate in use");
+                        tracing::info!(fingerprint = renewed.fingerprint(), "started to use a new server certificate");
                     }
                     Ok(None) => {}
                     Err(error) => {
                         tracing::warn!(
                             error = format!("{error:#}"),
-                            "server certificate not renewed; the old one stays in use"
+                            "could not renew the server certificate. The old one stays in use"
                         );
                     }
                 }
@@ -235,7 +238,7 @@ impl Issued {
     fn check(&mut self) -> anyhow::Result<Option<CertifiedKey>> {
         let now_ms = self.clock.now_ms();
         let directory = self.directory.borrow_and_update().clone();
-        let setting = directory.settings.get(Authority::SETTING).context("the cluster has no authority")?;
+        let setting = directory.settings.get(Authority::SETTING).context("the cluster has no certificate authority")?;
         if self.seen.is_some_and(|(revision, renew_at_ms)| revision == setting.revision && now_ms < renew_at_ms) {
             return Ok(None);
         }
@@ -254,7 +257,7 @@ fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
     let read = || {
         let file = fs::File::open(path)?;
         if file.metadata()?.len() > FILE_BYTES_MAX {
-            return Err(io::Error::other(format!("is larger than {FILE_BYTES_MAX} bytes")));
+            return Err(io::Error::other(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
         }
         fs::read(path)
     };
@@ -264,9 +267,9 @@ fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
 /// Reads a chain and its key, and checks that they match.
 fn certified(chain: &[u8], key: &[u8], provider: &CryptoProvider) -> anyhow::Result<CertifiedKey> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(chain).take(CHAIN_MAX + 1).collect::<Result<_, _>>()?;
-    anyhow::ensure!(!chain.is_empty(), "the certificate file has no certificate in PEM");
+    anyhow::ensure!(!chain.is_empty(), "the certificate file contains no certificate in PEM format");
     anyhow::ensure!(chain.len() <= CHAIN_MAX, "the certificate file has more than {CHAIN_MAX} certificates");
-    let key = PrivateKeyDer::from_pem_slice(key).context("the key file has no private key in PEM")?;
+    let key = PrivateKeyDer::from_pem_slice(key).context("the key file contains no private key in PEM format")?;
     Ok(CertifiedKey::from_der(chain, key, provider)?)
 }
 
@@ -305,7 +308,7 @@ mod tests {
         let (published, directory) = watch::channel(Arc::default());
         let names = vec!["scores.example".to_owned()];
         let mut issued = Issued { names, directory, seen: None, clock: clock.clone() };
-        assert!(issued.check().expect_err("there is no authority").to_string().contains("no authority"));
+        assert!(issued.check().expect_err("there is no authority").to_string().contains("no certificate authority"));
 
         published.send_replace(with(1));
         let first = issued.check().unwrap().expect("is new").cert;

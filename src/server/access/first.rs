@@ -40,10 +40,10 @@ impl Access {
         let written = blocking.call(move || write_secret(&file, &text)).await;
         written
             .unwrap_or_else(|| Err(io::Error::other("the task was aborted")))
-            .with_context(|| format!("the first operator's token can't be written to {}", path.display()))?;
+            .with_context(|| format!("cannot write the first operator token to {}", path.display()))?;
         match self.create_first(&token, now_ms, deadline).await {
             Ok(true) => {
-                tracing::info!(path = %path.display(), "the first operator's access token is in a file");
+                tracing::info!(path = %path.display(), "wrote the first operator token to a file");
                 Ok(())
             }
             // Another node was first and has the token in its file.
@@ -51,7 +51,7 @@ impl Access {
                 let removed = blocking.call(move || fs::remove_file(path)).await;
                 Ok(removed.unwrap_or(Ok(()))?)
             }
-            Err(error) => Err(error).context("the first operator's token could not be stored"),
+            Err(error) => Err(error).context("cannot store the first operator token in the cluster"),
         }
     }
 }

@@ -51,19 +51,19 @@ pub enum AccessError {
         reason: String,
     },
     /// The number of tokens is at its limit; nothing changed. Revoke some.
-    #[error("there are {TOKENS_MAX} access tokens already; revoke some")]
+    #[error("the cluster already has the maximum of {TOKENS_MAX} access tokens. Revoke one first")]
     Full,
     /// There is no such token.
     #[error("there is no access token with this id")]
     NotFound,
     /// This is the last valid token of an operator; nothing changed. Create another one first.
-    #[error("this is the last valid token of an operator; create another one first")]
+    #[error("this is the last valid token with the role operator. Create another one before you revoke it")]
     LastOperator,
     /// The directory's record can't be read; nothing changed.
-    #[error("the access tokens in the directory do not decode: {0}")]
+    #[error("cannot decode the access tokens stored in the directory: {0}")]
     Undecodable(#[from] prost::DecodeError),
     /// The cluster has no authority: its nodes connect without TLS.
-    #[error("the cluster has no authority: its nodes connect without TLS")]
+    #[error("the cluster has no certificate authority, because its nodes run with `insecure`")]
     NoAuthority,
     /// The authority or the join secrets can't be used, or there are too many join secrets.
     #[error(transparent)]
@@ -204,7 +204,8 @@ fn refresh(table: &ArcSwap<AccessTable>, directory: &Directory, revision: &mut u
     match setting.map(|setting| AccessTable::decode(&setting.value)).transpose() {
         Ok(new) => table.store(Arc::new(new.unwrap_or_default())),
         Err(error) => {
-            tracing::error!(%error, "the access tokens in the directory do not decode; the old ones stay in force")
+            tracing::error!(%error, "cannot decode the access tokens stored in the directory. The previous ones stay \
+                                     in use")
         }
     }
 }
@@ -214,14 +215,14 @@ fn check(new: NewToken, id: u64, now_ms: u64) -> Result<TokenInfo, AccessError> 
     let allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, b'-' | b'_' | b'.');
     let NewToken { name, roles, ttl_ms } = new;
     if !(1..=TOKEN_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(allowed) {
-        let rule = "lower case letters, digits, `-`, `_`, `.`";
-        return invalid("name", format!("must have 1 to {TOKEN_NAME_BYTES_MAX} {rule}"));
+        let rule = "lower case letters, digits, `-`, `_` or `.`";
+        return invalid("name", format!("must consist of 1 to {TOKEN_NAME_BYTES_MAX} {rule}"));
     }
     if roles.is_empty() {
         return invalid("roles", "must name at least one role".into());
     }
     if ttl_ms != 0 && !(TTL_MIN_MS..=TTL_MAX_MS).contains(&ttl_ms) {
-        return invalid("ttl_ms", format!("must be 0, or {TTL_MIN_MS} to {TTL_MAX_MS}, is {ttl_ms}"));
+        return invalid("ttl_ms", format!("must be from {TTL_MIN_MS} ms to {TTL_MAX_MS} ms, but is {ttl_ms} ms"));
     }
     let expires_ms = if ttl_ms == 0 { 0 } else { now_ms + ttl_ms };
     Ok(TokenInfo { id, name, roles, created_ms: now_ms, expires_ms })

@@ -44,13 +44,16 @@ impl fmt::Display for Grant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The call carries no token.
-    #[error("this call needs an access token: send `authorization: Bearer TOKEN` (--token or ANDANTE_TOKEN)")]
+    #[error(
+        "this call needs an access token. Send the header `authorization: Bearer TOKEN`, or use --token-file or \
+         ANDANTE_TOKEN on the command line"
+    )]
     Missing,
     /// The header is not `Bearer` and an access token.
-    #[error("the authorization is not `Bearer` and an access token")]
+    #[error("the `authorization` header must be `Bearer` followed by a complete access token")]
     Malformed,
     /// No valid token: unknown, revoked, or with another secret.
-    #[error("the access token is not, or no longer, valid in this cluster")]
+    #[error("this cluster does not know the access token. It may be mistyped, revoked, or from another cluster")]
     Unknown,
     /// The token has expired.
     #[error("the access token has expired")]

@@ -24,7 +24,7 @@ pub struct AccessToken {
 
 /// The text is no access token. The message never quotes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not an access token: these look like andante_<16 hexadecimal digits>_<43 characters>")]
+#[error("this is not an access token. An access token looks like andante_<16 hexadecimal digits>_<43 characters>")]
 pub struct TokenParseError;
 
 impl AccessToken {

@@ -13,7 +13,8 @@ use crate::settings::{ClusterSettings, Settings};
 static MEANINGS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
     let of_settings = Settings::MEANINGS.iter().map(|(field, meaning)| {
         let of_cluster = ClusterSettings::MEANINGS.iter().find(|(name, _)| name == field);
-        let meaning = of_cluster.map_or((*meaning).to_owned(), |(_, meaning)| format!("{meaning} (cluster setting)"));
+        let meaning =
+            of_cluster.map_or((*meaning).to_owned(), |(_, meaning)| format!("{meaning}. This is a cluster setting"));
         (format!("settings.{field}"), meaning)
     });
     let own = Config::MEANINGS.iter().filter(|(key, _)| *key != "settings");
@@ -29,7 +30,7 @@ pub fn markdown() -> String {
             Some(Value::String(value)) => format!("`{value}`"),
             Some(value) => format!("`{value}`"),
         };
-        writeln!(text, "| `{key}` | {default} | {meaning} |").expect("writing to a string failed");
+        writeln!(text, "| `{key}` | {default} | {meaning}. |").expect("writing to a string failed");
         text
     })
 }

@@ -49,6 +49,20 @@ impl Loaded {
     pub fn set_keys(&self) -> BTreeSet<String> {
         self.origins.keys().cloned().collect()
     }
+
+    /// Like [`Config::validate`], but the error also names the flag, variable or file that set the invalid value.
+    ///
+    /// # Errors
+    /// The first problem.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        let mut checked = self.config.validate();
+        if let Err(ConfigError::Invalid { field, reason }) = &mut checked
+            && let Some(origin) = self.origins.get(field.as_str())
+        {
+            *reason = format!("{reason} (source: {origin})");
+        }
+        checked
+    }
 }
 
 /// A value as somebody wrote it.
@@ -95,8 +109,10 @@ pub fn load(file: Option<&Path>, environment: HashMap<String, String>, flags: &[
             given.insert(key, value);
         } else {
             let meant = meant(&key, &known).map(|meant| format!("{PREFIX}{}", meant.replace('.', "__")).to_uppercase());
-            let hint = meant.map_or_else(String::new, |meant| format!("; did you mean {meant}?"));
-            warnings.push(format!("the environment variable {variable} is no setting of Andante; ignored{hint}"));
+            let hint = meant.map_or_else(String::new, |meant| format!(". Did you mean {meant}?"));
+            warnings.push(format!(
+                "the environment variable {variable} was ignored because Andante has no such setting{hint}"
+            ));
         }
     }
 
@@ -136,7 +152,7 @@ fn of_file(path: &Path, known: &Known) -> Result<BTreeMap<String, Given>, Config
     };
     let document = DeTable::parse(&text).map_err(|error| {
         let (place, why) = (place(error.span().map_or(0, |span| span.start)), error.message());
-        ConfigError::Unreadable(format!("{place}: {why}; lines look like grpc = \"127.0.0.1:7400\""))
+        ConfigError::Unreadable(format!("{place}: {why}. A valid line looks like grpc = \"127.0.0.1:7400\""))
     })?;
     let mut entries = Vec::new();
     for (name, value) in document.get_ref().iter() {
@@ -153,7 +169,9 @@ fn of_file(path: &Path, known: &Known) -> Result<BTreeMap<String, Given>, Config
         let Some(default) = known.get(&key) else { return Err(unknown(&key, &place, known)) };
         let Some(text) = plain(&key, value.get_ref()) else {
             let example = example(&key, default);
-            return Err(ConfigError::Unreadable(format!("{place}: {key}: takes a single value{example}")));
+            return Err(ConfigError::Unreadable(format!(
+                "{place}: {key}: takes a single value, not a list or a table{example}"
+            )));
         };
         let origin = format!("file {}", path.display());
         given.insert(key, Given { text: text.trim().to_owned(), origin, place });
@@ -204,7 +222,10 @@ fn address(text: &str) -> Result<String, String> {
     let local = text.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
     let address = local.as_deref().unwrap_or(text).parse::<SocketAddr>();
     address.map(|address| address.to_string()).map_err(|_| {
-        format!("{text:?} is no IP address with a port, where 0.0.0.0 stands for all addresses of this machine")
+        format!(
+            "{text:?} is not an IP address with a port. Use the IP address 0.0.0.0 to listen on all addresses of \
+                 this machine"
+        )
     })
 }
 
@@ -215,7 +236,7 @@ fn one_of<T: ValueEnum>(text: &str) -> Result<String, String> {
         Some(found) => Ok(found.get_name().to_owned()),
         None => {
             let names: Vec<&str> = variants.iter().map(|variant| variant.get_name()).collect();
-            Err(format!("{text:?} is none of {}", names.join(", ")))
+            Err(format!("{text:?} is not one of {}", names.join(", ")))
         }
     }
 }
@@ -232,8 +253,12 @@ fn truth(text: &str) -> Result<bool, String> {
 fn expanded(text: &str, home: Option<&str>) -> Result<String, String> {
     match (text.strip_prefix('~'), home) {
         (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => Ok(format!("{home}{rest}")),
-        (Some(_), _) => Err(format!("{text:?} names a home folder that is not known here: write the whole path")),
-        (None, _) if text.starts_with('$') => Err(format!("{text:?} is a variable: write its value")),
+        (Some(_), _) => {
+            Err(format!("{text:?} refers to a home directory that the node cannot resolve. Write the full path"))
+        }
+        (None, _) if text.starts_with('$') => {
+            Err(format!("{text:?} is a variable, and the node does not expand variables. Write its value"))
+        }
         (None, _) => Ok(text.to_owned()),
     }
 }
@@ -241,9 +266,9 @@ fn expanded(text: &str, home: Option<&str>) -> Result<String, String> {
 /// How a value may look, as the end of an error.
 fn example(key: &str, default: &Value) -> String {
     match default {
-        Value::Null if key == "shards" => "; for example shards = 16".to_owned(),
+        Value::Null if key == "shards" => ". Example: shards = 16".to_owned(),
         Value::Null => String::new(),
-        default => format!("; for example {key} = {default}"),
+        default => format!(". Example: {key} = {default}"),
     }
 }
 
@@ -269,10 +294,10 @@ fn fields_of(config: &Config) -> Value {
 fn unknown(key: &str, place: &str, known: &Known) -> ConfigError {
     let hint = match meant(key, known) {
         Some(meant) if key.contains('.') && !meant.contains('.') => {
-            format!(": `{meant}` stands above the first [section]")
+            format!(". Put `{meant}` above the first [section]")
         }
-        Some(meant) => format!(": it is `{meant}`"),
-        None => format!("; there are {}", known.keys().map(String::as_str).collect::<Vec<_>>().join(", ")),
+        Some(meant) => format!(". Did you mean `{meant}`?"),
+        None => format!(". The valid keys are {}", known.keys().map(String::as_str).collect::<Vec<_>>().join(", ")),
     };
     ConfigError::Unreadable(format!("{place}: unknown key `{key}`{hint}"))
 }
@@ -424,31 +449,31 @@ mod tests {
     #[test]
     fn what_can_not_be_meant_is_refused_with_its_line_and_an_example() {
         for (line, parts) in [
-            ("grpc = 0.0.0.0:7400", ["lines look like", "grpc = \"127.0.0.1:7400\""]),
-            ("grpc: \"0.0.0.0:7400\"", ["lines look like", "grpc = \"127.0.0.1:7400\""]),
-            ("grpc = \"node-1:7400\"", ["grpc: \"node-1:7400\"", "for example grpc = \"127.0.0.1:7400\""]),
-            ("grpc = \":7400\"", ["grpc: \":7400\"", "0.0.0.0 stands for all"]),
-            ("grpc = 7400", ["grpc: \"7400\"", "for example grpc = \"127.0.0.1:7400\""]),
-            ("http = \"http://127.0.0.1:7401\"", ["http: ", "for example http = \"127.0.0.1:7401\""]),
-            ("grpc = [\"127.0.0.1:7400\"]", ["grpc: takes a single value", "for example grpc = "]),
-            ("tls = \"required\"", ["tls: \"required\" is none of auto, on, off", "for example tls = \"auto\""]),
-            ("log_format = \"xml\"", ["log_format: \"xml\" is none of text, json", "for example"]),
+            ("grpc = 0.0.0.0:7400", ["A valid line looks like", "grpc = \"127.0.0.1:7400\""]),
+            ("grpc: \"0.0.0.0:7400\"", ["A valid line looks like", "grpc = \"127.0.0.1:7400\""]),
+            ("grpc = \"node-1:7400\"", ["grpc: \"node-1:7400\"", "Example: grpc = \"127.0.0.1:7400\""]),
+            ("grpc = \":7400\"", ["grpc: \":7400\"", "0.0.0.0 to listen on all"]),
+            ("grpc = 7400", ["grpc: \"7400\"", "Example: grpc = \"127.0.0.1:7400\""]),
+            ("http = \"http://127.0.0.1:7401\"", ["http: ", "Example: http = \"127.0.0.1:7401\""]),
+            ("grpc = [\"127.0.0.1:7400\"]", ["grpc: takes a single value", "Example: grpc = "]),
+            ("tls = \"required\"", ["tls: \"required\" is not one of auto, on, off", "Example: tls = \"auto\""]),
+            ("log_format = \"xml\"", ["log_format: \"xml\" is not one of text, json", "Example: "]),
             ("insecure = \"maybe\"", ["insecure: \"maybe\" is neither true nor false", "insecure = false"]),
-            ("drain_ms = \"10s\"", ["drain_ms: ", "for example drain_ms = 10000"]),
-            ("drain_ms = -1", ["drain_ms: ", "for example drain_ms = 10000"]),
-            ("drain_ms = true", ["drain_ms: ", "for example drain_ms = 10000"]),
+            ("drain_ms = \"10s\"", ["drain_ms: ", "Example: drain_ms = 10000"]),
+            ("drain_ms = -1", ["drain_ms: ", "Example: drain_ms = 10000"]),
+            ("drain_ms = true", ["drain_ms: ", "Example: drain_ms = 10000"]),
             ("max_connections = 5000000000", ["max_connections: 5000000000 is too large", "max_connections = 1024"]),
-            ("shards = \"many\"", ["shards: ", "for example shards = 16"]),
-            ("settings.tick_ms = 50.5", ["settings.tick_ms: ", "for example settings.tick_ms = 100"]),
+            ("shards = \"many\"", ["shards: ", "Example: shards = 16"]),
+            ("settings.tick_ms = 50.5", ["settings.tick_ms: ", "Example: settings.tick_ms = 100"]),
             ("settings.promoted_share = \"half\"", ["settings.promoted_share: ", "settings.promoted_share = 1.0"]),
-            ("data_dir = \"$HOME/andante\"", ["data_dir: \"$HOME/andante\" is a variable", "write its value"]),
-            ("data_dir = \"~somebody/andante\"", ["data_dir: ", "write the whole path"]),
-            ("grcp = \"127.0.0.1:1\"", ["unknown key `grcp`;", "settings.tick_ms"]),
-            ("max-connections = 3", ["unknown key `max-connections`", "it is `max_connections`"]),
-            ("tick_ms = 50", ["unknown key `tick_ms`", "it is `settings.tick_ms`"]),
-            ("[settings]\ngrpc = \"127.0.0.1:1\"", ["3: unknown key", "`grpc` stands above the first [section]"]),
-            ("[grpc]\nport = 7400", ["3: unknown key `grpc.port`", "there are"]),
-            ("zone = \"a\"\nzone = \"b\"", ["3: duplicate key", "lines look like"]),
+            ("data_dir = \"$HOME/andante\"", ["data_dir: \"$HOME/andante\" is a variable", "Write its value"]),
+            ("data_dir = \"~somebody/andante\"", ["data_dir: ", "Write the full path"]),
+            ("grcp = \"127.0.0.1:1\"", ["unknown key `grcp`.", "settings.tick_ms"]),
+            ("max-connections = 3", ["unknown key `max-connections`", "Did you mean `max_connections`"]),
+            ("tick_ms = 50", ["unknown key `tick_ms`", "Did you mean `settings.tick_ms`"]),
+            ("[settings]\ngrpc = \"127.0.0.1:1\"", ["3: unknown key", "Put `grpc` above the first [section]"]),
+            ("[grpc]\nport = 7400", ["3: unknown key `grpc.port`", "The valid keys are"]),
+            ("zone = \"a\"\nzone = \"b\"", ["3: duplicate key", "A valid line looks like"]),
         ] {
             let file = file(format!("# ours\n{line}\n"));
             let error = load(Some(file.path()), environment(&[("HOME", "/home/me")]), &[]).unwrap_err().to_string();
@@ -465,7 +490,7 @@ mod tests {
         let loaded = load(None, environment(&[("HOME", "/home/me")]), &flags).unwrap();
         assert_eq!(loaded.config.data_dir, Path::new("/home/me/andante"));
         let error = load(None, HashMap::new(), &flags).unwrap_err().to_string();
-        assert!(error.contains("data_dir") && error.contains("write the whole path"), "{error}");
+        assert!(error.contains("data_dir") && error.contains("Write the full path"), "{error}");
     }
 
     #[test]
@@ -475,10 +500,10 @@ mod tests {
         let loaded = load(None, variables, &[]).unwrap();
         assert_eq!(
             loaded.warnings,
-            ["the environment variable ANDANTE_SERVICE_HOST is no setting of Andante; ignored"]
+            ["the environment variable ANDANTE_SERVICE_HOST was ignored because Andante has no such setting"]
         );
         let loaded = load(None, environment(&[("ANDANTE_SETTINGS_TICK_MS", "50")]), &[]).unwrap();
-        assert!(loaded.warnings[0].ends_with("did you mean ANDANTE_SETTINGS__TICK_MS?"), "{:?}", loaded.warnings);
+        assert!(loaded.warnings[0].ends_with("Did you mean ANDANTE_SETTINGS__TICK_MS?"), "{:?}", loaded.warnings);
     }
 
     #[test]
@@ -487,6 +512,17 @@ mod tests {
         assert!(error.starts_with("environment ANDANTE_SHARDS: shards: "), "{error}");
         let error = load(None, HashMap::new(), &[flag("grpc", "localhost")]).unwrap_err().to_string();
         assert!(error.starts_with("flag --grpc: grpc: "), "{error}");
+    }
+
+    #[test]
+    fn an_invalid_value_names_where_it_comes_from() {
+        let error = |variables: &[(&str, &str)], flags: &[Flag]| {
+            load(None, environment(variables), flags).unwrap().validate().unwrap_err().to_string()
+        };
+        let zero = "shards: must be from 1 to 256, but is 0";
+        assert_eq!(error(&[], &[flag("shards", "0")]), format!("{zero} (source: flag --shards)"));
+        assert_eq!(error(&[("ANDANTE_SHARDS", "0")], &[]), format!("{zero} (source: environment ANDANTE_SHARDS)"));
+        assert_eq!(error(&[], &[flag("tls_cert", "c.pem")]), "tls_key: must be set together with tls_cert");
     }
 
     #[test]

@@ -45,57 +45,61 @@ documented! {
     #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
     #[serde(default, deny_unknown_fields)]
     pub struct Config {
-        /// Folder for everything the node stores; one process at a time.
+        /// The directory in which the node stores all its data. Only one process can use it at a time.
         pub data_dir: PathBuf,
-        /// Address where gRPC listens.
+        /// The address on which the node listens for clients.
         pub grpc: SocketAddr,
-        /// Address where metrics and probes listen.
+        /// The address on which the node serves metrics and health checks.
         pub http: SocketAddr,
-        /// Address where this node listens for the other nodes of its cluster.
+        /// The address on which the node listens for the other nodes of its cluster.
         pub peer: SocketAddr,
-        /// host:port where the other nodes reach it; unset: as `peer`.
+        /// The host:port that other nodes use to reach this one. If unset, they use the address in `peer`.
         pub advertise: Option<String>,
-        /// Failure domain, e.g. a rack: replicas of a shard are kept in different zones if possible.
+        /// The node's availability zone or rack. The replicas of a shard are kept in different zones where possible.
         pub zone: Option<String>,
-        /// Peer addresses of the cluster to join at the first start, separated by commas; unset: form one.
+        /// The peer addresses of the cluster to join at the first start, separated by commas. If unset, the node forms
+        /// a new cluster (see `form`).
         pub join: Option<String>,
-        /// Form a cluster at the first start, whatever `join` says. Beyond loopback no cluster is formed without it,
-        /// unless the data directory is a volume of its own.
+        /// Form a new cluster at the first start, even if `join` is set. A node that other machines can reach forms a
+        /// cluster only if this is true or its data directory is a mount point.
         pub form: bool,
-        /// The cluster's join token, as `andante access join-token` prints it.
+        /// The join token that `andante access join-token` prints.
         pub join_token: Option<Secret>,
-        /// File with the join token.
+        /// A file that contains the join token.
         pub join_token_file: Option<PathBuf>,
-        /// TLS for gRPC: on, off or auto (on beyond loopback, unless `insecure`).
+        /// Whether clients must use TLS: on, off or auto. Auto means on, unless `grpc` is a loopback address or
+        /// `insecure` is set.
         pub tls: Switch,
-        /// PEM file with the server's certificate, read again when it changes; unset: the cluster's own authority
-        /// issues one.
+        /// A PEM file with the certificate that the node shows to clients. The node reloads it when it changes. If
+        /// unset, the cluster issues a certificate itself.
         pub tls_cert: Option<PathBuf>,
-        /// PEM file with the private key of `tls_cert`.
+        /// A PEM file with the private key for `tls_cert`.
         pub tls_key: Option<PathBuf>,
-        /// More host names and IP addresses, separated by commas, for the certificate that the cluster issues.
+        /// Additional host names and IP addresses to put in the certificate that the cluster issues, separated by
+        /// commas.
         pub tls_names: Option<String>,
-        /// Access tokens for every call: on, off or auto (on beyond loopback, unless `insecure`).
+        /// Whether clients must send an access token: on, off or auto. Auto works as it does for `tls`.
         pub auth: Switch,
-        /// Listen beyond loopback without TLS and authentication, for clients, nodes, metrics and probes.
+        /// Let other machines use all three ports without TLS or authentication. Use it only in a trusted network.
         pub insecure: bool,
-        /// Let other machines read metrics and probes, which have neither TLS nor authentication.
+        /// Allow `http` to be an address that other machines can reach. That port has no TLS or authentication.
         pub insecure_http: bool,
-        /// Number of shards, fixed at the first start; unset: 16, or what is stored.
+        /// The number of shards of a new cluster, from 1 to 256. It cannot be changed later. If unset, a new cluster
+        /// gets 16.
         pub shards: Option<u32>,
-        /// Connections accepted at once; more wait in the listener's queue.
+        /// The maximum number of open client connections. Further clients wait until a connection closes.
         pub max_connections: u32,
-        /// A connection of a client is closed in order after about this time, so that calls spread over all nodes again
-        /// after a restart; 0: never.
+        /// The node gracefully closes a client's connection after about this time. The client reconnects, which spreads
+        /// the load again after a restart. 0 means never.
         pub max_connection_age_ms: u64,
-        /// Time that running requests have to finish when the node stops.
+        /// How long a stopping node waits for running requests to finish.
         pub drain_ms: u64,
-        /// Format of log lines: text or json.
+        /// The format of log lines: text or json.
         pub log_format: LogFormat,
-        /// Which log lines are written, e.g. `info,andante=debug`.
+        /// Which log lines to write, such as `info,andante=debug`.
         pub log_filter: String,
-        /// Where traces are sent (OTLP over gRPC), e.g. `http://127.0.0.1:4317`; unset: where
-        /// `OTEL_EXPORTER_OTLP_ENDPOINT` says, or nowhere.
+        /// The OpenTelemetry collector that receives traces by OTLP over gRPC, such as `http://127.0.0.1:4317`. If
+        /// unset, the node uses `OTEL_EXPORTER_OTLP_ENDPOINT`. Without either, it sends no traces.
         pub otlp_endpoint: Option<String>,
         /// Pacing, allowances and limits.
         pub settings: Settings,
@@ -106,12 +110,12 @@ documented! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Switch {
-    /// On beyond loopback, unless `insecure`.
+    /// On, unless the node listens for clients on a loopback address or `insecure` is set.
     Auto,
-    /// On.
+    /// Always on.
     #[value(aliases = ["true", "yes", "1"])]
     On,
-    /// Off.
+    /// Always off.
     #[value(aliases = ["false", "no", "0"])]
     Off,
 }
@@ -131,9 +135,9 @@ impl Switch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text for people.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -197,34 +201,43 @@ impl Config {
         }
         self.validate_security()?;
         if self.grpc == self.http && self.grpc.port() != 0 {
-            return invalid("http", format!("must differ from grpc, which is {} too", self.grpc));
+            return invalid("http", format!("must differ from grpc, but both are {}", self.grpc));
         }
         for (field, addr) in [("grpc", self.grpc), ("http", self.http)] {
             if self.peer == addr && addr.port() != 0 {
-                return invalid("peer", format!("must differ from {field}, which is {addr} too"));
+                return invalid("peer", format!("must differ from {field}, but both are {addr}"));
             }
         }
         match &self.advertise {
             Some(address) if !is_host_and_port(address) => {
-                return invalid("advertise", format!("{address:?} is no address; write host:port"));
+                return invalid("advertise", format!("{address:?} is not an address. Write it as host:port"));
             }
             None if self.peer.ip().is_unspecified() => {
                 return invalid(
                     "advertise",
-                    format!("must be set, since peers can't connect to {}, which stands for all addresses", self.peer),
+                    format!(
+                        "must be set, because other nodes cannot connect to the wildcard address {} in `peer`",
+                        self.peer
+                    ),
                 );
             }
             _ => {}
         }
         if self.zone.as_ref().is_some_and(|zone| zone.len() > ZONE_BYTES_MAX) {
-            return invalid("zone", format!("must have at most {ZONE_BYTES_MAX} bytes"));
+            return invalid("zone", format!("must be at most {ZONE_BYTES_MAX} bytes long"));
         }
         let joins = self.join_addresses();
         if joins.len() > JOIN_ADDRESSES_MAX {
-            return invalid("join", format!("must name at most {JOIN_ADDRESSES_MAX} addresses, not {}", joins.len()));
+            return invalid(
+                "join",
+                format!("must name at most {JOIN_ADDRESSES_MAX} addresses, but names {}", joins.len()),
+            );
         }
         if let Some(bad) = joins.iter().find(|address| !is_host_and_port(address)) {
-            return invalid("join", format!("{bad:?} is no address; write host:port, separated by commas"));
+            return invalid(
+                "join",
+                format!("{bad:?} is not an address. Write each address as host:port, and separate them with commas"),
+            );
         }
         if self.join_token.is_some() && self.join_token_file.is_some() {
             return invalid("join_token_file", "must not be set together with join_token");
@@ -232,26 +245,34 @@ impl Config {
         if let Some(shards) = self.shards
             && !(1..=MAX_SHARDS).contains(&shards)
         {
-            return invalid("shards", format!("must be 1 to {MAX_SHARDS}, is {shards}"));
+            return invalid("shards", format!("must be from 1 to {MAX_SHARDS}, but is {shards}"));
         }
         if !(1..=MAX_CONNECTIONS).contains(&self.max_connections) {
-            return invalid("max_connections", format!("must be 1 to {MAX_CONNECTIONS}, is {}", self.max_connections));
+            return invalid(
+                "max_connections",
+                format!("must be from 1 to {MAX_CONNECTIONS}, but is {}", self.max_connections),
+            );
         }
         if self.max_connection_age_ms != 0
             && !(MIN_CONNECTION_AGE_MS..=MAX_CONNECTION_AGE_MS).contains(&self.max_connection_age_ms)
         {
             let limits = format!("{MIN_CONNECTION_AGE_MS} to {MAX_CONNECTION_AGE_MS}");
             let age_ms = self.max_connection_age_ms;
-            return invalid("max_connection_age_ms", format!("must be 0, or {limits}, is {age_ms}"));
+            return invalid("max_connection_age_ms", format!("must be 0 or from {limits}, but is {age_ms}"));
         }
         if self.drain_ms > MAX_DRAIN_MS {
-            return invalid("drain_ms", format!("must be 0 to {MAX_DRAIN_MS}, is {}", self.drain_ms));
+            return invalid("drain_ms", format!("must be at most {MAX_DRAIN_MS}, but is {}", self.drain_ms));
         }
         self.validate_log_filter()?;
         if let Some(endpoint) = &self.otlp_endpoint {
             match endpoint.parse::<http::Uri>() {
                 Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some() => {}
-                _ => return invalid("otlp_endpoint", format!("{endpoint:?} is no URL like http://127.0.0.1:4317")),
+                _ => {
+                    return invalid(
+                        "otlp_endpoint",
+                        format!("{endpoint:?} is not a URL such as http://127.0.0.1:4317"),
+                    );
+                }
             }
         }
         self.settings
@@ -271,9 +292,9 @@ impl Config {
 
     fn validate_log_filter(&self) -> Result<(), ConfigError> {
         let directives = self.log_directives();
-        let levels = "levels are off, error, warn, info, debug and trace; for example info,andante=debug";
+        let levels = "The levels are off, error, warn, info, debug and trace. An example is info,andante=debug";
         if let Err(e) = tracing_subscriber::EnvFilter::try_new(&directives) {
-            return invalid("log_filter", format!("{:?} is no filter: {e}; {levels}", self.log_filter));
+            return invalid("log_filter", format!("{:?} is not a valid filter: {e}. {levels}", self.log_filter));
         }
         // A misspelt level would be the name of a crate that logs nothing.
         let is_known = |directive: &&str| {
@@ -284,7 +305,7 @@ impl Config {
         };
         match directives.split(',').find(|directive| !directive.is_empty() && !is_known(directive)) {
             Some(unknown) => {
-                invalid("log_filter", format!("{unknown:?} is neither a level nor a crate that logs; {levels}"))
+                invalid("log_filter", format!("{unknown:?} is neither a log level nor a known module. {levels}"))
             }
             None => Ok(()),
         }
@@ -343,8 +364,8 @@ impl Config {
                     return invalid(
                         field,
                         format!(
-                            "must not be off: grpc {grpc} can be reached from other machines; listen on 127.0.0.1, or \
-                             set `insecure` (--insecure) to go without {what} in a trusted network"
+                            "must not be off, because other machines can reach the grpc address {grpc}. Listen on \
+                             127.0.0.1, or set `insecure` (--insecure) to run without {what} in a trusted network"
                         ),
                     );
                 }
@@ -353,9 +374,9 @@ impl Config {
                 return invalid(
                     "http",
                     format!(
-                        "{} can be reached from other machines, but metrics and probes have neither TLS nor \
-                         authentication; listen on 127.0.0.1, or set `insecure_http` (--insecure-http) to let others \
-                         read them",
+                        "other machines can reach {}, and this port has no TLS or authentication. Listen on \
+                         127.0.0.1, or set `insecure_http` (--insecure-http) to let them read metrics and health \
+                         checks",
                         self.http
                     ),
                 );
@@ -365,19 +386,20 @@ impl Config {
             (Some(_), None) => return invalid("tls_key", "must be set together with tls_cert"),
             (None, Some(_)) => return invalid("tls_cert", "must be set together with tls_key"),
             (Some(_), Some(_)) if !self.tls_on() => {
-                return invalid("tls_cert", "is of no use without TLS; set `tls = \"on\"` (--tls on)");
+                return invalid("tls_cert", "has no effect while TLS is off. Set `tls = \"on\"` (--tls on)");
             }
             (None, None) if self.insecure && self.tls_on() => {
                 return invalid(
                     "tls_cert",
-                    "must be set with tls_key: a cluster whose nodes connect without TLS (`insecure`) has no authority",
+                    "must be set together with tls_key, because a cluster that runs with `insecure` cannot issue \
+                     certificates",
                 );
             }
             _ => {}
         }
         let names: Vec<String> = self.tls_names().collect();
         if names.len() > TLS_NAMES_MAX {
-            return invalid("tls_names", format!("must be at most {TLS_NAMES_MAX}, not {}", names.len()));
+            return invalid("tls_names", format!("must list at most {TLS_NAMES_MAX} names, but lists {}", names.len()));
         }
         let is_name = |name: &String| rustls::pki_types::ServerName::try_from(name.as_str()).is_ok();
         match names.iter().find(|name| !is_name(name)) {
@@ -429,7 +451,7 @@ impl Serialize for Secret {
     }
 }
 
-/// Whether a text is `host:port`, with any host. A URL is none, and neither are several addresses.
+/// Whether a text is one `host:port`, with any host. URLs and lists of addresses are rejected.
 fn is_host_and_port(text: &str) -> bool {
     let is_foreign = |c: char| c.is_whitespace() || matches!(c, '/' | ',' | ';');
     let is_host = |host: &str| !host.is_empty() && !host.contains(is_foreign);
@@ -518,7 +540,10 @@ mod tests {
     fn a_setting_out_of_its_limits_is_named_with_its_path() {
         let mut config = Config::default();
         config.settings.tick_ms = 1;
-        assert_eq!(config.validate().unwrap_err().to_string(), "settings.tick_ms: must be 10 to 1000, is 1");
+        assert_eq!(
+            config.validate().unwrap_err().to_string(),
+            "settings.tick_ms: must be from 10 ms to 1000 ms, but is 1 ms"
+        );
     }
 
     #[test]

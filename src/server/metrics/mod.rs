@@ -80,24 +80,24 @@ macro_rules! metrics {
 
 metrics! {
     pub stale_routes: Counter = "router_stale", "routes",
-        "Requests for scores of a shard sent to a node that no longer led it";
+        "Score requests that were forwarded to a node that no longer led the shard";
     pub grpc_connections: Gauge = "grpc_open", "connections",
         "Open gRPC connections";
     pub failed_handshakes: Counter = "grpc_failed", "handshakes",
         "gRPC connections closed because their TLS handshake failed or took too long";
     pub certificate_expiry: Gauge = "certificate_expiry", "seconds",
-        "When the certificate that clients see expires, in seconds since 1970; 0 without TLS";
+        "Unix time at which the certificate shown to clients expires. It is 0 without TLS";
     pub queue: DurationHistogram = "queue", "seconds",
-        "Scheduling delay of a probe task; while it stays high, new requests are refused";
+        "How long a task waits for a CPU. While this stays high, the node refuses new requests";
 
     pub candidates: Counter = "score_asked", "candidates",
-        "Candidates in score requests";
+        "Candidates received in score requests";
     pub promotable: Counter = "score_promotable", "candidates",
         "Candidates with a promotion score above 0";
     pub placements: Counter = "score_handed_out", "placements",
         "Placements handed out with a token";
     pub takes_refused: Counter = "score_refused", "takes",
-        "Winners without a token to take, so that the next best candidate was tried";
+        "Times a winning campaign had no token available, so the next best candidate was tried";
     missing_shards: CounterBy<v1::MissingReason> = "score_missing", "shards",
         "Shards that did not answer a score request, by reason";
 
@@ -107,92 +107,93 @@ metrics! {
         "Outcome events not answered yet";
 
     grants: CounterBy<proto::GrantStatus> = "allowance", "grants",
-        "Grants applied or refused, by status";
+        "Requests for a new allowance, by status (granted, or why it was refused)";
     pub shrinks: Counter = "allowance", "shrinks",
-        "Allowances reduced to the tokens handed out, which frees the rest of their money";
+        "Allowances that gave back their unissued tokens early, which frees that money";
     pub allowances_closed: Counter = "allowance", "closings",
-        "Allowances closed at their due time";
+        "Allowances closed after their tokens had expired";
 
     pub ticks: Counter = "shard", "ticks",
-        "Ticks of the shards that this node leads";
+        "Ticks (rounds of periodic work) of the shards that this node leads";
     pub tick_lag: DurationHistogram = "shard_tick_lag", "seconds",
         "Delay between the planned and the actual start of a shard's tick";
 
     pub actors_alive: Gauge = "running", "actors",
         "Campaigns with a running actor";
     pub actor_tasks: Gauge = "busy", "actors",
-        "Actors that had something to do lately; the others are parked, and take less memory";
+        "Actors that were recently active. The other actors are parked and use less memory";
     pub actors_quarantined: Gauge = "quarantined", "actors",
         "Campaigns that hand out no tokens because their actor failed too often";
     pub actor_restarts: Counter = "actor", "restarts",
         "Restarts of campaign actors after a failure";
     pub cells: Gauge = "published", "cells",
-        "Campaigns published to the score path";
+        "Campaigns for which this node keeps the state that it needs to score them (a cell)";
     pub cells_suspended: Counter = "cell", "suspensions",
-        "Times cells stopped handing out tokens because their actor or its supervisor did not answer in time";
+        "Times a campaign stopped handing out tokens here because its actor or the supervisor did not answer in time";
 
     pub log_batches: Counter = "log", "batches",
-        "Batches written to the log, one sync each";
+        "Batches written to the Raft log. Each batch needs one disk sync";
     pub log_entries: Counter = "log", "entries",
-        "Entries written to the log";
+        "Entries written to the Raft log";
     pub log_bytes: Counter = "log_written", "bytes",
-        "Bytes of the entries written to the log";
+        "Bytes of the entries written to the Raft log";
     pub log_syncs: Counter = "log", "syncs",
-        "Syncs of any file of the log, housekeeping included";
+        "Disk syncs of the Raft log's files, including those for housekeeping";
     pub log_sync_micros: Counter = "log_sync", "micros",
-        "Time spent in syncs of the log";
+        "Microseconds spent in disk syncs of the Raft log";
     pub propose: DurationHistogram = "propose", "seconds",
-        "Time from proposing a command to its applied reply";
+        "Time to replicate and apply one write";
     pub settle_elsewhere: DurationHistogram = "settle_elsewhere", "seconds",
         "Time until the leader of a shard on another node answers a batch of outcomes";
 
     pub catalog_campaigns: Gauge = "catalog", "campaigns",
-        "Campaigns in the catalog";
+        "Campaigns in this node's catalog";
     pub catalog_tracks: Gauge = "catalog", "tracks",
-        "Tracks in the catalog";
+        "Promoted tracks in this node's catalog";
     pub catalog_snapshots: Counter = "catalog", "snapshots",
         "Times the catalog loaded a whole shard from a replica on another node";
     catalog_lag_entries: GaugeBy<u32> = "catalog_lag", "entries",
-        "Log entries that the catalog is behind, by shard; -1 if it is not in sync";
+        "How many log entries the catalog is behind, by shard. It is -1 if the catalog is not following the shard";
 
     pub clock_trusted: Gauge = "clock_trusted", "bool",
-        "1 if the wall clock is trusted; at 0 no allowance closes until the clock is right again, a majority of nodes \
-         agrees with it, or an operator confirms it";
+        "1 if the node trusts its clock. At 0 it closes no allowances until the clock is corrected, most nodes agree \
+         with it, or an operator confirms it";
     pub disk_low: Gauge = "disk_low", "bool",
-        "1 if new work is refused because the disk is nearly full";
+        "1 if the node refuses new campaigns and replicas because the disk is nearly full";
     pub disk_full: Gauge = "disk_full", "bool",
-        "1 if the disk has only the space that ends what is under way and frees some";
+        "1 if the disk is so full that the campaigns led by this node get no new allowances";
     pub records_waiting: Gauge = "records_waiting", "seconds",
-        "For how long the state store has had changes to write without finishing those of a shard";
+        "How long changes have been waiting to be written to the state store";
     pub refused_copies: Gauge = "refused", "copies",
-        "Copies of nodes that this node has refused: two processes had the identity of one node";
+        "Processes that this node recently refused because they were started from a copy of a node's data";
     pub backup_age: Gauge = "backup_age", "seconds",
-        "Age of the latest scheduled backup, of the schedule that is the furthest behind; 0 without one";
+        "Age of the latest backup of the most overdue backup schedule. It is 0 without a schedule";
     pub backup_interval: Gauge = "backup_interval", "seconds",
-        "Time between two backups of that schedule; 0 without one";
+        "Planned time between backups of the most overdue backup schedule. It is 0 without a schedule";
     pub open_operations: Gauge = "open", "operations",
         "Operations on shards and nodes that have not ended";
     pub failed_operations: Gauge = "failed", "operations",
         "Operations on shards and nodes that failed within the last hour";
     pub known_nodes: Gauge = "known", "nodes",
-        "Nodes of the cluster, whether they run or not";
+        "Nodes that belong to the cluster, including those that are down";
     pub cordoned_nodes: Gauge = "cordoned", "nodes",
-        "Cordoned nodes: they receive no further replicas";
+        "Nodes that are cordoned and so receive no new replicas";
     pub leading_shards: Gauge = "leading", "shards",
-        "Shards that this node leads, acknowledged by a majority";
+        "Shards that this node leads with the support of a majority of their replicas";
     pub under_replicated_shards: Gauge = "under_replicated", "shards",
-        "Shards with fewer working replicas than required; counted by the directory's leader, 0 on other nodes";
+        "Shards with fewer working replicas than required. Only the directory's leader counts them, and other nodes \
+         report 0";
     pub arriving_shards: Gauge = "arriving", "shards",
-        "Shards that have not reached their target nodes yet";
+        "Shards that are still moving to other nodes";
 
     settled_micros: GaugeBy<u32> = "settled", "micros",
         "Money billed, by shard";
     open_micros: GaugeBy<u32> = "open", "micros",
-        "Money set aside in open allowances, by shard";
+        "Money reserved in open allowances, by shard";
     stranded_micros: GaugeBy<u32> = "stranded", "micros",
-        "Money set aside that is not expected to be billed and returns when allowances close, by shard";
+        "Reserved money that is not expected to be billed, by shard. It returns when its allowances close";
     campaign_stranded_micros: GaugeBy<String> = "campaign_stranded", "micros",
-        "Money set aside that is not expected to be billed, for the 20 campaigns with the largest amounts";
+        "Reserved money that is not expected to be billed, for the 20 campaigns with the largest amounts";
 }
 
 /// Money of a shard's campaigns, micros.
@@ -200,7 +201,7 @@ metrics! {
 pub struct ShardMoney {
     /// Billed.
     pub settled_micros: u64,
-    /// Set aside in open allowances.
+    /// Reserved in open allowances.
     pub open_micros: u64,
     /// The part of it that is not expected to be billed.
     pub stranded_micros: u64,
@@ -229,7 +230,7 @@ impl Metrics {
     pub fn markdown(&self) -> String {
         let mut out = String::from("| metric | kind | unit | meaning |\n|---|---|---|---|\n");
         for Description { name, kind, unit, help } in &self.descriptions {
-            writeln!(out, "| `{name}` | {kind} | {unit} | {help} |").expect("writing to a string failed");
+            writeln!(out, "| `{name}` | {kind} | {unit} | {help}. |").expect("writing to a string failed");
         }
         out
     }

@@ -121,11 +121,14 @@ struct PerCall {
 impl PeerMetrics {
     pub(super) fn register(registrar: &mut Registrar) -> Self {
         let calls: Family<[(&'static str, &'static str); 2], Counter> =
-            registrar.add("peer", "calls", "Calls to the routers of other nodes, by kind and outcome");
-        let duration: Family<Label<&'static str>, DurationHistogram> =
-            registrar.add("peer_duration", "seconds", "Time of calls to the routers of other nodes, by kind");
+            registrar.add("peer", "calls", "Calls to other nodes, excluding Raft, by kind of call and result");
+        let duration: Family<Label<&'static str>, DurationHistogram> = registrar.add(
+            "peer_duration",
+            "seconds",
+            "Duration of calls to other nodes, excluding Raft, by kind of call",
+        );
         let in_flight =
-            registrar.add("peer_in_flight", "calls", "Calls to the routers of other nodes not answered yet, by node");
+            registrar.add("peer_in_flight", "calls", "Unanswered calls to other nodes, excluding Raft, by node");
         let calls = PeerCall::ALL.map(|call| PerCall {
             duration: duration.get_or_create(&[("call", call.name())]).clone(),
             outcomes: OUTCOMES

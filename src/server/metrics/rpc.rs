@@ -34,7 +34,7 @@ struct PerMethod {
 impl RpcMetrics {
     pub(super) fn register(registrar: &mut Registrar) -> Self {
         let requests = registrar.add("rpc", "requests", "RPCs answered, by method and gRPC status code");
-        let lasting = "Time from a request to its answer, or until the caller gave up, by method";
+        let lasting = "Time until an RPC was answered or its caller cancelled it, by method";
         let duration: Family<Label<&'static str>, DurationHistogram> =
             registrar.add("rpc_duration", "seconds", lasting);
         let in_flight: GaugeBy<&'static str> =

@@ -11,23 +11,28 @@ use super::registrar::Registrar;
 type Counted = (&'static str, &'static str, &'static str, fn(&PeerStats) -> &AtomicU64);
 
 const COUNTED: [Counted; 13] = [
-    ("transport_sent", "frames", "Raft frames sent to other nodes", |s| &s.frames_out),
-    ("transport_received", "frames", "Raft frames received from other nodes", |s| &s.frames_in),
-    ("transport_sent", "batches", "Messages that carried the Raft frames sent", |s| &s.batches_out),
-    ("transport_sent", "bytes", "Bytes written to other nodes, everything included", |s| &s.bytes_out),
-    ("transport_received", "bytes", "Bytes read from other nodes, everything included", |s| &s.bytes_in),
-    ("transport_failed", "calls", "Raft calls to other nodes without an answer", |s| &s.calls_failed),
-    ("transport_refused", "calls", "Raft calls of other nodes refused because too many were in flight", |s| {
-        &s.calls_refused
-    }),
+    ("transport_sent", "frames", "Raft messages (frames) sent to other nodes", |s| &s.frames_out),
+    ("transport_received", "frames", "Raft messages (frames) received from other nodes", |s| &s.frames_in),
+    ("transport_sent", "batches", "Batches in which Raft frames were sent to other nodes", |s| &s.batches_out),
+    ("transport_sent", "bytes", "Total bytes sent to other nodes", |s| &s.bytes_out),
+    ("transport_received", "bytes", "Total bytes received from other nodes", |s| &s.bytes_in),
+    ("transport_failed", "calls", "Raft calls to other nodes that got no answer", |s| &s.calls_failed),
+    (
+        "transport_refused",
+        "calls",
+        "Raft calls from other nodes that were refused because too many were in flight",
+        |s| &s.calls_refused,
+    ),
     ("transport_dropped", "frames", "Raft frames dropped because the queue to a node was full", |s| &s.frames_dropped),
-    ("transport_broken", "links", "Broken links to other nodes", |s| &s.links_broken),
-    ("transport_refused", "connections", "Connections refused on the peer address", |s| &s.connections_refused),
+    ("transport_broken", "links", "Times a connection to another node broke", |s| &s.links_broken),
+    ("transport_refused", "connections", "Connections that this node refused on its peer address", |s| {
+        &s.connections_refused
+    }),
     ("snapshot_received", "bytes", "Bytes of snapshots received from other nodes", |s| &s.snapshot_bytes_in),
     ("snapshot_installed", "snapshots", "Snapshots from other nodes installed on this node", |s| {
         &s.snapshots_installed
     }),
-    ("snapshot_failed", "snapshots", "Snapshot transfers that failed, sent or received", |s| &s.snapshots_failed),
+    ("snapshot_failed", "snapshots", "Failed snapshot transfers to or from this node", |s| &s.snapshots_failed),
 ];
 
 /// Counters of the transport, and its links.
@@ -41,7 +46,7 @@ impl TransportMetrics {
     pub(super) fn register(registrar: &mut Registrar) -> Self {
         Self {
             counted: COUNTED.map(|(name, unit, help, _)| registrar.add(name, unit, help)),
-            links: registrar.add("transport_working", "links", "Working links to other nodes"),
+            links: registrar.add("transport_working", "links", "Working connections to other nodes"),
         }
     }
 

@@ -10,6 +10,7 @@ use andante_cluster::{
 };
 
 use super::{Reports, because, title_of};
+use crate::status::count_of;
 
 /// The report of a group's leader.
 type Led<'a> = (NodeId, &'a GroupReport, &'a LeaderReport);
@@ -35,7 +36,7 @@ fn late(nodes: &[NodeId], (leads, group, led): Led<'_>, reports: &Reports) -> Op
         match reports.get(node) {
             Some(Err(why)) => return Some(format!("node {node} does not answer: {why}")),
             Some(Ok(report)) if report.disk_low && !led.voters.contains(node) => {
-                return Some(format!("node {node} has hardly any disk space left"));
+                return Some(format!("node {node} has almost no free disk space"));
             }
             _ => {}
         }
@@ -45,7 +46,7 @@ fn late(nodes: &[NodeId], (leads, group, led): Led<'_>, reports: &Reports) -> Op
             return Some(format!("node {node} is receiving a snapshot"));
         }
         let missing = group.last_log.saturating_sub(follower.matched);
-        (missing > VOTER_LAG).then(|| format!("node {node} lacks {missing} log entries"))
+        (missing > VOTER_LAG).then(|| format!("node {node} is {missing} log entries behind"))
     })
 }
 
@@ -54,7 +55,7 @@ fn vote_waits_for(directory: &Directory, reports: &Reports) -> String {
     let step = directory.operation_on(ShardId(OperationStep::DIRECTORY)).map(|(_, step)| step);
     let Some(step) = step.filter(|step| step.is_under_way()) else { return String::new() };
     let Some(led) = leader(GroupId::DIRECTORY, reports) else { return "the directory has no leader".to_owned() };
-    late(&step.to_ids, led, reports).unwrap_or_else(|| "its voters change".to_owned())
+    late(&step.to_ids, led, reports).unwrap_or_else(|| "the directory is switching to its new set of voters".to_owned())
 }
 
 /// What a shard's move waits for, in words; empty: nothing. The same for the directory.
@@ -76,17 +77,17 @@ pub fn waits_for(shard: ShardId, directory: &Directory, reports: &Reports) -> St
     let voters: BTreeSet<NodeId> = led.voters.iter().copied().collect();
     let wanted = Replicas::voters_among(&here.target, directory.has_standbys());
     if voters != wanted || led.learners.iter().any(|node| !here.target.contains(node)) {
-        return "its members change".into();
+        return "the shard is switching to its new set of replicas".into();
     }
     match here.target.first() {
-        Some(first) if *first != leads => format!("its leadership goes from node {leads} to node {first}"),
+        Some(first) if *first != leads => format!("leadership is moving from node {leads} to node {first}"),
         _ => String::new(),
     }
 }
 
 /// The leader of a group, in words.
 fn led_by(group: GroupId, reports: &Reports) -> String {
-    leader(group, reports).map_or_else(|| "nobody".to_owned(), |(node, ..)| format!("node {node}"))
+    leader(group, reports).map_or_else(|| "no node".to_owned(), |(node, ..)| format!("node {node}"))
 }
 
 /// What to do while nobody leads the directory, so that nothing can move and no node can join; `None`: somebody does.
@@ -94,8 +95,8 @@ pub fn leaderless(reports: &Reports) -> Option<String> {
     let silent: Vec<NodeId> = reports.iter().filter(|(_, report)| report.is_err()).map(|(node, _)| *node).collect();
     (leader(GroupId::DIRECTORY, reports).is_none() && !silent.is_empty()).then(|| {
         format!(
-            "the directory has no leader, and nodes {silent:?} do not answer: start them; if their disks are gone for \
-             good, see `andante cluster recover --help`"
+            "the directory has no leader, and nodes {silent:?} do not answer. Start them again. If their disks are \
+             permanently lost, see `andante cluster recover --help`"
         )
     })
 }
@@ -103,27 +104,29 @@ pub fn leaderless(reports: &Reports) -> Option<String> {
 /// Explains who votes for the directory, of which every node has a copy.
 pub fn explain_directory(directory: &Directory, reports: &Reports) -> Vec<String> {
     let Some((leads, _, led)) = leader(GroupId::DIRECTORY, reports) else {
-        let nobody = "every node has a copy of the directory; nobody leads it".to_owned();
+        let nobody = "every node has a copy of the directory, but no node leads it".to_owned();
         return std::iter::once(nobody).chain(leaderless(reports)).collect();
     };
     let voters = led.voters.as_slice();
     let mut reasons =
-        vec![format!("nodes {voters:?} vote for the directory, and every node has a copy; node {leads} leads it")];
+        vec![format!("node {leads} leads the directory. Nodes {voters:?} are its voters, and every node has a copy")];
     reasons.extend(weakness(directory, None).filter(|_| directory.nodes.len() == 2));
     let is_silent = |node: &&NodeId| reports.get(*node).is_some_and(Result::is_err);
     let has_successor = directory.nodes.keys().any(|node| !voters.contains(node) && !is_silent(&node));
     reasons.extend(voters.iter().filter(is_silent).map(|node| match has_successor {
-        true => format!("node {node} does not answer: if it stays away, another node gets its vote"),
-        false => format!("node {node} does not answer, and no other node can get its vote: start it, or add a node"),
+        true => format!("node {node} does not answer. If it stays away, another node takes over its vote"),
+        false => format!(
+            "node {node} does not answer, and no other node can take over its vote. Start it again, or add a node"
+        ),
     }));
     match directory.operation_on(ShardId(OperationStep::DIRECTORY)) {
         Some((operation, step)) => {
             let waits = Some(vote_waits_for(directory, reports)).filter(|waits| !waits.is_empty());
-            reasons.push(format!("{} moves it to {:?}", title_of(operation), step.to_ids));
-            reasons.extend(waits.map(|waits| format!("it waits: {waits}")));
+            reasons.push(format!("{} is moving it to nodes {:?}", title_of(operation), step.to_ids));
+            reasons.extend(waits.map(|waits| format!("the move is waiting because {waits}")));
         }
         None if !voters.iter().any(|node| is_silent(&node)) => {
-            reasons.push("nothing has to be done".to_owned());
+            reasons.push("no action is needed".to_owned());
         }
         None => {}
     }
@@ -134,20 +137,20 @@ pub fn explain_directory(directory: &Directory, reports: &Reports) -> Vec<String
 pub fn explain_shard(shard: ShardId, directory: &Directory, reports: &Reports) -> Option<Vec<String>> {
     let here = directory.replicas.get(&shard)?;
     let leads = led_by(shard.group(), reports);
-    let mut reasons = vec![format!("shard {} is on nodes {:?}; {leads} leads it", shard.0, here.nodes)];
+    let mut reasons = vec![format!("shard {} is on nodes {:?}, and {leads} leads it", shard.0, here.nodes)];
     reasons.extend(weakness(directory, None).filter(|_| here.nodes.len() == 2 && leaderless(reports).is_none()));
     let waits = waits_for(shard, directory, reports);
     match directory.operation_on(shard) {
         Some((operation, step)) if step.is_under_way() => {
             let back = if step.state() == StepState::Moving { "" } else { "back " };
-            reasons.push(format!("{} moves it {back}to {:?}", title_of(operation), here.target));
+            reasons.push(format!("{} is moving it {back}to nodes {:?}", title_of(operation), here.target));
         }
         Some((operation, step)) => {
             let is_paused = operation.state() == OperationState::Paused;
-            let when = if is_paused { "when it is resumed" } else { "its turn comes" };
-            reasons.push(format!("{} will move it to {:?}: {when}", title_of(operation), step.to_ids));
+            let when = if is_paused { "once the operation is resumed" } else { "when its turn comes" };
+            reasons.push(format!("{} will move it to nodes {:?} {when}", title_of(operation), step.to_ids));
         }
-        None if !here.settled() => reasons.push(format!("it is moving to {:?}", here.target)),
+        None if !here.settled() => reasons.push(format!("it is moving to nodes {:?}", here.target)),
         None => {
             let past = directory.operations.values().rev().find_map(|operation| {
                 let moved = |step: &&OperationStep| step.shard == shard.0 && step.state() == StepState::Done;
@@ -160,12 +163,12 @@ pub fn explain_shard(shard: ShardId, directory: &Directory, reports: &Reports) -
                 None => "no recorded operation has moved it".to_owned(),
             });
             if waits.is_empty() {
-                reasons.push("nothing has to be done".to_owned());
+                reasons.push("no action is needed".to_owned());
             }
         }
     }
     if !waits.is_empty() {
-        reasons.push(format!("it waits: {waits}"));
+        reasons.push(format!("the move is waiting because {waits}"));
     }
     Some(reasons)
 }
@@ -183,11 +186,11 @@ pub struct Absence {
 
 impl fmt::Display for Absence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "it has been away for {} s", self.lasts.as_secs())?;
+        write!(f, "it has been unreachable for {} s", self.lasts.as_secs())?;
         match (&self.obstacle, self.heal_after) {
-            (Some(why), _) => write!(f, ", and its replicas can't be rebuilt elsewhere: {why}"),
-            (None, Some(after)) => write!(f, "; after {} s its replicas are rebuilt elsewhere", after.as_secs()),
-            (None, None) => write!(f, "; its replicas stay there: healing is switched off"),
+            (Some(why), _) => write!(f, ". Its replicas cannot be rebuilt on other nodes: {why}"),
+            (None, Some(after)) => write!(f, ". At {} s its replicas are rebuilt on other nodes", after.as_secs()),
+            (None, None) => write!(f, ". Its replicas are not rebuilt, because heal_after_ms is 0"),
         }
     }
 }
@@ -203,42 +206,42 @@ pub fn explain_node(
     let info = directory.nodes.get(&node)?;
     let holds = directory.replicas.values().filter(|here| here.nodes.contains(&node)).count();
     let leads = |shard: &&ShardId| leader(shard.group(), reports).is_some_and(|(id, ..)| id == node);
-    let leads = directory.replicas.keys().filter(leads);
+    let leads = count_of(directory.replicas.keys().filter(leads).count(), "shard", "shards");
+    let replicas = count_of(holds, "replica", "replicas");
     let mut reasons = vec![match reports.get(&node) {
-        Some(Ok(_)) => format!("node {node} answers; it holds {holds} replicas and leads {} shards", leads.count()),
-        Some(Err(why)) => format!("node {node} does not answer ({why}); it holds {holds} replicas"),
+        Some(Ok(_)) => format!("node {node} is up. It holds {replicas} and leads {leads}"),
+        Some(Err(why)) => format!("node {node} does not answer ({why}). It holds {replicas}"),
         None => format!("node {node} was not asked"),
     }];
     reasons.extend(absence.filter(|_| holds > 0).map(ToString::to_string));
     let votes = leader(GroupId::DIRECTORY, reports).is_some_and(|(_, _, led)| led.voters.contains(&node));
     reasons.extend(votes.then(|| match absence {
-        Some(_) => "it votes for the directory, until another node gets its vote".to_owned(),
-        None => "it votes for the directory".to_owned(),
+        Some(_) => "it is a voter of the directory until another node takes over its vote".to_owned(),
+        None => "it is a voter of the directory".to_owned(),
     }));
     // Without a leader no third node can join.
     let is_pair = directory.nodes.len() == 2 && leaderless(reports).is_none();
     reasons.extend(weakness(directory, None).filter(|_| is_pair));
     if let Some(Ok(NodeReport { disk_low: true, .. })) = reports.get(&node) {
-        reasons.push("it accepts no replicas: it has hardly any disk space left".to_owned());
+        reasons.push("it accepts no new replicas because it has almost no free disk space".to_owned());
     }
     if let Some(cordon) = info.cordon.as_ref().filter(|_| info.is_cordoned(now_ms)) {
         let why = because(&cordon.reason);
         let until = match cordon.until_ms.saturating_sub(now_ms) {
             _ if cordon.until_ms == 0 => String::new(),
-            left_ms => format!(" for {} s more", left_ms.div_ceil(1_000)),
+            left_ms => format!(" for another {} s", left_ms.div_ceil(1_000)),
         };
-        reasons.push(format!("it accepts no replicas{until}: {} has cordoned it{why}", cordon.owner));
+        reasons.push(format!("it accepts no new replicas{until} because {} cordoned it{why}", cordon.owner));
     }
     let open = directory.open_operations().filter(|operation| operation.node_id == node);
     reasons.extend(open.map(|operation| {
         let waits = execute::waits_for(directory, operation).map_or_else(String::new, |why| format!(": {why}"));
-        format!("{} is under way{waits}", title_of(operation))
+        format!("{} is in progress{waits}", title_of(operation))
     }));
     let arriving =
         directory.replicas.iter().filter(|(_, here)| here.target.contains(&node) && !here.nodes.contains(&node));
-    reasons.extend(
-        arriving
-            .map(|(shard, _)| format!("shard {} is moving there: {}", shard.0, waits_for(*shard, directory, reports))),
-    );
+    reasons.extend(arriving.map(|(shard, _)| {
+        format!("shard {} is moving to this node: {}", shard.0, waits_for(*shard, directory, reports))
+    }));
     Some(reasons)
 }

@@ -58,12 +58,12 @@ fn what_a_move_waits_for_is_named() {
     let table = [
         (Reports::new(), "the shard has no leader"),
         (lost, "the shard has no leader: nodes [2, 3] do not answer"),
-        (full, "node 4 has hardly any disk space left"),
+        (full, "node 4 has almost no free disk space"),
         (gone, "node 4 does not answer: connection refused"),
         (reports(&[1, 2, 3], &[(2, 0, 0, 0)]), "node 4 is being added"),
         (reports(&[1, 2, 3], &[(2, 0, 0, 0), (4, 9, 5, 70)]), "node 4 is receiving a snapshot"),
-        (reports(&[1, 2, 3], &[(2, 0, 0, 0), (4, 5_000, 0, 0)]), "node 4 lacks 5000 log entries"),
-        (reports(&[1, 2, 3], &[(2, 0, 0, 0), (4, 10, 0, 0)]), "its members change"),
+        (reports(&[1, 2, 3], &[(2, 0, 0, 0), (4, 5_000, 0, 0)]), "node 4 is 5000 log entries behind"),
+        (reports(&[1, 2, 3], &[(2, 0, 0, 0), (4, 10, 0, 0)]), "the shard is switching to its new set of replicas"),
         (reports(&[1, 2, 4], &[(2, 0, 0, 0), (4, 10, 0, 0)]), ""),
     ];
     for (reports, expected) in table {
@@ -71,7 +71,10 @@ fn what_a_move_waits_for_is_named() {
     }
     let other_leader = Replicas { target: vec![2, 1, 4], ..on_its_way() };
     let arrived = reports(&[1, 2, 4], &[(2, 0, 0, 0), (4, 0, 0, 0)]);
-    assert_eq!(waits_for(SHARD, &self::directory(other_leader), &arrived), "its leadership goes from node 1 to node 2");
+    assert_eq!(
+        waits_for(SHARD, &self::directory(other_leader), &arrived),
+        "leadership is moving from node 1 to node 2"
+    );
 }
 
 fn moving() -> Operation {
@@ -165,19 +168,23 @@ fn an_operation_says_how_much_it_has_copied_and_how_much_is_left() {
 fn shards_and_nodes_are_explained_in_sentences() {
     let mut directory = directory(on_its_way());
     let reports = reports(&[1, 2, 3], &[(2, 0, 0, 0), (4, 9, 20, 80)]);
-    let joined = "it is moving to [1, 2, 4]";
+    let joined = "it is moving to nodes [1, 2, 4]";
     let reasons = explain_shard(SHARD, &directory, &reports).expect("there is one");
     assert_eq!(
         reasons,
-        ["shard 0 is on nodes [1, 2, 3]; node 1 leads it", joined, "it waits: node 4 is receiving a snapshot"]
+        [
+            "shard 0 is on nodes [1, 2, 3], and node 1 leads it",
+            joined,
+            "the move is waiting because node 4 is receiving a snapshot"
+        ]
     );
     directory.operations.insert(7, moving().into());
     let reasons = explain_shard(SHARD, &directory, &reports).expect("there is one");
-    assert_eq!(reasons[1], "operation 7 (drain node 3, by anna) moves it to [1, 2, 4]");
+    assert_eq!(reasons[1], "operation 7 (drain node 3, by anna) is moving it to nodes [1, 2, 4]");
     let reasons = explain_node(3, &directory, &reports, None, 0).expect("there is one");
     assert_eq!(
         reasons,
-        ["node 3 answers; it holds 1 replicas and leads 0 shards", "operation 7 (drain node 3, by anna) is under way"]
+        ["node 3 is up. It holds 1 replica and leads 0 shards", "operation 7 (drain node 3, by anna) is in progress"]
     );
     assert!(
         explain_node(9, &directory, &reports, None, 0).is_none()
@@ -192,11 +199,14 @@ fn of_a_node_that_is_away_is_said_what_becomes_of_its_replicas() {
         Absence { lasts, heal_after, obstacle: obstacle.map(str::to_owned) }.to_string()
     };
     let table = [
-        (said(Some(300), None), "it has been away for 40 s; after 300 s its replicas are rebuilt elsewhere"),
-        (said(None, None), "it has been away for 40 s; its replicas stay there: healing is switched off"),
+        (said(Some(300), None), "it has been unreachable for 40 s. At 300 s its replicas are rebuilt on other nodes"),
+        (
+            said(None, None),
+            "it has been unreachable for 40 s. Its replicas are not rebuilt, because heal_after_ms is 0",
+        ),
         (
             said(Some(300), Some("there are too few nodes")),
-            "it has been away for 40 s, and its replicas can't be rebuilt elsewhere: there are too few nodes",
+            "it has been unreachable for 40 s. Its replicas cannot be rebuilt on other nodes: there are too few nodes",
         ),
     ];
     for (said, expected) in table {
@@ -226,22 +236,23 @@ fn a_plan_names_what_the_cluster_does_not_survive_without_a_node() {
         let spec = v1::OperationSpec { kind: kind.into(), node_id, ..Default::default() };
         would_be(&spec, &directory, &voters.iter().copied().collect())
     };
-    let copies = "afterwards node 2 holds copies, but can't go on alone: a third node makes the cluster safe";
-    let alone = "afterwards the loss of node 1 is the loss of everything that no backup has";
+    let copies = "After that, node 2 holds copies, but can't go on alone: a third node makes the cluster safe";
+    let alone = "After that, the loss of node 1 is the loss of everything that no backup has";
     let table = [
         (
             removed(OperationKind::Decommission, 5, 4, &[1, 2, 3]),
-            "node 4 would be removed from the cluster, and stop".to_owned(),
+            "node 4 would be removed from the cluster and would stop".to_owned(),
         ),
         (
             removed(OperationKind::Replace, 5, 3, &[1, 2, 3]),
-            "node 3 would be removed from the cluster; another node gets its vote for the directory".to_owned(),
+            "node 3 would be removed from the cluster. Another node would take over its vote in the directory"
+                .to_owned(),
         ),
         (
             removed(OperationKind::Decommission, 3, 3, &[1, 2, 3]),
-            format!("node 3 would be removed from the cluster, and stop; {copies}"),
+            format!("node 3 would be removed from the cluster and would stop. {copies}"),
         ),
-        (removed(OperationKind::Replace, 2, 2, &[1]), format!("node 2 would be removed from the cluster; {alone}")),
+        (removed(OperationKind::Replace, 2, 2, &[1]), format!("node 2 would be removed from the cluster. {alone}")),
     ];
     for (would_be, expected) in table {
         assert_eq!(would_be, expected);
@@ -256,11 +267,11 @@ fn the_directory_is_explained_like_a_shard() {
     let others = (2..=4).map(|node_id| (node_id, Ok(NodeReport { node_id, ..Default::default() })));
     let mut reports: Reports = std::iter::once((1, Ok(first))).chain(others).collect();
     let mut directory = directory(on_its_way());
-    let votes = "nodes [1, 2, 3] vote for the directory, and every node has a copy; node 1 leads it";
-    assert_eq!(explain_directory(&directory, &reports), [votes, "nothing has to be done"]);
+    let votes = "node 1 leads the directory. Nodes [1, 2, 3] are its voters, and every node has a copy";
+    assert_eq!(explain_directory(&directory, &reports), [votes, "no action is needed"]);
     assert_eq!(explain_directory(&directory, &Reports::new()).len(), 1);
     let reasons = explain_node(2, &directory, &reports, None, 0).expect("there is one");
-    assert_eq!(reasons[1], "it votes for the directory");
+    assert_eq!(reasons[1], "it is a voter of the directory");
 
     let spec = v1::OperationSpec {
         kind: OperationKind::Move.into(),
@@ -277,20 +288,23 @@ fn the_directory_is_explained_like_a_shard() {
     (operation.operation_id, operation.steps) = (7, vec![step]);
     operation.set_state(OperationState::Running);
     directory.operations.insert(7, operation.clone().into());
-    let moves = "operation 7 (move the directory from node 2 to node 4, by anna) moves it to [1, 4, 3]";
-    assert_eq!(explain_directory(&directory, &reports), [votes, moves, "it waits: node 4 is being added"]);
+    let moves = "operation 7 (move the directory from node 2 to node 4, by anna) is moving it to nodes [1, 4, 3]";
+    assert_eq!(
+        explain_directory(&directory, &reports),
+        [votes, moves, "the move is waiting because node 4 is being added"]
+    );
     assert_eq!(to_wire(&operation, &directory, Some(&reports), 0).steps[0].waits_for, "node 4 is being added");
 
     directory.operations.clear();
     reports.insert(3, Err("connection refused".into()));
-    let silent = "node 3 does not answer: if it stays away, another node gets its vote";
+    let silent = "node 3 does not answer. If it stays away, another node takes over its vote";
     assert_eq!(explain_directory(&directory, &reports), [votes, silent]);
 
     // Nothing can be moved, and no node can join.
     reports.insert(1, Err("connection refused".into()));
     let reasons = explain_directory(&directory, &reports);
     let [nobody, next] = reasons.as_slice() else { panic!("{reasons:?}") };
-    assert!(nobody.ends_with("nobody leads it") && next.contains("nodes [1, 3] do not answer: start them"), "{next}");
+    assert!(nobody.ends_with("no node leads it") && next.contains("nodes [1, 3] do not answer. Start them"), "{next}");
     assert_eq!(leaderless(&reports).as_ref(), Some(next));
 }
 

@@ -18,9 +18,9 @@ use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS};
 
 /// Shortest skew margin: with less, ordinary clock corrections would make a clock untrusted.
 const SKEW_MARGIN_MIN_MS: u64 = 100;
-/// Longest skew margin: unused money stays set aside for as long.
+/// Longest skew margin: unused money stays reserved for as long.
 pub const SKEW_MARGIN_MAX_MS: u64 = 60_000;
-/// Longest close grace: after each change of leader unused money stays set aside for as long.
+/// Longest close grace: after each change of leader unused money stays reserved for as long.
 pub const CLOSE_GRACE_MAX_MS: u64 = 600_000;
 /// Shortest retry window: with less, hardly any retry arrives in time.
 const RETRY_WINDOW_MIN_MS: u64 = 1_000;
@@ -40,13 +40,15 @@ documented! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(deny_unknown_fields)]
     pub struct ClusterSettings {
-        /// Largest difference between clocks; larger keeps unused money set aside longer.
+        /// The largest difference between the nodes' clocks that the cluster tolerates. A larger margin keeps unused
+        /// money reserved longer.
         pub skew_margin_ms: u64,
-        /// A new leader waits this long before it closes allowances; longer than clients retry.
+        /// How long a shard's new leader waits before it closes allowances. Keep it longer than the time for which
+        /// clients retry an outcome.
         pub close_grace_ms: u64,
-        /// Retries are answered exactly for this long after an allowance closed.
+        /// How long after an allowance closes a repeated outcome still gets its original answer.
         pub retry_window_ms: u64,
-        /// Time a node may be unreachable before its replicas are rebuilt elsewhere; 0 disables it.
+        /// How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never.
         pub heal_after_ms: u64,
     }
 }
@@ -220,7 +222,10 @@ mod tests {
             };
             assert_eq!((with(min), with(max)), (Ok(()), Ok(())), "{field}");
             for bad in [max + 1, u64::MAX].into_iter().chain(u64::checked_sub(min, 1)) {
-                assert_eq!(with(bad), Err(format!("settings.{field}: must be {min} to {max}, is {bad}")));
+                assert_eq!(
+                    with(bad),
+                    Err(format!("settings.{field}: must be from {min} ms to {max} ms, but is {bad} ms"))
+                );
             }
         }
     }

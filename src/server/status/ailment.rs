@@ -13,9 +13,9 @@ const RECORDS_WAIT_MAX_MS: u64 = 25_000;
 /// Something that is wrong with a node although it answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ailment {
-    /// Its campaigns deliver nothing for want of space.
+    /// Its campaigns deliver nothing because it has no disk space.
     DiskFull,
-    /// It takes no new campaigns and replicas for want of space.
+    /// It accepts no new campaigns or replicas because it has little disk space.
     DiskLow,
     /// Its log is slow.
     DiskSlow,
@@ -54,14 +54,14 @@ impl Ailment {
         }
     }
 
-    /// As a part of a sentence about one or several nodes.
+    /// As part of a sentence. `nodes` includes the noun, as in "node 2" or "nodes 1, 3".
     pub(super) fn of_nodes(self, nodes: &str) -> String {
         match self {
-            Self::DiskFull => format!("the disk of node {nodes} is full"),
-            Self::DiskLow => format!("the disk of node {nodes} is nearly full"),
-            Self::DiskSlow => format!("the disk of node {nodes} is slow"),
-            Self::StoreHangs => format!("the state store of node {nodes} hangs"),
-            Self::ClockUntrusted => format!("the clock of node {nodes} is not trusted"),
+            Self::DiskFull => format!("the disk of {nodes} is full"),
+            Self::DiskLow => format!("the disk of {nodes} is nearly full"),
+            Self::DiskSlow => format!("the disk of {nodes} is slow"),
+            Self::StoreHangs => format!("the state store of {nodes} hangs"),
+            Self::ClockUntrusted => format!("the clock of {nodes} is not trusted"),
         }
     }
 }

@@ -141,9 +141,11 @@ fn a_shard_lacks_a_replica_that_does_not_follow_its_leader() {
 #[test]
 fn the_verdict_names_what_is_wrong() {
     type Change = fn(&mut View);
-    let table: [(&str, Change); 13] = [
+    let table: [(&str, Change); 15] = [
+        ("nodes 2, 3 do not answer", |view| view.reports.extend([2, 3].map(|node| (node, Err("gone".into()))))),
+        ("the directory is under-replicated", |view| view.stuck = [(GroupId::DIRECTORY, 3)].into()),
         ("node 3 does not answer", |view| drop(view.reports.insert(3, Err("gone".into())))),
-        ("this node's copy of the directory may be stale", |view| view.is_current = false),
+        ("this node's copy of the directory may be out of date", |view| view.is_current = false),
         ("1 shard is moving", |view| {
             let moving = Replicas { nodes: vec![1], target: vec![1, 2, 3], ..Default::default() };
             view.directory.replicas.insert(ShardId(1), moving);
@@ -158,14 +160,16 @@ fn the_verdict_names_what_is_wrong() {
             view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() }));
             view.condition(2).disk_full = true;
         }),
-        ("the disk of node 1, 3 is slow", |view| {
+        ("the disk of nodes 1, 3 is slow", |view| {
             view.condition(1).sync_micros = 150_000;
             view.condition(2).sync_micros = 20_000;
             view.condition(3).sync_micros = 150_000;
         }),
         ("the state store of node 2 hangs", |view| view.condition(2).records_wait_ms = 32_000),
         ("the clock of node 2 is not trusted", |view| view.condition(2).clock_untrusted = true),
-        ("a copy of a node was refused", |view| view.condition(2).refused_copies = vec!["a copy".into()]),
+        ("a node that was started from copied data was refused", |view| {
+            view.condition(2).refused_copies = vec!["a copy".into()];
+        }),
         ("the campaigns are being restored", |view| view.condition(1).restoring = true),
         ("a backup is overdue", |view| view.overdue_backups.push(Remark::default())),
         ("1 shard is under-replicated", |view| view.stuck = [(GroupId(1), 3)].into()),
@@ -185,8 +189,8 @@ fn the_verdict_names_what_is_wrong() {
 fn a_node_that_is_down_degrades() {
     let mut view = View::with(3, &[(2, 0, 10), (3, 50_000, 60_000)]);
     view.reports.insert(3, Err("connection refused".into()));
-    let text = "every shard answers, but node 3 does not answer, 3 shards are under-replicated; survives no further \
-                failure";
+    let text = "every shard answers, but node 3 does not answer, 2 shards and the directory are under-replicated; \
+                survives no further failure";
     assert_eq!(view.said(), (ClusterHealth::Degraded, 0, text.to_owned()));
 }
 
@@ -223,20 +227,20 @@ fn each_trouble_has_its_sentence_and_its_command() {
         |view| drop(view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() })));
     let slow: Change = |view| view.condition(2).sync_micros = 150_000;
     let table: [(u64, Change, &str, &str); 16] = [
-        (3, down, "node 3 (n3:1) does not answer: start it again, or join another", "andante access join-token"),
-        (4, down, "node 3 (n3:1) does not answer: start it again, or replace it", "andante cluster replace 3"),
-        (3, full, "the disk of node 2 (n2:1) is nearly full: ", "andante campaign list --phase finished"),
-        (4, full, "the disk of node 2 (n2:1) is nearly full: ", "andante cluster drain 2"),
+        (3, down, "node 3 (n3:1) does not answer. Start it again, or add a new node", "andante access join-token"),
+        (4, down, "node 3 (n3:1) does not answer. Start it again, or replace it", "andante cluster replace 3"),
+        (3, full, "the disk of node 2 (n2:1) is nearly full. ", "andante campaign list --phase finished"),
+        (4, full, "the disk of node 2 (n2:1) is nearly full. ", "andante cluster drain 2"),
         (
             3,
             |view| view.condition(1).disk_full = true,
-            "the disk of node 1 (n1:1) is full: campaigns that it leads deliver nothing",
+            "the disk of node 1 (n1:1) is full. The campaigns that it leads deliver nothing",
             "andante cluster transfer 0 --to 2",
         ),
         (
             3,
             |view| view.condition(2).disk_full = true,
-            "the disk of node 2 (n2:1) is full: campaigns that it leads deliver nothing",
+            "the disk of node 2 (n2:1) is full. The campaigns that it leads deliver nothing",
             "andante campaign list --phase finished",
         ),
         (3, slow, "the disk of node 2 (n2:1) is slow: a sync takes 150 ms", "andante access join-token"),
@@ -244,13 +248,13 @@ fn each_trouble_has_its_sentence_and_its_command() {
         (
             3,
             |view| *view.condition(2) = Condition { clock_untrusted: true, client_port: 7400, ..Default::default() },
-            "the clock of node 2 (n2:1) is not trusted: unused money stays set aside",
+            "the clock of node 2 (n2:1) is not trusted, so unused money stays reserved",
             "andante server confirm-clock --addr n2:7400",
         ),
         (
             3,
             |view| view.condition(2).records_wait_ms = 32_000,
-            "the state store of node 2 (n2:1) hangs: changes have been waiting for 32 s; restart the node",
+            "the state store of node 2 (n2:1) hangs: changes have waited 32 s to be written. Restart the node",
             "",
         ),
         (
@@ -262,7 +266,7 @@ fn each_trouble_has_its_sentence_and_its_command() {
         (
             3,
             |view| view.condition(1).restoring = true,
-            "the campaigns are being restored from a backup: until that is complete none delivers",
+            "the campaigns are being restored from a backup. Until the restore is complete, no campaign delivers",
             "andante backup restore DIR",
         ),
         (
@@ -280,19 +284,21 @@ fn each_trouble_has_its_sentence_and_its_command() {
                 view.reports = reports(3, &[(2, 0, 10), (3, 1_666, 10)]);
                 view.stuck = [(GroupId(1), 3), (GroupId(2), 3)].into();
             },
-            "node 3 (n3:1) lacks 1666 entries of shard 0 and does not get them from its leader (1 more like this)",
+            "node 3 (n3:1) is 1666 log entries behind on shard 0 and is not catching up. Choose another leader for \
+             the shard (and 1 more with the same problem)",
             "andante cluster transfer 0 --to 2",
         ),
         (
             3,
             |view| view.reports = reports(3, &[(2, 0, 10), (3, 50_000, 10)]),
-            "node 3 (n3:1) catches up: it lacks 50000 entries of shard 0 (2 more like this)",
+            "node 3 (n3:1) is catching up and is still 50000 log entries behind on shard 0 (and 2 more with the same \
+             problem)",
             "andante cluster explain shard 0",
         ),
         (
             3,
             |view| view.reports = reports(3, &[(2, 0, 10), (3, 0, 60_000)]),
-            "node 3 (n3:1) does not answer node 1 (n1:1), which leads shard 0: look at their network",
+            "node 3 (n3:1) does not answer node 1 (n1:1), which leads shard 0. Check the network between them",
             "andante cluster explain shard 0",
         ),
     ];
@@ -320,10 +326,10 @@ fn without_a_majority_nodes_are_to_be_started_and_recovery_is_the_last_resort() 
     assert_eq!(
         said,
         [
-            ("node 1 (n1:1) does not answer: start it again, shards wait for it", ""),
-            ("node 3 (n3:1) does not answer: start it again, shards wait for it", ""),
+            ("node 1 (n1:1) does not answer. Start it again, because shards need it for a majority", ""),
+            ("node 3 (n3:1) does not answer. Start it again, because shards need it for a majority", ""),
             (
-                "if their disks are gone for good, a node that is left can go on with what it has",
+                "only if the disks of these nodes are permanently lost, recover the cluster from a remaining node",
                 "andante cluster recover --help"
             ),
             ("node 3 has an old copy", ""),
@@ -340,7 +346,7 @@ fn two_nodes_and_cordons_are_noted() {
     };
     let found = notes(&View::of(2));
     let [pair] = found.as_slice() else { panic!("{found:?}") };
-    assert!(pair.text.starts_with("with two nodes, shards stop when either of them does"), "{}", pair.text);
+    assert!(pair.text.starts_with("with only two nodes, the shards stop if either node stops"), "{}", pair.text);
     assert_eq!(pair.command, "andante access join-token");
 
     // The second node only copies.
@@ -351,7 +357,11 @@ fn two_nodes_and_cordons_are_noted() {
     }
     let found = notes(&view);
     let [pair] = found.as_slice() else { panic!("{found:?}") };
-    assert!(pair.text.starts_with("node 2 (n2:1) holds copies, but can't go on alone"), "{}", pair.text);
+    assert!(
+        pair.text.starts_with("node 2 (n2:1) is a standby that copies all data but cannot run the cluster alone"),
+        "{}",
+        pair.text
+    );
     view.reports.insert(2, Err("gone".into()));
     let troubles = view.judged().troubles;
     assert_eq!(troubles[0].command, "andante cluster replace 2", "it held nothing alone: {troubles:?}");
@@ -362,6 +372,7 @@ fn two_nodes_and_cordons_are_noted() {
     info.cordon = Some(Cordon { owner, reason: "new disks".into(), ..Default::default() });
     let found = notes(&view);
     let [cordon] = found.as_slice() else { panic!("{found:?}") };
-    let text = "node 3 (n3:1) gets no new replicas: it is cordoned by somebody (authentication is off): new disks";
+    let text =
+        "node 3 (n3:1) receives no new replicas because it was cordoned by somebody (authentication is off): new disks";
     assert_eq!((cordon.text.as_str(), cordon.command.as_str()), (text, "andante cluster uncordon 3"));
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use andante_cluster::{NodeId, ShardId, placement::REPLICATION};
 
-use super::{Seen, ailment::Ailment, is_in_step};
+use super::{Seen, ailment::Ailment, count_of, is_in_step};
 use andante_api::v1::{NodeStatus, Remark, ReplicaStatus, ShardStatus};
 
-/// What a new node needs: it takes over what another one can't hold any more.
+/// The first step of adding a node, which can then take the replicas of another one.
 const JOIN: &str = "andante access join-token";
 /// Goes on with a restore that was interrupted.
 const RESTORE: &str = "andante backup restore DIR";
-/// Shows whether something passes by itself.
+/// Shows whether a problem resolves itself.
 const WATCH: &str = "andante cluster status --watch";
 
 /// The cluster as its status shows it.
@@ -38,12 +38,12 @@ fn remark(text: impl Into<String>, command: impl Into<String>) -> Remark {
     Remark { text: text.into(), command: command.into() }
 }
 
-/// The first remark, and how many are like it: one step after the other.
+/// The first remark, with the number of similar ones. The operator fixes one problem at a time.
 fn first(mut remarks: impl Iterator<Item = Remark>) -> Option<Remark> {
     let first = remarks.next()?;
     Some(match remarks.count() {
         0 => first,
-        more => remark(format!("{} ({more} more like this)", first.text), first.command),
+        more => remark(format!("{} (and {more} more with the same problem)", first.text), first.command),
     })
 }
 
@@ -65,26 +65,26 @@ impl Shown<'_> {
         troubles.extend(self.old_catalogs());
         if !self.seen.is_current {
             troubles.push(remark(
-                "the node that answered does not reach the directory's leader: this status may be old",
+                "this status may be out of date, because the node that answered cannot reach the directory's leader",
                 WATCH,
             ));
         }
         if self.seen.is_restoring() {
-            let text = "the campaigns are being restored from a backup: until that is complete none delivers, and \
-                        changes are refused; if the command was interrupted, repeat it";
+            let text = "the campaigns are being restored from a backup. Until the restore is complete, no campaign \
+                        delivers and changes are refused. If the restore command was interrupted, run it again";
             troubles.push(remark(text, RESTORE));
         }
         troubles.extend(self.seen.overdue_backups.iter().cloned());
         troubles
     }
 
-    /// What is good to know, but nothing wrong.
+    /// Facts that an operator should know although they are not problems.
     pub(super) fn notes(&self) -> Vec<Remark> {
         let cordoned = self.nodes.iter().filter_map(|node| {
             let cordon = node.cordon.as_ref().filter(|cordon| cordon.until_ms == 0)?;
             let why = if cordon.reason.is_empty() { String::new() } else { format!(": {}", cordon.reason) };
             let (name, by) = (self.name(node.node_id), by(&cordon.owner));
-            let text = format!("{name} gets no new replicas: it is cordoned by {by}{why}");
+            let text = format!("{name} receives no new replicas because it was cordoned by {by}{why}");
             Some(remark(text, format!("andante cluster uncordon {}", node.node_id)))
         });
         self.pair().into_iter().chain(cordoned).collect()
@@ -96,12 +96,8 @@ impl Shown<'_> {
 
     /// A node by its number and address: numbers follow the order in which nodes joined, not their names.
     fn name(&self, node: NodeId) -> String {
-        format!("node {}", self.label(node))
-    }
-
-    fn label(&self, node: NodeId) -> String {
         let known = self.nodes.iter().find(|known| known.node_id == node);
-        known.map_or_else(|| node.to_string(), |known| format!("{node} ({})", known.address))
+        known.map_or_else(|| format!("node {node}"), |known| format!("node {node} ({})", known.address))
     }
 
     fn is_silent(&self, node: NodeId) -> bool {
@@ -144,18 +140,20 @@ impl Shown<'_> {
         let silent_node = |node: &NodeId| {
             let name = self.name(*node);
             if lacks_majority {
-                remark(format!("{name} does not answer: start it again, shards wait for it"), "")
+                remark(format!("{name} does not answer. Start it again, because shards need it for a majority"), "")
             } else if self.is_replaceable(*node) || !self.votes(*node) {
-                let text = format!("{name} does not answer: start it again, or replace it if it is gone for good");
+                let text = format!("{name} does not answer. Start it again, or replace it if it is permanently lost");
                 remark(text, format!("andante cluster replace {node}"))
             } else {
-                let text = format!("{name} does not answer: start it again, or join another if it is gone for good");
+                let text =
+                    format!("{name} does not answer. Start it again, or add a new node if it is permanently lost");
                 remark(text, JOIN)
             }
         };
         let mut remarks: Vec<Remark> = silent.iter().map(silent_node).collect();
         if lacks_majority && !silent.is_empty() {
-            let text = "if their disks are gone for good, a node that is left can go on with what it has";
+            let text =
+                "only if the disks of these nodes are permanently lost, recover the cluster from a remaining node";
             remarks.push(remark(text, "andante cluster recover --help"));
         }
         remarks
@@ -176,14 +174,18 @@ impl Shown<'_> {
     fn stuck(&self, node: NodeId) -> Option<Remark> {
         let stuck = self.groups().filter_map(|(group, status)| {
             let replica = status.replicas.iter().find(|replica| replica.node_id == node && replica.stuck)?;
-            let lacks = format!("{} lacks {} entries of {}", self.name(node), replica.lag_entries, called(group));
+            let lacks =
+                format!("{} is {} log entries behind on {}", self.name(node), replica.lag_entries, called(group));
             let can_lead = |other: &&ReplicaStatus| other.voter && other.node_id != status.leader && is_in_step(other);
             Some(match (group, status.replicas.iter().find(can_lead)) {
                 (Some(shard), Some(other)) => remark(
-                    format!("{lacks} and does not get them from its leader"),
+                    format!("{lacks} and is not catching up. Choose another leader for the shard"),
                     format!("andante cluster transfer {shard} --to {}", other.node_id),
                 ),
-                _ => remark(format!("{lacks} and does not get them: restart {}", self.name(status.leader)), ""),
+                _ => remark(
+                    format!("{lacks} and is not catching up. Restart the leader, {}", self.name(status.leader)),
+                    "",
+                ),
             })
         });
         first(stuck)
@@ -193,32 +195,37 @@ impl Shown<'_> {
         let ailments = Ailment::ALL.into_iter().flat_map(|ailment| self.nodes.iter().map(move |node| (ailment, node)));
         ailments.filter(|(ailment, node)| ailment.is_of(self.seen, node.node_id)).map(|(ailment, node)| {
             let condition = self.seen.conditions.get(&node.node_id).cloned().unwrap_or_default();
-            let what = ailment.of_nodes(&self.label(node.node_id));
+            let what = ailment.of_nodes(&self.name(node.node_id));
             let drain = || format!("andante cluster drain {}", node.node_id);
             match ailment {
                 Ailment::DiskFull | Ailment::DiskLow => {
                     let effect = match ailment {
-                        Ailment::DiskFull => "campaigns that it leads deliver nothing, and without any space it stops",
-                        _ => "it takes nothing new",
+                        Ailment::DiskFull => {
+                            "The campaigns that it leads deliver nothing, and it will stop when no space is left"
+                        }
+                        _ => "It accepts no new campaigns or replicas",
                     };
                     let hand_over = self.hand_over(node.node_id).filter(|_| ailment == Ailment::DiskFull);
                     if self.is_replaceable(node.node_id) {
-                        remark(format!("{what}: {effect}; add space, or move its replicas away"), drain())
+                        remark(format!("{what}. {effect}. Add disk space, or drain the node"), drain())
                     } else if let Some(command) = hand_over {
-                        remark(format!("{what}: {effect}; add space, and let others lead its shards"), command)
+                        remark(
+                            format!("{what}. {effect}. Add disk space, and let other nodes lead its shards"),
+                            command,
+                        )
                     } else {
-                        let text = format!("{what}: {effect}; add space, or delete campaigns that are over");
+                        let text = format!("{what}. {effect}. Add disk space, or delete finished campaigns");
                         remark(text, "andante campaign list --phase finished")
                     }
                 }
                 Ailment::DiskSlow => {
                     let takes = format!("{what}: a sync takes {} ms", condition.sync_micros / 1_000);
-                    let text = format!("{takes}, and while most disks are like that, no leader can be elected");
+                    let text = format!("{takes}. If most nodes have disks this slow, shards cannot elect a leader");
                     remark(text, if self.is_replaceable(node.node_id) { drain() } else { JOIN.to_owned() })
                 }
                 Ailment::StoreHangs => {
                     let waited_s = condition.records_wait_ms / 1_000;
-                    remark(format!("{what}: changes have been waiting for {waited_s} s; restart the node"), "")
+                    remark(format!("{what}: changes have waited {waited_s} s to be written. Restart the node"), "")
                 }
                 Ailment::ClockUntrusted => {
                     let host = node.address.rsplit_once(':').map_or(node.address.as_str(), |(host, _)| host);
@@ -226,7 +233,9 @@ impl Shown<'_> {
                         0 => String::new(),
                         port => format!(" --addr {host}:{port}"),
                     };
-                    let text = format!("{what}: unused money stays set aside; correct it, or confirm that it is right");
+                    let text = format!(
+                        "{what}, so unused money stays reserved. Correct the clock, or confirm that it is right"
+                    );
                     remark(text, format!("andante server confirm-clock{address}"))
                 }
             }
@@ -252,17 +261,21 @@ impl Shown<'_> {
             Some(match (late, group) {
                 (Some(late), _) if late.follows => {
                     let name = self.name(late.node_id);
-                    let text = format!("{name} catches up: it lacks {} entries of {what}", late.lag_entries);
+                    let text =
+                        format!("{name} is catching up and is still {} log entries behind on {what}", late.lag_entries);
                     remark(text, explain(group))
                 }
                 (Some(late), _) => {
                     let [name, leader] = [late.node_id, status.leader].map(|node| self.name(node));
-                    let text = format!("{name} does not answer {leader}, which leads {what}: look at their network");
+                    let text =
+                        format!("{name} does not answer {leader}, which leads {what}. Check the network between them");
                     remark(text, explain(group))
                 }
                 (None, Some(shard)) if self.is_moving(shard) => return None,
                 (None, Some(_)) => remark(format!("{what} has too few replicas"), "andante cluster apply"),
-                (None, None) => remark(format!("{what} has too few replicas, and gets more by itself"), WATCH),
+                (None, None) => {
+                    remark(format!("{what} has too few replicas. The cluster adds them automatically"), WATCH)
+                }
             })
         }))
     }
@@ -274,30 +287,36 @@ impl Shown<'_> {
     fn moving(&self) -> Option<Remark> {
         let moving = self.shards.iter().filter(|status| self.is_moving(status.shard));
         first(moving.map(|status| {
-            let text = format!("shard {} is on its way to nodes {:?}", status.shard, status.target);
+            let text = format!("shard {} is moving to nodes {:?}", status.shard, status.target);
             remark(text, explain(Some(status.shard)))
         }))
     }
 
     fn old_catalogs(&self) -> impl Iterator<Item = Remark> {
         self.nodes.iter().filter(|node| node.catalog_shards_behind > 0).map(|node| {
-            let (name, shards) = (self.name(node.node_id), node.catalog_shards_behind);
-            let text = format!("{name} scores with an old list of campaigns in {shards} of its shards");
+            let (name, shards) =
+                (self.name(node.node_id), count_of(node.catalog_shards_behind as usize, "shard", "shards"));
+            let text = format!("{name} is scoring with an outdated list of campaigns for {shards}");
             remark(text, format!("andante cluster explain node {}", node.node_id))
         })
     }
 
-    /// What two nodes are worth.
+    /// A note that explains which failures a cluster of two nodes does not survive.
     fn pair(&self) -> Option<Remark> {
         let [one, other] = self.nodes else { return None };
         if self.is_silent(one.node_id) || self.is_silent(other.node_id) {
             return None;
         }
         let text = match (self.votes(one.node_id), self.votes(other.node_id)) {
-            (true, false) => format!("{} holds copies, but can't go on alone", self.name(other.node_id)),
-            (false, true) => format!("{} holds copies, but can't go on alone", self.name(one.node_id)),
-            _ => "with two nodes, shards stop when either of them does".to_owned(),
+            (true, false) => format!(
+                "{} is a standby that copies all data but cannot run the cluster alone",
+                self.name(other.node_id)
+            ),
+            (false, true) => {
+                format!("{} is a standby that copies all data but cannot run the cluster alone", self.name(one.node_id))
+            }
+            _ => "with only two nodes, the shards stop if either node stops".to_owned(),
         };
-        Some(remark(format!("{text}: a third node makes the cluster safe"), JOIN))
+        Some(remark(format!("{text}. Add a third node so that the cluster survives the failure of any node"), JOIN))
     }
 }

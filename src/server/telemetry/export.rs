@@ -34,7 +34,7 @@ impl Drop for Traces {
         if let Some(provider) = &self.0
             && let Err(error) = provider.shutdown_with_timeout(FLUSH_TIMEOUT)
         {
-            tracing::warn!(%error, "the last spans could not be sent");
+            tracing::warn!(%error, "could not send the last traces before stopping");
         }
     }
 }
@@ -52,11 +52,15 @@ pub fn export_traces(endpoint: Option<&str>, instance: String) -> Traces {
     let exporter = match exporter(&endpoint) {
         Ok(exporter) => exporter,
         Err(error) => {
-            tracing::warn!(endpoint, error = format!("{error:#}"), "no traces are sent");
+            tracing::warn!(
+                endpoint,
+                error = format!("{error:#}"),
+                "cannot set up the trace exporter, so no traces will be sent"
+            );
             return Traces::default();
         }
     };
-    tracing::info!(endpoint, "traces are sent");
+    tracing::info!(endpoint, "sending traces to the collector");
     let exporter = Watched { exporter, endpoint, fails: AtomicBool::new(false) };
     // Spans wait in a bounded queue. A full queue drops them and never delays a request.
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource(instance)).build();
@@ -133,10 +137,10 @@ impl<E: SpanExporter> SpanExporter for Watched<E> {
                 tracing::warn!(
                     endpoint,
                     %error,
-                    "traces can't be sent by OTLP over gRPC, and are dropped until the collector answers"
+                    "cannot send traces by OTLP over gRPC. They are dropped until the collector answers"
                 );
             }
-            Ok(()) if failed => tracing::info!(endpoint, "traces are sent again"),
+            Ok(()) if failed => tracing::info!(endpoint, "the collector answers, so traces are being sent again"),
             _ => {}
         }
         result
