@@ -22,8 +22,11 @@ use super::{
 use andante_api::v1::{self, Role};
 use andante_client::Authority;
 
-/// Manage access: tokens for clients and nodes, the certificate authority, keys.
+/// Manage access tokens, join tokens, the certificate authority and signing keys.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante access token create radio --role score,outcome
+  andante access join-token")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Command,
@@ -31,14 +34,28 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create, list and revoke access tokens.
+    /// Create, list and revoke the access tokens of clients.
+    #[command(after_help = "Examples:
+  andante access token create radio --role score,outcome
+  andante access token list")]
     Token(Tokens),
-    /// Create a join token for new nodes: `andante node --join ADDR --join-token-file FILE`.
+    /// Create a join token, which a new node needs to join the cluster.
+    ///
+    /// Save the token in a file, and start the new node with --join and --join-token-file.
+    #[command(after_help = "Examples:
+  andante access join-token
+  andante access join-token --ttl 30m")]
     JoinToken(JoinToken),
-    /// Print the certificate of the nodes' authority (PEM), for --ca. Before it is trusted, its fingerprint has to be
-    /// compared with the one that each node logs at its start.
+    /// Print the certificate of the cluster's certificate authority, which clients pass as --ca.
+    ///
+    /// If you do not have the certificate yet, the command asks you to check its fingerprint. Each node logs the
+    /// correct fingerprint when it starts.
+    #[command(after_help = "Examples:
+  andante access ca --addr node-1.example:7400")]
     Ca(Ca),
-    /// Rotate the keys of delivery tokens now. Tokens issued before stay valid.
+    /// Replace the key that signs delivery tokens. Tokens that were already issued stay valid.
+    #[command(after_help = "Examples:
+  andante access rotate-keys")]
     RotateKeys(RotateKeys),
 }
 
@@ -50,22 +67,30 @@ struct Tokens {
 
 #[derive(Debug, Subcommand)]
 enum TokenCommand {
-    /// Create an access token and print it. It can't be shown again.
+    /// Create an access token and print it. It cannot be shown again.
+    #[command(after_help = "Examples:
+  andante access token create radio --role score,outcome --ttl 90d
+  andante access token create admin --role operator")]
     Create(Create),
     /// List all access tokens, without their secrets.
+    #[command(after_help = "Examples:
+  andante access token list")]
     List(List),
-    /// Revoke an access token.
+    /// Revoke an access token, so that nodes no longer accept it.
+    #[command(after_help = "Examples:
+  andante access token revoke 5f3a9c0e7b214d68")]
     Revoke(Revoke),
 }
 
 #[derive(Debug, clap::Args)]
 struct Create {
-    /// Name of its user: lower case letters, digits, `-`, `_`, `.`.
+    /// A name that says who uses the token. It may have up to 40 lower case letters, digits, `-`, `_` and `.`.
+    /// Required.
     name: String,
-    /// A role that it grants; may be repeated.
+    /// What the token allows. Separate several roles with commas, or repeat the option. Required.
     #[arg(long = "role", value_parser = RoleParser, required = true, value_delimiter = ',')]
     roles: Vec<Role>,
-    /// How long it is valid, like 12h or 90d; default: until it is revoked.
+    /// How long the token is valid, such as 12h or 90d. The minimum is 1m. By default it is valid until you revoke it.
     #[arg(long, value_name = "TIME", value_parser = time::life)]
     ttl: Option<u64>,
     #[command(flatten)]
@@ -80,7 +105,7 @@ struct List {
 
 #[derive(Debug, clap::Args)]
 struct Revoke {
-    /// The token's id, from the list.
+    /// The token's id, as `andante access token list` shows it. Required.
     id: String,
     #[command(flatten)]
     common: Common,
@@ -88,7 +113,7 @@ struct Revoke {
 
 #[derive(Debug, clap::Args)]
 struct JoinToken {
-    /// How long it is valid, like 30m or 1d.
+    /// How long the token is valid, from 1m to 7d.
     #[arg(long, value_name = "TIME", value_parser = time::life, default_value = "1d")]
     ttl: u64,
     #[command(flatten)]
@@ -97,7 +122,8 @@ struct JoinToken {
 
 #[derive(Debug, clap::Args)]
 struct Ca {
-    /// The fingerprint that the certificate must have; without it somebody is asked.
+    /// The fingerprint that the certificate must have. Without this option the command asks you to confirm the
+    /// fingerprint.
     #[arg(long, value_name = "SHA256:...")]
     fingerprint: Option<String>,
     #[command(flatten)]
@@ -154,7 +180,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let created = common.client()?.create_token(request).await?;
             // The secret alone, so that a script can store it.
             output.result(&created, |created| created.token.clone())?;
-            output.note(format_args!("store it now: it can't be shown again"));
+            output.note(format_args!("store this token now, because it cannot be shown again"));
         }
         Command::Token(Tokens { command: TokenCommand::List(_) }) => {
             let listed = common.client()?.list_tokens(v1::ListTokensRequest {}).await?;
@@ -165,14 +191,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let done = common.client()?.revoke_token(request).await?;
             output.result(&done, |done| {
                 let name = done.access_token.as_ref().map_or("", |token| token.name.as_str());
-                format!("revoked {name}")
+                format!("revoked the access token \"{name}\"")
             })?;
         }
         Command::JoinToken(JoinToken { ttl, .. }) => {
             let request = v1::CreateJoinTokenRequest { ttl_ms: ttl };
             let made = common.client()?.create_join_token(request).await?;
             output.result(&made, |made| made.join_token.clone())?;
-            output.note(format_args!("valid until {}", time::show(made.expires_ms)));
+            output.note(format_args!("the join token is valid until {}", time::show(made.expires_ms)));
         }
         Command::Ca(Ca { fingerprint, .. }) => {
             let authority = authority(&common, fingerprint.as_deref(), output).await?;
@@ -183,7 +209,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let rotation = common.client()?.rotate_token_keys(v1::RotateTokenKeysRequest {}).await?;
             output.result(&rotation, |rotation| {
                 let v1::RotateTokenKeysResponse { current, next, mints_from_ms } = rotation;
-                format!("key {next} signs tokens from {}, key {current} until then", time::show(*mints_from_ms))
+                let from = time::show(*mints_from_ms);
+                format!("key {next} will sign delivery tokens from {from}. Key {current} signs them until then")
             })?;
         }
     }
@@ -197,7 +224,8 @@ struct ShownAuthority {
     fingerprint: String,
 }
 
-/// The nodes' authority: with a known fingerprint, or from a node that is trusted, or accepted by somebody.
+/// Fetches the cluster's certificate authority. It is accepted if it has the expected fingerprint, comes from a node
+/// that is already trusted, or the user confirms it.
 async fn authority(common: &Common, expected: Option<&str>, output: Output) -> anyhow::Result<Authority> {
     let presented = common.presented_authority().await?;
     let is_trusted = presented.is_none();
@@ -212,22 +240,25 @@ async fn authority(common: &Common, expected: Option<&str>, output: Output) -> a
     match expected {
         Some(expected) if authority.has_fingerprint(expected) => {}
         Some(expected) => {
-            let text = format!("the fingerprint is {fingerprint}, not {expected}: these are not the nodes you mean");
+            let text = format!(
+                "--fingerprint is {expected}, but the certificate has the fingerprint {fingerprint}. Check that \
+                 --addr names a node of your cluster"
+            );
             return Err(Failure::new(REFUSED, text).into());
         }
         None if is_trusted => {}
         None if !output.is_json() && io::stdin().is_terminal() => {
-            output.note("The nodes' authority is not trusted yet. Each node logs the fingerprint at its start.");
-            output.note(format_args!("Is it {fingerprint}? (yes/no)"));
+            output.note("This certificate is not trusted yet. Each node logs the correct fingerprint when it starts.");
+            output.note(format_args!("Does the log show {fingerprint}? (yes/no)"));
             let mut answer = String::new();
             io::stdin().read_line(&mut answer)?;
             if !["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
-                return Err(Failure::new(REFUSED, "the authority was not accepted").into());
+                return Err(Failure::new(REFUSED, "you did not confirm the certificate's fingerprint").into());
             }
         }
         None => {
-            let text = "the nodes' authority is not trusted yet: compare its fingerprint with the one that each node \
-                        logs at its start, then add --fingerprint";
+            let text = "this certificate is not trusted yet. Each node logs the correct fingerprint when it starts. \
+                        If the log shows the same one, add --fingerprint";
             return Err(Failure::usage(format!("{text} {fingerprint}")).into());
         }
     }

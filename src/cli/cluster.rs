@@ -7,8 +7,11 @@ use clap::Subcommand;
 use super::{cluster_settings, connect::Common, failure::Failure, operation, output::Output, recover, status};
 use andante_api::v1::{self, OperationKind};
 
-/// Show the cluster, move its shards, maintain its nodes.
+/// Inspect the cluster, move shards and maintain nodes.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante cluster status
+  andante cluster drain 4 --wait")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Command,
@@ -16,52 +19,109 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show nodes, shards, leaders and replication lag, with a verdict. Exit code 0: healthy, 10: degraded, 11: a shard
-    /// does not answer.
+    /// Show whether the cluster is healthy, with tables of its nodes and shards.
+    ///
+    /// The last lines give the verdict and list each problem with a command that helps. The exit code is 0 if the
+    /// cluster is healthy, 10 if it is degraded, and 11 if a shard or the directory does not answer.
+    #[command(after_help = "Examples:
+  andante cluster status
+  andante cluster status --watch --every-ms 5s")]
     Status(status::Args),
-    /// List the nodes: zones, cordons, replicas, load.
+    /// List the nodes with their zones, replicas, load and status.
+    #[command(after_help = "Examples:
+  andante cluster nodes")]
     Nodes(Common),
-    /// List the shards: leaders, replicas, targets, load.
+    /// List the shards with their leaders, replicas and load.
+    #[command(after_help = "Examples:
+  andante cluster shards")]
     Shards(Common),
-    /// Plan how to balance the load over the nodes. Changes nothing.
+    /// Show which shards a rebalance would move, without changing anything.
+    #[command(after_help = "Examples:
+  andante cluster plan
+  andante cluster plan --out plan.json")]
     Plan(operation::Plan),
-    /// Balance the load over the nodes: carry out a saved plan, or a new one.
+    /// Rebalance the cluster, so that all nodes have about the same load.
+    #[command(after_help = "Examples:
+  andante cluster apply --wait
+  andante cluster apply plan.json --wait")]
     Apply(operation::Apply),
     /// Move a replica of a shard from one node to another.
+    #[command(after_help = "Examples:
+  andante cluster move 0 --from 3 --to 4 --wait
+  andante cluster move directory --from 3 --to 4")]
     Move(operation::Move),
-    /// Transfer a shard's leadership to another of its nodes.
+    /// Make another node the leader of a shard.
+    #[command(after_help = "Examples:
+  andante cluster transfer 0 --to 2 --wait")]
     Transfer(operation::Transfer),
-    /// Move everything away from a node, leaders first. It gets no new replicas until it is uncordoned.
+    /// Move all leaders and replicas away from a node.
+    ///
+    /// The node stays in the cluster. It receives no new replicas until you uncordon it.
+    #[command(after_help = "Examples:
+  andante cluster drain 4 --dry-run
+  andante cluster drain 4 --reason \"new disks\" --wait")]
     Drain(operation::OnNode),
-    /// Give a node no new replicas.
+    /// Stop placing new replicas on a node. It keeps the replicas that it has.
+    #[command(after_help = "Examples:
+  andante cluster cordon 4
+  andante cluster cordon 4 --until +2h --reason \"slow disk\"")]
     Cordon(operation::Cordon),
-    /// Remove a node's cordon: it may get new replicas again.
+    /// Allow new replicas on a node again after a cordon or a drain.
+    #[command(after_help = "Examples:
+  andante cluster uncordon 4")]
     Uncordon(operation::OnNode),
-    /// Drain a node, verify that it is empty, and remove it from the cluster. Its process stops by itself.
+    /// Drain a running node and remove it from the cluster.
+    ///
+    /// The node's process then stops with exit code 71. The command does not ask for confirmation, so try --dry-run
+    /// first.
+    #[command(after_help = "Examples:
+  andante cluster decommission 4 --dry-run
+  andante cluster decommission 4 --wait")]
     Decommission(operation::OnNode),
-    /// Rebuild the replicas of a lost node elsewhere, and remove it from the cluster.
+    /// Rebuild the replicas of a lost node on other nodes, and remove it from the cluster.
+    #[command(after_help = "Examples:
+  andante cluster replace 3 --dry-run
+  andante cluster replace 3 --wait")]
     Replace(operation::OnNode),
-    /// Show operations; pause, resume, cancel or throttle them.
+    /// Show, pause, resume, cancel or throttle operations, such as a drain or a rebalance.
+    #[command(after_help = "Examples:
+  andante cluster ops list --open
+  andante cluster ops show 7")]
     #[command(subcommand)]
     Ops(operation::Ops),
-    /// Explain why a shard is where it is, what is wrong with a node, or why a campaign does not deliver.
+    /// Explain the state of a shard, the directory, a node or a campaign.
+    #[command(after_help = "Examples:
+  andante cluster explain shard 0
+  andante cluster explain node 3
+  andante cluster explain campaign spring-ep")]
     Explain(Explain),
-    /// List the latest events of operations: when, what, by whom and why.
+    /// List what recent operations did, who requested them, and why.
+    #[command(after_help = "Examples:
+  andante cluster events --last 20")]
     Events(operation::Events),
-    /// Show or change the settings that all nodes share. A change takes effect at once, on every node.
+    /// Show or change the settings that all nodes share. A change needs no restart.
+    #[command(after_help = "Examples:
+  andante cluster settings
+  andante cluster settings --set heal_after_ms=30m --dry-run")]
     Settings(cluster_settings::Args),
-    /// Go on with one stopped node when the majority is gone for good. Shows what may be lost, and asks first.
-    #[command(after_help = "Exit codes: 0 done, 1 the data can't be read, 3 there is no node's data, 4 not confirmed \
-                            or not possible: nothing was changed.")]
+    /// Turn one stopped node into a working cluster after most nodes are permanently lost.
+    ///
+    /// The command shows what may be lost and asks for confirmation before it changes anything.
+    ///
+    /// The exit code is 0 on success, 1 if the data cannot be read, and 3 if the directory contains no node data. It is
+    /// 4 if you did not confirm or the recovery is not possible. In that case nothing was changed.
+    #[command(after_help = "Examples:
+  andante cluster recover --data-dir /var/lib/andante
+  andante cluster recover --data-dir /var/lib/andante --other /mnt/node-2/andante")]
     Recover(recover::Args),
 }
 
 #[derive(Debug, clap::Args)]
 struct Explain {
-    /// What is to be explained.
+    /// The kind of thing to explain. Required.
     #[arg(value_enum)]
     what: Subject,
-    /// Its number, or a campaign's name. The directory needs none.
+    /// The number of the shard or node, or the name of the campaign. Required except for `directory`.
     name: Option<String>,
     #[command(flatten)]
     common: Common,
@@ -124,11 +184,13 @@ async fn explain(args: Explain) -> anyhow::Result<ExitCode> {
     let shard = |name: &str| operation::shard_or_directory(name).map_err(Failure::usage);
     let subject = match (args.what, args.name.as_deref()) {
         (Subject::Directory, None) => Wire::Shard(shard(operation::DIRECTORY)?),
-        (Subject::Directory, Some(_)) => return Err(Failure::usage("there is one directory: it has no name").into()),
-        (_, None) => return Err(Failure::usage("which one? Add its number, or the campaign's name").into()),
+        (Subject::Directory, Some(_)) => return Err(Failure::usage("`explain directory` takes no name").into()),
+        (_, None) => {
+            return Err(Failure::usage("add the number of the shard or node, or the name of the campaign").into());
+        }
         (Subject::Shard, Some(name)) => Wire::Shard(shard(name)?),
         (Subject::Node, Some(name)) => {
-            let no_number = |_| Failure::usage(format!("{name:?} is no number"));
+            let no_number = |_| Failure::usage(format!("{name:?} is not a node number"));
             Wire::NodeId(name.parse().map_err(no_number)?)
         }
         (Subject::Campaign, Some(name)) => Wire::Campaign(name.to_owned()),

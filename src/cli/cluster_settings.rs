@@ -10,13 +10,15 @@ use andante_server::settings::ClusterSettings;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Change a setting on all nodes, e.g. `skew_margin_ms=8000`; may be repeated: all are changed, or none.
+    /// Change a setting on all nodes, such as `skew_margin_ms=8000` or `heal_after_ms=30m`. Repeat the option to change
+    /// several settings at once. If one value is invalid, none is changed.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(&'static str, u64)>,
-    /// Show the new settings, or why they would be refused, and change nothing.
+    /// Show the settings that would result, without changing anything.
     #[arg(long, requires = "set")]
     dry_run: bool,
-    /// Only if the settings still have this etag. Default: in any case.
+    /// Change the settings only if their version is still this etag, which --json shows. By default the version is not
+    /// checked.
     #[arg(long, requires = "set", conflicts_with = "dry_run", default_value = "", hide_default_value = true)]
     etag: String,
     #[command(flatten)]
@@ -25,13 +27,13 @@ pub(super) struct Args {
 
 /// A known key and a length of time. The server checks its limits.
 fn pair(text: &str) -> Result<(&'static str, u64), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as skew_margin_ms=8000")?;
     // A node's configuration has them in a section.
     let key = key.trim();
     let key = key.strip_prefix("settings.").unwrap_or(key);
     let keys = ClusterSettings::default().fields().map(|(key, _)| key);
     let key = keys.into_iter().find(|known| *known == key);
-    let key = key.ok_or_else(|| format!("unknown key; known are {}", keys.join(", ")))?;
+    let key = key.ok_or_else(|| format!("unknown key. The cluster settings are {}", keys.join(", ")))?;
     let value = typed::milliseconds(value.trim()).map_err(|why| format!("{key}: {why}"))?;
     Ok((key, value))
 }
@@ -94,7 +96,7 @@ fn change(set: &[(&'static str, u64)], etag: String) -> anyhow::Result<Option<v1
     let mut paths = Vec::new();
     for (key, value) in set {
         if paths.iter().any(|path| path == key) {
-            return Err(Failure::usage(format!("--set: {key} is set twice")).into());
+            return Err(Failure::usage(format!("--set: {key} is given twice")).into());
         }
         paths.push((*key).to_owned());
         new.set(key, *value);
@@ -143,7 +145,7 @@ mod tests {
     fn a_wrong_pair_is_refused_with_the_reason() {
         for (text, why) in [
             ("skew_margin_ms", "KEY=VALUE"),
-            ("tick_ms=5", "known are skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms"),
+            ("tick_ms=5", "The cluster settings are skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms"),
             ("settings.tick_ms=5", "unknown key"),
             ("skew_margin_ms=soon", "skew_margin_ms: \"soon\" is no whole number"),
             ("skew_margin_ms=-1", "skew_margin_ms: "),
@@ -153,7 +155,7 @@ mod tests {
         }
         let twice =
             change(&[("close_grace_ms", 1), ("close_grace_ms", 2)], String::new()).expect_err("is wrong").to_string();
-        assert_eq!(twice, "--set: close_grace_ms is set twice");
+        assert_eq!(twice, "--set: close_grace_ms is given twice");
     }
 
     #[test]
@@ -161,8 +163,9 @@ mod tests {
         let shown =
             || Shown::new(Some(v1::ClusterSettings { skew_margin_ms: 5_000, ..Default::default() }), "7".into());
         let refused = shown().with(&[("skew_margin_ms", 1)]).expect_err("retry_window_ms is 0").to_string();
-        let expected = "the request is invalid\n  settings.skew_margin_ms: must be 100 to 60000, is 1\n  \
-                        settings.retry_window_ms: must be 1000 to 86400000, is 0";
+        let expected = "the request is invalid\n  settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is \
+                        1 ms\n  \
+                        settings.retry_window_ms: must be from 1000 ms to 86400000 ms, but is 0 ms";
         assert_eq!(refused, expected);
         let text = describe(&shown().with(&[("skew_margin_ms", 8_000), ("retry_window_ms", 1_000)]).expect("is right"));
         assert!(text.contains("5000, would be 8000") && text.contains("0, would be 1000"), "{text}");

@@ -8,8 +8,10 @@ use clap::Subcommand;
 use super::output::Output;
 use andante_server::node::{StoredShard, stored_digests};
 
-/// Inspect a stopped node.
+/// Inspect the data of a stopped node.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante debug digest --data-dir copy-of-data")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Command,
@@ -17,8 +19,11 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Compare each shard's recovered state with an independent replay of its log; exit code 1 if they differ. It opens
-    /// the node's stores, which may change files: run it on a copy of the data directory.
+    /// Check that the stored state of each shard matches a replay of its log.
+    ///
+    /// The exit code is 1 if they differ. The command may change files, so run it on a copy of the data directory.
+    #[command(after_help = "Examples:
+  andante debug digest --data-dir copy-of-data")]
     Digest(Digest),
 }
 
@@ -27,7 +32,7 @@ struct Digest {
     /// The stopped node's data directory.
     #[arg(long, value_name = "DIR", default_value = "./andante-data")]
     data_dir: PathBuf,
-    /// Write JSON, for scripts.
+    /// Print JSON for scripts instead of text.
     #[arg(long)]
     json: bool,
 }
@@ -55,7 +60,7 @@ fn describe(shard: &StoredShard) -> String {
     let index = |applied: Option<u64>| applied.map_or("none".to_owned(), |index| index.to_string());
     let StoredShard { shard: number, replayed, recovered } = shard;
     format!(
-        "shard {number:<4} replayed {} at {}, recovered {} at {}{}",
+        "shard {number:<4} replayed {} at log entry {}, recovered {} at log entry {}{}",
         replayed.digest,
         index(replayed.applied),
         recovered.digest,

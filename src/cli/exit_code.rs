@@ -16,21 +16,21 @@ macro_rules! exit_codes {
 }
 
 exit_codes! {
-    DONE = 0, "done (cluster status: healthy)";
-    FAILED = 1, "failed, or a check found a broken promise";
-    USAGE = 2, "wrong usage, or an invalid configuration";
-    NOT_FOUND = 3, "not found";
-    REFUSED = 4, "refused or invalid; nothing was changed";
-    UNAVAILABLE = 5, "unavailable, overloaded or too late; nothing was changed";
-    UNKNOWN_FATE = 6, "outcome unknown; repeat the command with the same --request-id";
-    DEGRADED = 10, "cluster status: degraded";
-    SHARDS_UNAVAILABLE = 11, "cluster status: a shard or the directory does not answer";
-    CANCELLED = 12, "the operation was cancelled";
-    OPERATION_FAILED = 13, "the operation failed";
-    NOBODY_SAYS = 14, "the operation continues, but no node could be asked about it for five minutes; watch it again";
-    FATAL = 70, "the node had to stop: its disk failed or is full, or its data is a copy";
-    FORGOTTEN = 71, "the node was removed from its cluster; do not start it again";
-    INTERRUPTED = 130, "interrupted while waiting; the operation continues";
+    DONE = 0, "The command succeeded. For `cluster status`, the cluster is healthy.";
+    FAILED = 1, "The command failed, or a check found a fault such as an overspent budget.";
+    USAGE = 2, "The command line or the configuration is invalid.";
+    NOT_FOUND = 3, "The campaign, node or other item was not found.";
+    REFUSED = 4, "The request was invalid or was refused, so it was not applied.";
+    UNAVAILABLE = 5, "The cluster was unreachable, overloaded or too slow. Nothing was changed.";
+    UNKNOWN_FATE = 6, "The change may or may not have been made. Repeat the command with the same --request-id.";
+    DEGRADED = 10, "`cluster status` found the cluster degraded.";
+    SHARDS_UNAVAILABLE = 11, "`cluster status` found that a shard or the directory does not answer.";
+    CANCELLED = 12, "The operation was cancelled.";
+    OPERATION_FAILED = 13, "The operation failed.";
+    NOBODY_SAYS = 14, "No node answered for five minutes. The operation continues, so watch it again.";
+    FATAL = 70, "The node stopped because its disk failed or is full, or it was started from copied data.";
+    FORGOTTEN = 71, "The node was removed from its cluster. Do not start it again.";
+    INTERRUPTED = 130, "You interrupted the wait. The operation continues.";
 }
 
 /// The list at the end of `andante --help`.

@@ -30,7 +30,7 @@ use andante_client::{CallError, Client};
 use andante_cluster::directory::OperationStep;
 use andante_files::value;
 
-/// The directory among shards.
+/// The word that selects the directory where a shard's number is expected.
 pub(super) const DIRECTORY: &str = "directory";
 /// Largest file with a plan.
 const PLAN_BYTES_MAX: u64 = 1 << 20;
@@ -38,26 +38,30 @@ const PLAN_BYTES_MAX: u64 = 1 << 20;
 /// How an operation is carried out.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct How {
-    /// Show what would be done, or why it would be refused, and do nothing.
+    /// Show the plan, or the reason why it would be refused, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Wait until the operation ends. Exit code 0: done and verified, 12: cancelled, 13: failed, 14: it continues, but
-    /// no node answered for five minutes.
+    /// Wait until the operation ends. The exit code is 0 if it succeeded, 12 if it was cancelled, and 13 if it failed.
+    /// It is 14 if no node answered for five minutes, in which case the operation continues.
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
-    /// The reason, recorded with the operation.
-    #[arg(long, default_value = "")]
+    /// A note that says why you do this. It is stored with the operation.
+    #[arg(long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Most shards that move at once. More is quicker, and slows other requests more.
+    /// How many shards may move at the same time, from 1 to 64. A higher number finishes sooner but slows requests down
+    /// more.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=64))]
     moves_at_once: u32,
-    /// Bytes of snapshots that each node sends per second, 65536 or more; 0: the default rate.
+    /// How fast each node may send shard data, at least 65536. The value 0 means the standard limit of 64 MiB per
+    /// second.
     #[arg(long, default_value_t = 0, value_parser = value::whole)]
     bytes_per_second: u64,
-    /// A move that takes longer is reverted, and tried with another node if there is one; like 10m or 90s.
+    /// Time limit for moving one shard, from 1s to 24h. A move that takes longer is undone, and retried with another
+    /// node if there is one.
     #[arg(long, default_value = "10m", value_parser = time::life)]
     step_timeout: u64,
-    /// Id of this request: repeated with the same id, it finds the operation that it started. Default: a new one.
+    /// An id that makes the command safe to repeat. A second command with the same id returns the operation that the
+    /// first one started. By default a new id is generated.
     #[arg(long)]
     request_id: Option<String>,
     #[command(flatten)]
@@ -67,7 +71,7 @@ pub(super) struct How {
 /// A node, and how its operation is carried out.
 #[derive(Debug, clap::Args)]
 pub(super) struct OnNode {
-    /// The node's id.
+    /// The node's number, as `andante cluster nodes` shows it. Required.
     #[arg(value_parser = typed::id::<u64>)]
     node: u64,
     #[command(flatten)]
@@ -77,10 +81,10 @@ pub(super) struct OnNode {
 /// A cordon.
 #[derive(Debug, clap::Args)]
 pub(super) struct Cordon {
-    /// The node's id.
+    /// The node's number, as `andante cluster nodes` shows it. Required.
     #[arg(value_parser = typed::id::<u64>)]
     node: u64,
-    /// When the cordon ends by itself: a time, or an offset like +2h. Default: only `uncordon` ends it.
+    /// When the cordon ends, as a time or as an offset such as +2h. By default it lasts until you uncordon the node.
     #[arg(long, value_parser = time::parse)]
     until: Option<u64>,
     #[command(flatten)]
@@ -90,13 +94,13 @@ pub(super) struct Cordon {
 /// A move.
 #[derive(Debug, clap::Args)]
 pub(super) struct Move {
-    /// The shard; or `directory`, of which every node has a copy: a node's vote moves.
+    /// The shard's number, or `directory` to move a node's vote in the directory's elections. Required.
     #[arg(value_parser = shard_or_directory)]
     shard: u32,
-    /// The node that has a replica.
+    /// The node that gives up the replica. Required.
     #[arg(long, value_parser = typed::id::<u64>)]
     from: u64,
-    /// The node that gets it.
+    /// The node that receives the replica. Required.
     #[arg(long, value_parser = typed::id::<u64>)]
     to: u64,
     #[command(flatten)]
@@ -106,10 +110,10 @@ pub(super) struct Move {
 /// A transfer.
 #[derive(Debug, clap::Args)]
 pub(super) struct Transfer {
-    /// The shard.
+    /// The shard's number. Required.
     #[arg(value_parser = typed::id::<u32>)]
     shard: u32,
-    /// The new leader; it must have a replica.
+    /// The node that becomes the leader. It must already have a replica of the shard. Required.
     #[arg(long, value_parser = typed::id::<u64>)]
     to: u64,
     #[command(flatten)]
@@ -119,7 +123,7 @@ pub(super) struct Transfer {
 /// A plan to show.
 #[derive(Debug, clap::Args)]
 pub(super) struct Plan {
-    /// Write the plan to a file, for `andante cluster apply`.
+    /// Also save the plan in this file, which you can pass to `andante cluster apply`.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -129,8 +133,8 @@ pub(super) struct Plan {
 /// A plan to carry out.
 #[derive(Debug, clap::Args)]
 pub(super) struct Apply {
-    /// A file written by `andante cluster plan --out`: exactly this plan is carried out, or nothing. Default: a new
-    /// plan.
+    /// A plan saved by `andante cluster plan --out`. It is refused if the cluster has changed since then. By default a
+    /// new plan is made.
     plan: Option<PathBuf>,
     #[command(flatten)]
     pub(super) how: How,
@@ -139,37 +143,57 @@ pub(super) struct Apply {
 /// Operations.
 #[derive(Debug, Subcommand)]
 pub(super) enum Ops {
-    /// List open operations and the latest ended ones, the newest first.
+    /// List unfinished and recently finished operations, newest first.
+    #[command(after_help = "Examples:
+  andante cluster ops list
+  andante cluster ops list --open")]
     List {
-        /// Only open ones.
+        /// List only unfinished operations.
         #[arg(long)]
         open: bool,
         #[command(flatten)]
         common: Common,
     },
-    /// Show an operation with its steps, and what each waits for.
+    /// Show the steps of an operation and what each step is waiting for.
+    #[command(after_help = "Examples:
+  andante cluster ops show 7")]
     Show(OnOperation),
-    /// Follow an operation until it ends. Exit code 0: done and verified, 12: cancelled, 13: failed, 14: it continues,
-    /// but no node answered for five minutes.
+    /// Show the progress of an operation until it ends.
+    ///
+    /// The exit code is 0 if it succeeded, 12 if it was cancelled, and 13 if it failed. It is 14 if no node answered
+    /// for five minutes, in which case the operation continues.
+    #[command(after_help = "Examples:
+  andante cluster ops watch 7")]
     Watch(OnOperation),
-    /// Pause an operation: steps under way continue, no others start.
+    /// Pause an operation. Steps that have started continue, but no new step starts.
+    #[command(after_help = "Examples:
+  andante cluster ops pause 7")]
     Pause(Change),
-    /// Resume an operation after a pause.
+    /// Resume a paused operation.
+    #[command(after_help = "Examples:
+  andante cluster ops resume 7")]
     Resume(Change),
-    /// Cancel an operation: steps under way are reverted.
+    /// Cancel an operation. Steps in progress are undone, and finished steps are kept.
+    #[command(after_help = "Examples:
+  andante cluster ops cancel 7
+  andante cluster ops cancel 7 --shard 2 --dry-run")]
     Cancel {
-        /// Cancel only the step of this shard.
+        /// Cancel only the step that moves this shard. By default the whole operation is cancelled.
         #[arg(long, value_parser = typed::id::<u32>)]
         shard: Option<u32>,
         #[command(flatten)]
         change: Change,
     },
     /// Slow an operation down or speed it up.
+    #[command(after_help = "Examples:
+  andante cluster ops throttle 7 --moves-at-once 4
+  andante cluster ops throttle 7 --bytes-per-second 10000000")]
     Throttle {
-        /// Most shards that move at once.
+        /// How many shards may move at the same time, from 1 to 64. Required unless you give --bytes-per-second.
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..=64), required_unless_present = "bytes_per_second")]
         moves_at_once: Option<u32>,
-        /// Bytes of snapshots that each node sends per second, 65536 or more; 0: the default rate.
+        /// How fast each node may send shard data, at least 65536. The value 0 means the standard limit of 64 MiB per
+        /// second.
         #[arg(long, value_parser = value::whole)]
         bytes_per_second: Option<u64>,
         #[command(flatten)]
@@ -180,7 +204,7 @@ pub(super) enum Ops {
 /// One operation.
 #[derive(Debug, clap::Args)]
 pub(super) struct OnOperation {
-    /// Its number.
+    /// The operation's number, as `andante cluster ops list` shows it. Required.
     #[arg(value_parser = value::whole)]
     operation: u64,
     #[command(flatten)]
@@ -190,13 +214,14 @@ pub(super) struct OnOperation {
 /// A change of an operation under way.
 #[derive(Debug, clap::Args)]
 pub(super) struct Change {
-    /// Show what would change, or why it would be refused, and change nothing.
+    /// Show what would change, or the reason why it would be refused, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// The reason, recorded with the operation.
-    #[arg(long, default_value = "")]
+    /// A note that says why you do this. It is stored with the operation.
+    #[arg(long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Only if the operation still has this etag. Default: in any case.
+    /// Change the operation only if its version is still this etag, which --json shows. By default the version is not
+    /// checked.
     #[arg(long, default_value = "", hide_default_value = true)]
     etag: String,
     #[command(flatten)]
@@ -206,22 +231,22 @@ pub(super) struct Change {
 /// The latest events.
 #[derive(Debug, clap::Args)]
 pub(super) struct Events {
-    /// How many events to show.
+    /// How many of the latest events to show.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     last: u32,
     #[command(flatten)]
     pub(super) common: Common,
 }
 
-/// A shard's number, or what stands for the directory.
+/// Parses a shard's number, or the word that selects the directory.
 pub(super) fn shard_or_directory(text: &str) -> Result<u32, String> {
     match text {
         DIRECTORY => Ok(OperationStep::DIRECTORY),
-        number => number.parse().map_err(|_| format!("{number:?} is neither the number of a shard nor `{DIRECTORY}`")),
+        number => number.parse().map_err(|_| format!("{number:?} is neither a shard number nor `{DIRECTORY}`")),
     }
 }
 
-/// The opposite.
+/// The inverse of [`shard_or_directory`].
 fn shard_name(shard: u32) -> String {
     if shard == OperationStep::DIRECTORY { DIRECTORY.to_owned() } else { shard.to_string() }
 }
@@ -266,7 +291,8 @@ pub(super) async fn plan(args: Plan) -> anyhow::Result<ExitCode> {
     let planned = make_plan(&args.common.client()?, spec(OperationKind::Rebalance, 0), None).await?;
     if let Some(file) = &args.out {
         let text = serde_json::to_string_pretty(&planned)?;
-        std::fs::write(file, text).map_err(|e| Failure::other(format!("{} can't be written: {e}", file.display())))?;
+        std::fs::write(file, text)
+            .map_err(|e| Failure::other(format!("--out: cannot write {}: {e}", file.display())))?;
     }
     output.result(&planned, PlanView::describe)?;
     Ok(ExitCode::SUCCESS)
@@ -287,7 +313,8 @@ pub(super) async fn apply(args: Apply) -> anyhow::Result<ExitCode> {
 
 fn read_plan(file: &Path) -> anyhow::Result<v1::OperationPlan> {
     let text = read_bounded(file, PLAN_BYTES_MAX)?;
-    let wrong = |e| Failure::usage(format!("{} is no plan: {e}", file.display()));
+    let wrong =
+        |e| Failure::usage(format!("{} is not a plan saved by `andante cluster plan --out`: {e}", file.display()));
     Ok(serde_json::from_str::<PlanView>(&text).map_err(wrong)?.into())
 }
 
@@ -309,11 +336,13 @@ async fn start(spec: v1::OperationSpec, plan: Option<v1::OperationPlan>, how: Ho
     let request = v1::StartOperationRequest { request_id: request_id.clone(), spec: Some(spec), plan };
     let begun = client.start_operation(request).await.inspect_err(|error| {
         if matches!(error, CallError::Unknown { .. }) {
-            output.note(format_args!("request id {request_id}"));
+            output.note(format_args!("to repeat this command safely, add --request-id {request_id}"));
         }
     });
     let Some(operation) = begun?.operation else {
-        output.result(&serde_json::json!({ "operation": null }), |_| "nothing to do: already done".to_owned())?;
+        output.result(&serde_json::json!({ "operation": null }), |_| {
+            "nothing to do: the cluster is already in the requested state".to_owned()
+        })?;
         return Ok(ExitCode::SUCCESS);
     };
     let shown = OperationView::from(operation);
@@ -407,6 +436,6 @@ mod tests {
         for (text, shard) in [("0", 0), ("17", 17), ("directory", OperationStep::DIRECTORY)] {
             assert_eq!((shard_or_directory(text), shard_name(shard)), (Ok(shard), text.to_owned()));
         }
-        assert_eq!(shard_or_directory("x").unwrap_err(), "\"x\" is neither the number of a shard nor `directory`");
+        assert_eq!(shard_or_directory("x").unwrap_err(), "\"x\" is neither a shard number nor `directory`");
     }
 }

@@ -10,6 +10,8 @@ use andante_api::v1;
 
 /// Show a node's version, cluster and limits, or confirm its clock.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante server info")]
 pub(super) struct Args {
     #[command(subcommand)]
     command: Command,
@@ -17,9 +19,16 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show version, cluster and limits.
+    /// Show the version, cluster, clock and limits of one node.
+    #[command(after_help = "Examples:
+  andante server info --addr node-2.example:7400")]
     Info(Info),
-    /// Confirm the node's clock after it jumped; until then no allowance is closed.
+    /// Tell a node that its clock is right after the clock has jumped.
+    ///
+    /// A node that does not trust its clock keeps unused money reserved. Run this command on a machine whose clock is
+    /// right. The node refuses if its own time is too far from the time that you confirm.
+    #[command(after_help = "Examples:
+  andante server confirm-clock --addr node-1.example:7400")]
     ConfirmClock(ConfirmClock),
 }
 
@@ -31,7 +40,7 @@ struct Info {
 
 #[derive(Debug, clap::Args)]
 struct ConfirmClock {
-    /// The correct time; default: this machine's.
+    /// The correct time, such as 2026-05-01T08:00:00Z. The default is the time of this machine.
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     now: Option<u64>,
     #[command(flatten)]
@@ -57,7 +66,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::ConfirmClock(ConfirmClock { now, common }) => {
             let expected_now_ms = now.unwrap_or_else(|| SystemClock::default().now_ms());
             let confirmed = common.client()?.confirm_clock(expected_now_ms).await?;
-            output.result(&confirmed, |c| format!("the node's time is {}, and trusted", time::show(c.now_ms)))?;
+            output.result(&confirmed, |c| {
+                format!("the node now trusts its clock, which reads {}", time::show(c.now_ms))
+            })?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -70,11 +81,12 @@ fn describe(info: &v1::GetServerInfoResponse) -> String {
     let clock = if *clock_trusted {
         "trusted"
     } else {
-        "NOT trusted: no allowance is closed until `andante server confirm-clock`"
+        "NOT trusted: unused money stays reserved until you correct the clock or run `andante server confirm-clock`"
     };
     format!(
         "version   {version}\ncluster   {cluster_id}, incarnation {incarnation}\nnode      {node_id}, boot {boot_id}, \
-         {shards} shards\nclock     {}, {clock}\nlimits    {} candidates, {} events, {} bytes a message, {} campaigns",
+         {shards} shards\nclock     {}, {clock}\nlimits    {} candidates per score request, {} events per report, {} \
+         bytes per message, {} campaigns",
         time::show(*now_ms),
         limits.candidates,
         limits.events,

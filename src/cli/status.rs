@@ -13,14 +13,17 @@ use super::{
     time, typed,
 };
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark, ReplicaStatus, ShardStatus};
-use andante_server::{operation::because, status::by};
+use andante_server::{
+    operation::because,
+    status::{by, count_of},
+};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Show it again and again, until Ctrl-C or until nobody reads it; the exit code is the last one's.
+    /// Repeat the status until you press Ctrl-C. The exit code is that of the last status shown.
     #[arg(long)]
     watch: bool,
-    /// With --watch: time between two updates, in milliseconds, or like 5s.
+    /// Time between updates with --watch, from 1s to 60s. A number without a unit means milliseconds.
     #[arg(long, default_value_t = 2_000, value_parser = typed::milliseconds_within::<1_000, 60_000>)]
     every_ms: u64,
     #[command(flatten)]
@@ -118,7 +121,10 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
     for node in nodes {
         let catalog = match node.catalog_shards_behind {
             0 => "in sync".to_owned(),
-            shards => format!("{shards} shards, {} entries behind", node.catalog_lag_entries),
+            shards => {
+                let shards = count_of(shards as usize, "shard", "shards");
+                format!("behind on {shards}, by up to {} log entries", node.catalog_lag_entries)
+            }
         };
         let mut status = if node.error.is_empty() { "up".to_owned() } else { format!("DOWN: {}", node.error) };
         for flaw in &node.flaws {
@@ -191,9 +197,9 @@ fn remarks(shard: &ShardStatus) -> String {
         |node: &u64| shard.replicas.iter().any(|replica| (replica.voter || is_pair) && replica.node_id == *node);
     if shard.leader == 0 && !shard.target.is_empty() {
         // Only a leader says where the shard is.
-        remarks.push(format!("target: {:?}", shard.target));
+        remarks.push(format!("assigned to nodes {:?}", shard.target));
     } else if !shard.target.iter().all(is_there) {
-        remarks.push(format!("moving to {:?}", shard.target));
+        remarks.push(format!("moving to nodes {:?}", shard.target));
     }
     if shard.operation_id != 0 {
         remarks.push(format!("operation {}", shard.operation_id));
@@ -285,7 +291,7 @@ mod tests {
         let of = |replicas, target| ShardStatus { leader: 1, replicas, target, ..Default::default() };
         let shown = |shard: &ShardStatus| (replicas(shard), remarks(shard));
         let stuck = of(vec![replica(1, true, false), replica(2, true, true)], vec![1, 2, 3]);
-        assert_eq!(shown(&stuck), ("1 (7) 2 (7, stuck)".to_owned(), "moving to [1, 2, 3]".to_owned()));
+        assert_eq!(shown(&stuck), ("1 (7) 2 (7, stuck)".to_owned(), "moving to nodes [1, 2, 3]".to_owned()));
         let pair = of(vec![replica(1, true, false), replica(2, false, false)], vec![1, 2]);
         assert_eq!(shown(&pair), ("1 (7) 2 (7, learner)".to_owned(), String::new()));
     }

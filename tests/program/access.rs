@@ -548,7 +548,7 @@ async fn access_is_administered_from_a_shell() {
     // For people: the token alone, so that it can be caught, and a warning beside it.
     let plain = run(&["token", "create", "web", "--role", "campaign"]);
     assert!(AccessToken::parse(plain.result.trim_end()).is_ok(), "one line, the token");
-    assert!(plain.failure.contains("can't be shown again"), "{}", plain.failure);
+    assert!(plain.failure.contains("cannot be shown again"), "{}", plain.failure);
 
     let listed = run(&["token", "list", "--json"]).result();
     let names: Vec<_> =
@@ -648,9 +648,9 @@ async fn what_access_refuses_is_told_to_the_shell_with_field_limit_and_exit_code
         (&["token", "create", "A B", "--role", "score"], 4, "name", "1 to 40 lower case letters"),
         (&["token", "create", "", "--role", "score"], 4, "name", "1 to 40 lower case letters"),
         (&["token", "create", &long, "--role", "score"], 4, "name", "1 to 40 lower case letters"),
-        (&["token", "create", "a", "--role", "score", "--ttl", "1s"], 4, "ttl_ms", "60000 to "),
-        (&["token", "create", "a", "--role", "score", "--ttl", "99999d"], 4, "ttl_ms", "60000 to "),
-        (&["join-token", "--ttl", "8d"], 4, "ttl_ms", "60000 to 604800000"),
+        (&["token", "create", "a", "--role", "score", "--ttl", "1s"], 4, "ttl_ms", "from 60000 ms to "),
+        (&["token", "create", "a", "--role", "score", "--ttl", "99999d"], 4, "ttl_ms", "from 60000 ms to "),
+        (&["join-token", "--ttl", "8d"], 4, "ttl_ms", "from 60000 ms to 604800000 ms"),
         (&["token", "revoke", "x"], 4, "id", "16 hexadecimal digits"),
         (&["token", "revoke", "00000000000000AB"], 4, "id", "16 hexadecimal digits"),
     ];

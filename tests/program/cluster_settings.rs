@@ -80,7 +80,7 @@ fn nodes_that_are_configured_differently_obey_the_cluster_say_so_once_and_follow
     let refused = cluster.try_command(0, &beyond);
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(refused.status.code(), Some(4), "{said}");
-    assert!(said.contains("settings.skew_margin_ms: must be 100 to 60000, is 60001"), "{said}");
+    assert!(said.contains("settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is 60001 ms"), "{said}");
     let unknown = cluster.try_command(0, &["cluster", "settings", "--set", "tick_ms=50"]);
     assert_eq!(unknown.status.code(), Some(2));
     let kept: Value =

@@ -83,7 +83,7 @@ async fn a_dry_run_answers_what_the_operation_does() {
         directory.operations.values().next_back().is_some_and(|last| last.state() == OperationState::Done)
     })
     .await;
-    let forgotten = Some("node 4 would be removed from the cluster, and stop".to_owned());
+    let forgotten = Some("node 4 would be removed from the cluster and would stop".to_owned());
     assert_eq!(tried(&trio, of(Decommission, 4), None).await, forgotten, "an empty node can go, too");
 }
 
@@ -163,7 +163,9 @@ fn a_third_node_takes_the_place_of_a_lost_second_one_as_soon_as_that_is_replaced
     cluster.run(1);
     until("shards to wait for node 2", || {
         let explained = cluster.try_command(0, &["cluster", "explain", "shard", "0"]);
-        String::from_utf8_lossy(&explained.stdout).contains("it waits: node 2 does not answer").then_some(())
+        String::from_utf8_lossy(&explained.stdout)
+            .contains("the move is waiting because node 2 does not answer")
+            .then_some(())
     });
     cluster.command(0, &["cluster", "replace", "2"]);
     until("node 3 to have a copy of everything", || {

@@ -239,7 +239,7 @@ fn alone() -> MutexGuard<'static, ()> {
 fn the_examples_come_true() {
     let _alone = alone();
     let states: BTreeSet<&str> = examples().iter().map(|example| example.state).collect();
-    let of_one = ["damaged-log", "disk-nearly-full", "first-node", "forming", "new-cluster", "three-nodes"];
+    let of_one = ["damaged-log", "disk-nearly-full", "forming", "new-cluster", "three-nodes"];
     let of_a_campaign = ["one-node", "campaign-awake", "placed"];
     let of_some = ["", "node-3-is-down", "no-majority", "four-nodes", "node-4-hangs", "node-3-is-gone"];
     let known: BTreeSet<&str> = of_one.into_iter().chain(of_a_campaign).chain(of_some).collect();
@@ -279,8 +279,8 @@ fn the_examples_come_true() {
 
     let [_, second, third] = positions;
     cluster.kill(third);
-    let degraded = "every shard answers, but node 3 does not answer, 5 shards are under-replicated; survives no further \
-                    failure";
+    let degraded = "every shard answers, but node 3 does not answer, 4 shards and the directory are under-replicated; \
+                    survives no further failure";
     place(&cluster).run("node-3-is-down", || until_verdict(&cluster, degraded));
 
     cluster.kill(second);
@@ -327,9 +327,7 @@ fn the_examples_of_a_first_campaign_come_true() {
     place.run("placed", || ());
 
     assert!(cluster.terminate(0).success());
-    for state in ["first-node", "three-nodes"] {
-        Place::at(&dir, &cluster.members[0]).instead_of(&cluster.members[0]).run(state, || ());
-    }
+    Place::at(&dir, &cluster.members[0]).instead_of(&cluster.members[0]).run("three-nodes", || ());
 }
 
 #[test]

@@ -110,7 +110,7 @@ impl Drop for Started {
 fn two_nodes_are_told_what_they_are_worth() {
     let _alone = alone();
     let cluster = Cluster::start(Setup::new(ANDANTE, 2, 2));
-    named(&cluster, "notes", "a third node makes the cluster safe", JOIN);
+    named(&cluster, "notes", "Add a third node so that the cluster survives", JOIN);
 }
 
 /// Real time, with steps of the wall clock.

@@ -10,79 +10,88 @@ use andante_server::{
 
 /// Options of `andante node`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante node
+  andante node --config /etc/andante/andante.toml --check
+  andante node --data-dir n2 --grpc 127.0.0.1:7410 --http 127.0.0.1:7411 --peer 127.0.0.1:7412
+  andante node --config node-2.toml --join node-1.example:7402 --join-token-file join-token")]
 pub(in super::super) struct Args {
-    /// Configuration file (TOML).
+    /// Read the configuration from this TOML file. By default no file is read.
     #[arg(long, env = "ANDANTE_CONFIG", value_name = "FILE", value_parser = typed::path())]
     pub(super) config: Option<PathBuf>,
-    /// The node's data directory.
+    /// The directory in which the node stores its data. Default: ./andante-data.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Address for gRPC.
+    /// The address on which the node listens for clients. Default: 127.0.0.1:7400.
     #[arg(long, value_name = "IP:PORT")]
     grpc: Option<String>,
-    /// Address for HTTP: metrics and probes.
+    /// The address on which the node serves metrics and health checks. Default: 127.0.0.1:7401.
     #[arg(long, value_name = "IP:PORT")]
     http: Option<String>,
-    /// Address for the other nodes of the cluster.
+    /// The address on which the node listens for other nodes. Default: 127.0.0.1:7402.
     #[arg(long, value_name = "IP:PORT")]
     peer: Option<String>,
-    /// Address at which other nodes reach this one, if it differs from --peer.
+    /// The address that other nodes use to reach this one. Default: the address of --peer.
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// Failure domain of the node, e.g. a rack: replicas of a shard are in different zones if possible.
+    /// The node's availability zone or rack. The replicas of a shard are kept in different zones where possible.
+    /// Default: no zone.
     #[arg(long, value_name = "NAME")]
     zone: Option<String>,
-    /// At the first start, join the cluster of these nodes (their peer addresses, separated by commas).
+    /// Join an existing cluster at the first start. Give the peer addresses of its nodes, separated by commas.
     #[arg(long, value_name = "HOST:PORT,...")]
     join: Option<String>,
-    /// At the first start, form a cluster. Needed beyond loopback: without it a node whose volume is not mounted would
-    /// form a second cluster at its old address.
+    /// Form a new cluster at the first start. A node that other machines can reach needs this option, so that it never
+    /// forms a second cluster just because its volume is not mounted.
     #[arg(long)]
     form: bool,
-    /// The join token; safer in ANDANTE_JOIN_TOKEN or in a file, where other users can't see it.
+    /// The join token from `andante access join-token`. Other users of this machine can see command lines, so prefer
+    /// --join-token-file or ANDANTE_JOIN_TOKEN.
     #[arg(long, value_name = "TOKEN")]
     join_token: Option<String>,
-    /// A file with the join token.
+    /// Read the join token from this file.
     #[arg(long, value_name = "FILE")]
     join_token_file: Option<String>,
-    /// If the data directory holds an old copy of this node's data and the latest is lost: join the cluster (--join) as
-    /// a new node in its place.
+    /// Rejoin the cluster as a new node that replaces this one. Use it when the node's latest data is lost and the data
+    /// directory holds only an old copy. It needs --join and a join token.
     #[arg(long)]
     pub(super) take_over: bool,
-    /// Number of shards, fixed at the cluster's first start.
+    /// The number of shards of a new cluster, from 1 to 256. It cannot be changed later. Default: 16.
     #[arg(long, value_name = "N")]
     shards: Option<u32>,
-    /// TLS for gRPC; auto: on, except on loopback or with --insecure.
+    /// Whether clients must use TLS. Default: auto.
     #[arg(long, value_enum)]
     tls: Option<Switch>,
-    /// PEM file with the server's certificate, instead of one from the cluster's own authority.
+    /// A PEM file with the certificate that the node shows to clients. By default the cluster issues a certificate
+    /// itself.
     #[arg(long, value_name = "FILE")]
     tls_cert: Option<String>,
-    /// PEM file with the private key of --tls-cert.
+    /// A PEM file with the private key for --tls-cert.
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
-    /// More host names and IP addresses for the certificate that the cluster issues.
+    /// Additional host names and IP addresses to put in the certificate that the cluster issues.
     #[arg(long, value_name = "NAME,...")]
     tls_names: Option<String>,
-    /// Access tokens for every call; auto: on, except on loopback or with --insecure.
+    /// Whether clients must send an access token. Default: auto.
     #[arg(long, value_enum)]
     auth: Option<Switch>,
-    /// Allow addresses beyond loopback without TLS and authentication, for clients and peers.
+    /// Accept clients and nodes from other machines without TLS or authentication. Use it only in a trusted network.
     #[arg(long)]
     insecure: bool,
-    /// Serve metrics and probes beyond loopback.
+    /// Allow --http to be an address that other machines can reach. That port has no TLS or authentication.
     #[arg(long)]
     insecure_http: bool,
-    /// Format of log lines.
+    /// The format of log lines. Default: text.
     #[arg(long, value_enum)]
     log_format: Option<LogFormat>,
-    /// Filter of log lines, e.g. `info,andante_server::router=debug`.
+    /// Which log lines to write, such as `info,andante=debug`. Default: info,openraft=error,ractor=warn.
     #[arg(long, value_name = "FILTER")]
     log_filter: Option<String>,
-    /// Collector of traces (OTLP over gRPC).
+    /// Send traces to this OpenTelemetry collector, using OTLP over gRPC. Default: the variable
+    /// OTEL_EXPORTER_OTLP_ENDPOINT, or no traces if it is not set.
     #[arg(long, value_name = "URL")]
     otlp_endpoint: Option<String>,
-    /// Any other value of the configuration, e.g. `settings.tick_ms=50`; may be repeated.
+    /// Set any configuration key, such as `settings.tick_ms=50`. You can repeat this option.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
     /// Behave like a program of this feature level. For tests of upgrades.
@@ -94,10 +103,10 @@ pub(in super::super) struct Args {
     /// Abort at each crash point that has a file in this folder. For tests.
     #[arg(long, hide = true, value_name = "DIR")]
     pub(super) crash_points: Option<PathBuf>,
-    /// Check the configuration, print every value with its origin, and start nothing.
+    /// Check the configuration and print every value with its source, without starting the node.
     #[arg(long)]
     pub(super) check: bool,
-    /// Write JSON, for scripts.
+    /// Print JSON for scripts instead of text.
     #[arg(long)]
     pub(in super::super) json: bool,
 }
@@ -105,7 +114,7 @@ pub(in super::super) struct Args {
 fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("expected KEY=VALUE".to_owned()),
+        _ => Err("expected KEY=VALUE, such as settings.tick_ms=50".to_owned()),
     }
 }
 

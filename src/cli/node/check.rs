@@ -30,7 +30,7 @@ impl Checked {
             }
             checked => checked.map_err(|error| ConfigError::Unreadable(format!("{error:#}"))),
         };
-        let verdict = loaded.config.validate().and_then(|()| files());
+        let verdict = loaded.validate().and_then(|()| files());
         let problem = verdict.as_ref().err().map(ToString::to_string);
         (Self { valid: verdict.is_ok(), missing, problem, values: loaded.explain() }, verdict)
     }
@@ -57,7 +57,9 @@ pub(super) fn describe(checked: &Checked) -> String {
     let table = table(&checked.values);
     let verdict = match (&checked.problem, &checked.missing) {
         (None, None) => "the configuration is valid".to_owned(),
-        (None, Some(missing)) => format!("the configuration is valid, but no node would start here: {missing}"),
+        (None, Some(missing)) => {
+            format!("the configuration is valid, but a file that it names is missing on this machine: {missing}")
+        }
         (Some(problem), _) => format!("the configuration is NOT valid: {problem}"),
     };
     format!("{table}\n{verdict}")

@@ -45,13 +45,17 @@ pub(super) fn forms(config: &Config, take_over: bool) -> anyhow::Result<bool> {
     let folder = &config.data_dir;
     if folder.join(IDENTITY_FILE).exists() {
         if config.form {
-            tracing::warn!("remove `form`, which is done: this node would form a second cluster if its disk were lost");
+            tracing::warn!(
+                "the cluster is already formed, so remove `form` from the configuration. Otherwise this node would \
+                 form a second cluster if it lost its disk"
+            );
         }
         return Ok(false);
     }
     anyhow::ensure!(
         !take_over,
-        "--take-over needs an old copy of a node's data, and there is no node in {}: mount its volume, or join without",
+        "--take-over needs an old copy of a node's data, but there is no node in {}. Mount its volume, or leave out \
+         --take-over to join as a new node",
         folder.display()
     );
     if config.form || !config.join_addresses().is_empty() {
@@ -59,8 +63,9 @@ pub(super) fn forms(config: &Config, take_over: bool) -> anyhow::Result<bool> {
     }
     anyhow::ensure!(
         config.is_private() || is_mount_point(folder),
-        "there is no node in {}. If there was one, mount its volume and start again. To form a new cluster, add --form \
-         to this first start (`andante node --form ...`, or ANDANTE_FORM=true); to join one, set `join`",
+        "there is no node in {}. If this node has run before, mount its volume and start it again. To form a new \
+         cluster, run `andante node --form ...` or set ANDANTE_FORM=true for this first start. To join an existing \
+         cluster, set `join`",
         folder.display()
     );
     Ok(true)
@@ -99,11 +104,11 @@ pub(super) async fn start(env: &Env, mut config: NodeConfig, grpc_port: u16) -> 
         Ok(Some(token)) => join.token = token,
         Ok(None) => return Err(refused),
         Err(error) => {
-            tracing::warn!(error = format!("{error:#}"), "the cluster gives this node no new join token");
+            tracing::warn!(error = format!("{error:#}"), "could not get a new join token from the cluster");
             return Err(refused);
         }
     }
-    tracing::info!("the cluster has given this node a new join token");
+    tracing::info!("got a new join token from the cluster");
     Node::start(env.clone(), config).await
 }
 

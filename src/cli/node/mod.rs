@@ -41,13 +41,13 @@ use andante_server::{
     telemetry,
 };
 
-/// Signals within this time are one: some programs send theirs to a process and to its group.
+/// Signals within this time count as one, because some programs signal both a process and its group.
 const ONE_SIGNAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(
         !andante_machine::mutants::BUILT_IN,
-        "this program has seeded bugs, for tests of tests: it runs no node"
+        "this program was built with deliberate bugs to check the tests, so it refuses to run a node"
     );
     let output = Output::new(args.json);
     let environment: HashMap<String, String> =
@@ -63,7 +63,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         output.result(&checked, describe)?;
         return Ok(verdict.map(|()| ExitCode::SUCCESS)?);
     }
-    loaded.config.validate()?;
+    loaded.validate()?;
     check_files(&loaded.config)?;
     if let Some(folder) = args.crash_points {
         enable_crash_points(folder);
@@ -82,8 +82,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Whether the node writes nothing but a log in JSON. Programs read it, often together with standard output: what is
-/// said to people elsewhere belongs to the log here.
+/// Whether the node writes only JSON log lines. Log collectors often read standard output as well, so messages that
+/// would be printed for people go to the log instead.
 fn logs_json(config: &Config, output: Output) -> bool {
     config.log_format == LogFormat::Json && !output.is_json()
 }
@@ -100,7 +100,10 @@ async fn server_tls(config: &Config, node: &Node, env: &Env) -> anyhow::Result<O
     if !config.tls_on() {
         return Ok(None);
     }
-    node.server_tls(certificate_source(config), env).await.map(Some).context("there is no certificate for clients")
+    node.server_tls(certificate_source(config), env)
+        .await
+        .map(Some)
+        .context("cannot get a TLS certificate for client connections")
 }
 
 /// Addresses and identity of a running node.
@@ -123,11 +126,11 @@ impl Running {
     }
 }
 
-/// What stands before the reason.
+/// The first part of the error message of a failed start. The reason follows it.
 fn why_it_cant_start(data_dir: &Path) -> String {
     let dir = data_dir.display();
     if offline::is_interrupted(data_dir) {
-        return format!("the recovery of the node in {dir} is not complete: repeat `andante cluster recover`");
+        return format!("the recovery of the node in {dir} was interrupted. Run `andante cluster recover` again");
     }
     format!("the node in {dir} can't start")
 }
@@ -146,7 +149,7 @@ async fn serve(
     // An address in use is an error before anything is recovered.
     let listeners = Listeners::bind(&env, config.grpc, config.http).await?;
     let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());
-    let actors = Actors::start().context("the actors' threads can't be started")?;
+    let actors = Actors::start().context("cannot start the threads for the campaign actors")?;
     let node_config = NodeConfig {
         data_dir: config.data_dir.clone(),
         shards: config.shards,
@@ -210,7 +213,8 @@ async fn serve(
         tokio::select! {
             reason = node.fatal() => drop(fatal.send(reason)),
             signal = told_to_stop => {
-                tracing::info!(signal, "stopping after open requests are finished; a second signal stops at once");
+                tracing::info!(signal, "stopping once the running requests have finished. Send a second signal to \
+                                        stop immediately");
                 let _ = told.send(());
             }
             () = tell_when_ready(&node) => {}
@@ -243,7 +247,7 @@ async fn serve(
         stopped = in_order => stopped,
         signal = second_signal => {
             // As after a crash: acknowledged writes are durable, unused money returns when its allowances close.
-            tracing::warn!(signal, "stopped at once, without waiting for open requests");
+            tracing::warn!(signal, "stopped at once, without waiting for running requests");
             Ok(ExitCode::SUCCESS)
         }
     }

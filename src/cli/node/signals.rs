@@ -31,7 +31,7 @@ pub(super) async fn tell_when_ready(node: &Node) {
 /// busy would only bring its work to others.
 pub(super) fn tell_systemd(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(false, &[state]) {
-        tracing::warn!(%error, "systemd can't be notified");
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }
 
@@ -55,7 +55,10 @@ async fn hangup() -> &'static str {
                 if has_terminal {
                     return "SIGHUP";
                 }
-                tracing::info!("SIGHUP changes nothing: certificates are read when they change, the rest at a start");
+                tracing::info!(
+                    "SIGHUP changes nothing. Certificates are reloaded automatically, and other configuration changes \
+                     need a restart"
+                );
             }
         }
     }
@@ -73,7 +76,7 @@ pub(in super::super) async fn signal() -> &'static str {
                 _ = tokio::signal::ctrl_c() => "SIGINT",
             },
             Err(error) => {
-                tracing::warn!(%error, "SIGTERM can't be caught");
+                tracing::warn!(%error, "cannot install a handler for SIGTERM");
                 let _ = tokio::signal::ctrl_c().await;
                 "SIGINT"
             }

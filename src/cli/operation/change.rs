@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::view::OperationView;
 use crate::json;
 use andante_api::v1::StepState;
+use andante_server::status::count_of;
 
 /// An operation, and what would change.
 #[derive(Debug, Serialize)]
@@ -19,7 +20,7 @@ impl Trial {
     pub(super) fn new(now: OperationView, then: &OperationView) -> Self {
         let mut would = Vec::new();
         if now.state != then.state {
-            would.push(format!("it would be {}", json::name(then.state)));
+            would.push(format!("its status would become \"{}\"", json::name(then.state)));
         }
         let becomes = |state: StepState| {
             let steps = now.steps.iter().zip(&then.steps);
@@ -27,11 +28,11 @@ impl Trial {
         };
         let (back, dropped) = (becomes(StepState::Cancelling), becomes(StepState::Cancelled));
         if back + dropped > 0 {
-            would.push(format!("{back} steps would be reverted, {dropped} would not start"));
+            would.push(format!("{} would be undone and {dropped} would not start", count_of(back, "step", "steps")));
         }
         if now.moves_at_once != then.moves_at_once {
-            let (now, then) = (now.moves_at_once, then.moves_at_once);
-            would.push(format!("at most {then} shards would move at once, not {now}"));
+            let (now, then) = (now.moves_at_once, count_of(then.moves_at_once as usize, "shard", "shards"));
+            would.push(format!("at most {then} would move at once instead of {now}"));
         }
         if now.bytes_per_second != then.bytes_per_second {
             let rate = |bytes: u64| match bytes {
@@ -39,7 +40,7 @@ impl Trial {
                 bytes => format!("{bytes} bytes per second"),
             };
             let (now, then) = (rate(now.bytes_per_second), rate(then.bytes_per_second));
-            would.push(format!("each node would send snapshots at {then}, not {now}"));
+            would.push(format!("each node would send snapshots at {then} instead of {now}"));
         }
         let would = if would.is_empty() { "nothing would change".to_owned() } else { would.join("; ") };
         Self { now, would }
@@ -66,15 +67,15 @@ mod tests {
         let now = [StepState::Moving, StepState::Waiting];
         for (then, expected) in [
             (shown(OperationState::Running, now, 4, 0), "nothing would change"),
-            (shown(OperationState::Paused, now, 4, 0), "it would be paused"),
+            (shown(OperationState::Paused, now, 4, 0), "its status would become \"paused\""),
             (
                 shown(OperationState::Cancelling, [StepState::Cancelling, StepState::Cancelled], 4, 0),
-                "it would be cancelling; 1 steps would be reverted, 1 would not start",
+                "its status would become \"cancelling\"; 1 step would be undone and 1 would not start",
             ),
             (
                 shown(OperationState::Running, now, 1, 70_000),
-                "at most 1 shards would move at once, not 4; each node would send snapshots at 70000 bytes per second, not \
-                 the default rate",
+                "at most 1 shard would move at once instead of 4; each node would send snapshots at 70000 bytes per \
+                 second instead of the default rate",
             ),
         ] {
             assert_eq!(Trial::new(shown(OperationState::Running, now, 4, 0), &then).would, expected);

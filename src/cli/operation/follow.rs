@@ -35,7 +35,7 @@ pub(super) async fn follow(client: &Client, output: Output, mut shown: Operation
         let read = tokio::select! {
             _ = &mut interrupt => {
                 bar.finish_and_clear();
-                output.note(format!("operation {} continues", shown.operation));
+                output.note(format!("stopped waiting, but operation {} continues", shown.operation));
                 return Ok(ExitCode::from(INTERRUPTED));
             }
             read = poll => read,
@@ -54,7 +54,7 @@ pub(super) async fn follow(client: &Client, output: Output, mut shown: Operation
             return Err(end.into());
         }
         if is_first {
-            let retrying = format!("operation {} can't be read, retrying: {failure}", shown.operation);
+            let retrying = format!("cannot read the state of operation {}, retrying: {failure}", shown.operation);
             bar.suspend(|| output.failure(&Failure::new(failure.exit, retrying)));
         }
     }

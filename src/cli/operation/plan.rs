@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{shard_name, view::nodes};
 use crate::look::{mb, table};
 use andante_api::v1;
+use andante_server::status::count_of;
 
 /// A plan. Not the message itself: files with plans outlive the program that wrote them, and a planned step has fewer
 /// fields than one under way.
@@ -69,7 +70,7 @@ impl PlanView {
         if self.steps.is_empty() {
             return if self.result.is_empty() { "nothing to do".to_owned() } else { self.result.clone() };
         }
-        let mut table = table(["shard", "from", "to", "copies", "reason"]);
+        let mut table = table(["shard", "from nodes", "to nodes", "copies", "reason"]);
         for step in &self.steps {
             let copies = match (step.copies(), step.copy_bytes) {
                 (0, _) => String::new(),
@@ -85,10 +86,14 @@ impl PlanView {
         let led = match led {
             0 => String::new(),
             // tests/failover/operations.rs measures it.
-            led => format!(", {led} leaders change (each shard pauses for less than 0.1 s)"),
+            led => format!(
+                ", {} (each pauses its shard for less than 0.1 s)",
+                count_of(led, "leader change", "leader changes")
+            ),
         };
         let result = if self.result.is_empty() { String::new() } else { format!("\n{}", self.result) };
-        format!("{table}\n{} steps, {copied} replicas are copied{bytes}{led}{result}", self.steps.len())
+        let (steps, copied) = (count_of(self.steps.len(), "step", "steps"), count_of(copied, "replica", "replicas"));
+        format!("{table}\n{steps}, {copied} to copy{bytes}{led}{result}")
     }
 }
 
@@ -119,11 +124,11 @@ mod tests {
         let text = PlanView { generation: 9, steps, result: "node 3 would be removed".into() }.describe();
         let lines: Vec<&str> = text.lines().collect();
         let [.., copied, led, unknown, _, sum, result] = lines[..] else { panic!("{text}") };
-        assert!(copied.contains(" 1 2 4   1 (12.3 MB)   node 3") && unknown.contains(" 1 5 4   2 "), "{text}");
-        assert!(led.contains(" 2 1 3                 node 3"), "{text}");
+        assert!(copied.contains(" 1 2 4      1 (12.3 MB)   node 3") && unknown.contains(" 1 5 4      2 "), "{text}");
+        assert!(led.contains(" 2 1 3                    node 3"), "{text}");
         assert_eq!(
             sum,
-            "3 steps, 3 replicas are copied (12.3 MB), 1 leaders change (each shard pauses for less than 0.1 s)"
+            "3 steps, 3 replicas to copy (12.3 MB), 1 leader change (each pauses its shard for less than 0.1 s)"
         );
         assert_eq!(result, "node 3 would be removed");
     }

@@ -9,7 +9,10 @@ use crate::{
     time,
 };
 use andante_api::v1::{self, OperationState, OperationStep, StepState};
-use andante_server::operation::{because, title};
+use andante_server::{
+    operation::{because, title},
+    status::count_of,
+};
 
 /// Something that has happened.
 #[derive(Debug, Serialize)]
@@ -19,7 +22,7 @@ pub(super) struct Event {
     pub(super) what: String,
 }
 
-/// An operation. Not the message itself: what was asked for and what was changed later is told in words.
+/// An operation as it is printed. Unlike the API's message, it describes the request and later changes in words.
 #[derive(Debug, Serialize)]
 pub(super) struct OperationView {
     pub(super) operation: u64,
@@ -89,7 +92,8 @@ impl From<v1::OperationChange> for ChangeView {
             _ => None,
         };
         let shard = request.cancel_shard.map(|shard| format!("shard {shard} cancelled"));
-        let moves = request.moves_at_once.map(|moves| format!("{moves} shards at once"));
+        let moves =
+            request.moves_at_once.map(|moves| format!("{} at once", count_of(moves as usize, "shard", "shards")));
         let bytes = request.bytes_per_second.map(|bytes| match bytes {
             0 => "the default rate".to_owned(),
             bytes => format!("{bytes} bytes per second"),
@@ -183,7 +187,7 @@ impl OperationView {
         }
         text.extend(self.copied().map(|copied| format!("\n{copied}")));
         if !self.steps.is_empty() {
-            let mut table = table(["shard", "from", "to", "status", "reason", "remarks"]);
+            let mut table = table(["shard", "from nodes", "to nodes", "status", "reason", "remarks"]);
             for step in &self.steps {
                 let (from, to) = (nodes(&step.from_node_ids), nodes(&step.to_node_ids));
                 let state = json::name(step.state());
@@ -202,7 +206,10 @@ impl OperationView {
         for step in self.steps.iter().filter(|step| step.ended_ms != 0 && step.begun_ms != 0) {
             let note = if step.note.is_empty() { String::new() } else { format!(" ({})", step.note) };
             let (shard, to, state) = (name_of(step.shard), nodes(&step.to_node_ids), json::name(step.state()));
-            events.push(event(step.ended_ms, format!("operation {operation}: {shard} to {to}: {state}{note}")));
+            events.push(event(
+                step.ended_ms,
+                format!("operation {operation}: moving {shard} to nodes {to}: {state}{note}"),
+            ));
         }
         events.extend(
             self.changes.iter().map(|change| {
@@ -308,7 +315,7 @@ mod tests {
         for part in [
             "by anna: new disks",
             "copied: 92.0 of 160.0 MB, 8.0 MB/s; about 4 s left",
-            "resumed, throttled to 1 shards at once and 70000 bytes per second 1970-01-01T00:00:02.5",
+            "resumed, throttled to 1 shard at once and 70000 bytes per second 1970-01-01T00:00:02.5",
             " by ben: a busy evening",
             "1 2 3",
             "1 2 4",
@@ -322,8 +329,8 @@ mod tests {
             events,
             [
                 "operation 7, drain node 3, started by anna: new disks",
-                "operation 7: shard 4 to 1 2 4: done",
-                "operation 7: resumed, throttled to 1 shards at once and 70000 bytes per second by ben: a busy \
+                "operation 7: moving shard 4 to nodes 1 2 4: done",
+                "operation 7: resumed, throttled to 1 shard at once and 70000 bytes per second by ben: a busy \
                  evening"
             ]
         );
