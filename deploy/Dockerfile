@@ -1,10 +1,10 @@
-# The program alone, statically linked: no shell, no libraries, not root. Built from the top of the repository:
+# The image contains only the statically linked program, and does not run as root. Build it from the repository's root:
 #   docker build -f deploy/Dockerfile -t andante .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-# glibc, not musl: it is what the tests run with, and its allocator is the quicker one with many threads. --target keeps
-# the flag away from build scripts and macros, which can't be static.
+# We link glibc rather than musl, because the tests run with glibc and its allocator is faster with many threads. The
+# option --target below keeps this flag away from build scripts and macros, which cannot be linked statically.
 ENV RUSTFLAGS="-C target-feature=+crt-static"
 RUN cargo build --locked --profile dist --bin andante --target "$(rustc --print host-tuple)" \
     && install -D -t /image target/*/dist/andante \
@@ -16,10 +16,10 @@ COPY --from=build --chown=65532:65532 /image /
 USER 65532:65532
 ENV ANDANTE_DATA_DIR=/data
 VOLUME ["/data"]
-# Where `demo` writes its report.
+# `andante demo` writes its report to the working directory.
 WORKDIR /data
-# Clients; metrics and probes; peers. Unless ANDANTE_GRPC and so on are set, the node listens on the container's loopback,
-# which published ports do not reach: "Install the program" in deploy/install.md has a command that does.
+# The ports are for clients, for metrics and health checks, and for other nodes. By default the node listens on the
+# container's loopback address, which published ports do not reach. See "Install the program" in deploy/install.md.
 EXPOSE 7400 7401 7402
 ENTRYPOINT ["/andante"]
 CMD ["node"]

@@ -1,17 +1,17 @@
 # Three nodes on one machine, to try a cluster:
 #   docker compose -f deploy/compose.yaml up --build --detach
 #   export ANDANTE_ADDR=127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420
-# `insecure` means neither TLS nor tokens. Only this machine reaches the published ports, but every container in the
-# network has full access. Not for production.
+# Do not use this in production, because it turns off TLS and access tokens. Only this machine can reach the published
+# ports, but every container in the same network has full access.
 x-node: &node
   image: andante
   restart: unless-stopped
-  # Longer than a node takes to hand over and to finish requests.
+  # This gives the node enough time to hand over its shards and finish running requests.
   stop_grace_period: 60s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # Queries this node alone: it is healthy without a majority, too.
+  # The check asks only this node, so it passes even if the cluster has lost its majority.
   healthcheck:
     test: [CMD, /andante, server, info]
     interval: 10s
@@ -25,7 +25,7 @@ x-environment: &environment
   ANDANTE_INSECURE: "true"
 
 services:
-  # Forms the cluster at its first start: it has no node to join.
+  # This node has no ANDANTE_JOIN, so it forms the cluster at its first start.
   node-1:
     <<: *node
     build:

@@ -1,5 +1,5 @@
-# A cluster of three nodes, one a zone, on Kubernetes 1.30 or newer (preStop.sleep). Form it first (form.yaml); see
-# "On Kubernetes" in deploy/install.md.
+# A cluster of three nodes, one in each zone. It needs Kubernetes 1.30 or newer for preStop.sleep. Form the cluster with
+# form.yaml first, as described under "On Kubernetes" in deploy/install.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -7,23 +7,25 @@ metadata:
   namespace: andante
 data:
   ANDANTE_GRPC: "0.0.0.0:7400"
-  # The services' names: clients check the one that they connect to. Each node adds its own.
+  # Clients verify the service name that they connect to, so the certificates need all of them. Each node adds its own
+  # name.
   ANDANTE_TLS_NAMES: "andante,andante.andante,andante.andante.svc,andante.andante.svc.cluster.local,
     andante-clients,andante-clients.andante,andante-clients.andante.svc,andante-clients.andante.svc.cluster.local,
     andante-peers,andante-peers.andante,andante-peers.andante.svc,andante-peers.andante.svc.cluster.local"
   ANDANTE_HTTP: "0.0.0.0:7401"
-  # The network policy says who may read metrics and probes.
+  # The network policy below limits who can reach this port.
   ANDANTE_INSECURE_HTTP: "true"
   ANDANTE_PEER: "0.0.0.0:7402"
-  # Never unset: a node whose volume is lost joins, and forms no second cluster.
+  # Keep this set, so that a node that has lost its volume joins the cluster instead of forming a second one.
   ANDANTE_JOIN: "andante-0.andante-peers.andante.svc:7402,andante-1.andante-peers.andante.svc:7402"
   ANDANTE_JOIN_TOKEN_FILE: "/run/andante/join-token"
   ANDANTE_LOG_FORMAT: "json"
-  # For `kubectl exec andante-0 -- /andante ...`, which gives access to the node's data and thereby to everything anyway.
+  # These two let `kubectl exec andante-0 -- /andante ...` work. Anybody who may run that command can read the node's
+  # data anyway.
   ANDANTE_CA: "/run/andante/ca.pem"
   ANDANTE_TOKEN_FILE: "/run/andante/operator-token"
 ---
-# For gRPC clients that spread their calls over all nodes that have started: dns:///andante-clients.andante.svc:7400.
+# The service for gRPC clients that balance their calls over all nodes, at dns:///andante-clients.andante.svc:7400.
 apiVersion: v1
 kind: Service
 metadata:
@@ -34,10 +36,10 @@ spec:
   clusterIP: None
   selector: { app.kubernetes.io/name: andante }
   ports:
-    # Service meshes must know that Andante encrypts by itself: `grpc` would mean without TLS.
+    # This tells service meshes that Andante encrypts the traffic itself. The value `grpc` would mean plain text.
     - { name: grpc, port: 7400, targetPort: grpc, appProtocol: tls }
 ---
-# One address for everything else, e.g. an ingress. Kubernetes spreads connections over the nodes, not calls.
+# A single address for other clients, such as an ingress. Kubernetes balances connections here, not single calls.
 apiVersion: v1
 kind: Service
 metadata:
@@ -49,7 +51,7 @@ spec:
   ports:
     - { name: grpc, port: 7400, targetPort: grpc, appProtocol: tls }
 ---
-# Gives each node a name, which andante::client and Prometheus use, too: andante-0.andante-peers.andante.svc and so on.
+# Gives each node a stable name, such as andante-0.andante-peers.andante.svc. Clients and Prometheus can use these too.
 apiVersion: v1
 kind: Service
 metadata:
@@ -75,10 +77,10 @@ metadata:
 spec:
   serviceName: andante-peers
   replicas: 3
-  # After an outage of all nodes no one can wait for another: a majority must come up together.
+  # Pods must start in parallel, because after a full outage no node is ready until a majority is running.
   podManagementPolicy: Parallel
-  # Before the next node is restarted the cluster must be healthy, and no probe of one node can say that. So a new version
-  # is rolled out node by node: "Restart all nodes" in deploy/install.md.
+  # The whole cluster must be healthy before the next node restarts, and a probe of one pod cannot check that. Roll out
+  # a new version by hand, as described under "Restart all nodes" in deploy/install.md.
   updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app.kubernetes.io/name: andante }
@@ -87,9 +89,9 @@ spec:
       labels: { app.kubernetes.io/name: andante }
     spec:
       automountServiceAccountToken: false
-      # They would be variables named ANDANTE_..., which is the node's configuration.
+      # Service links would add variables named ANDANTE_..., which the node would read as configuration.
       enableServiceLinks: false
-      # preStop, then hand-over (5 s), requests under way (drain_ms, 10 s), unused money (10 s).
+      # This covers preStop (5 s), handing over shards (5 s), running requests (10 s) and returning money (10 s).
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -99,7 +101,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       topologySpreadConstraints:
-        # Nodes without this label take no pod: leave the constraint out where there are no zones.
+        # Machines without this label get no pod. Remove this constraint if your cluster has no zones.
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
@@ -118,8 +120,8 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: ANDANTE_ADVERTISE
               value: "$(POD_NAME).andante-peers.andante.svc:7402"
-            # With more than three nodes replicas are kept in different zones. Kubernetes gives pods this label of their
-            # machines from 1.35 on; before that no zone is known.
+            # Andante uses the zone to keep the replicas of a shard apart. Kubernetes copies this label from the machine
+            # to the pod from version 1.35 on. On older versions the node has no zone.
             - name: ANDANTE_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
           envFrom:
@@ -128,11 +130,11 @@ spec:
             - { name: grpc, containerPort: 7400 }
             - { name: http, containerPort: 7401 }
             - { name: peer, containerPort: 7402 }
-          # A node takes clients once it knows all campaigns, or has waited some seconds for them; /startedz remembers.
-          # /readyz requires a leader for every shard: without a majority it would take all nodes out of the services at
-          # once, also those that can still hand out what they hold.
+          # /startedz succeeds from the moment when the node accepts clients. The probes do not use /readyz, which needs
+          # a leader for every shard. After the loss of a majority, it would remove all nodes from the services at once,
+          # even those that can still serve.
           startupProbe:
-            # A node joins within a minute; one that recovers reads its log first.
+            # Joining takes up to a minute, and reading a long log after a crash can take longer.
             httpGet: { path: /startedz, port: http }
             periodSeconds: 2
             failureThreshold: 300
@@ -147,8 +149,8 @@ spec:
             timeoutSeconds: 2
           lifecycle:
             preStop:
-              # Serves on until the service sends no more clients. The SIGTERM after it drains: leaders are handed over, requests
-              # finished, unused money given back.
+              # The node keeps serving until the service stops sending it clients. It then gets SIGTERM and stops
+              # gracefully.
               sleep: { seconds: 5 }
           resources:
             requests: { cpu: "1", memory: 1Gi }
@@ -161,8 +163,8 @@ spec:
             - { name: data, mountPath: /data }
             - { name: secrets, mountPath: /run/andante, readOnly: true }
       volumes:
-        # The join token must be there even if it has expired: only a node with an empty volume needs a valid one. See
-        # "Join a node" in deploy/install.md.
+        # The secret must contain a join token, but it may have expired. Only a node with an empty volume needs a valid
+        # one. See "Join a node" in deploy/install.md.
         - name: secrets
           secret: { secretName: andante, defaultMode: 0440 }
   volumeClaimTemplates:
@@ -173,8 +175,8 @@ spec:
         resources:
           requests: { storage: 20Gi }
 ---
-# Drained machines take down one node at a time, the next when the last one has started elsewhere. Its replicas may be
-# catching up then: see "On Kubernetes" in deploy/install.md.
+# When machines are drained, only one pod is evicted at a time. The next one follows as soon as the previous one has
+# started, although it may still be catching up. See "On Kubernetes" in deploy/install.md.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -200,7 +202,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: andante }
       ports:
         - { port: 7402 }
-    # Clients, in namespaces that are marked so; they need a token, too.
+    # Clients in namespaces with this label. They also need an access token.
     - from:
         - namespaceSelector:
             matchLabels: { andante-client: "true" }
@@ -218,14 +220,14 @@ spec:
             matchLabels: { app.kubernetes.io/name: andante }
       ports:
         - { port: 7402 }
-    # Names, wherever they are answered: by a pod (on OpenShift at port 5353), on the machine (NodeLocal DNSCache), or
-    # outside (Cloud DNS).
+    # DNS. The rule allows any destination, because the resolver may be a pod (port 5353 on OpenShift), a cache on the
+    # machine, or a service outside the cluster.
     - ports:
         - { port: 53, protocol: UDP }
         - { port: 53, protocol: TCP }
         - { port: 5353, protocol: UDP }
         - { port: 5353, protocol: TCP }
-    # The collector of traces, if `otlp_endpoint` is set.
+    # The trace collector, if `otlp_endpoint` is set.
     - to:
         - namespaceSelector:
             matchLabels: { kubernetes.io/metadata.name: monitoring }

@@ -1,5 +1,6 @@
-# Forms the cluster, once, on the volume that will be andante-0's; see "On Kubernetes" in deploy/install.md. It listens on
-# loopback only, where `kubectl exec` needs no token: that is how the first secrets get out.
+# Forms the cluster on the volume that andante-0 will use later. Apply it only once, as described under "On Kubernetes"
+# in deploy/install.md. The node listens only on loopback, so `kubectl exec` can fetch the first secrets without a
+# token.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -10,7 +11,7 @@ metadata:
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  # The name that the StatefulSet gives to the first of its claims: it takes this one over.
+  # The StatefulSet uses this name for the claim of its first pod, so that pod takes over this volume.
   name: data-andante-0
   namespace: andante
   labels: { app.kubernetes.io/name: andante }
@@ -38,7 +39,7 @@ spec:
     - name: andante
       image: andante
       env:
-        # Fixed for ever by this first start.
+        # The number of shards cannot be changed after this first start. See deploy/sizing.md.
         - name: ANDANTE_SHARDS
           value: "16"
       readinessProbe:

@@ -1,5 +1,6 @@
-# What differs from place to place: `kubectl apply -k deploy/kubernetes`. A kustomization of your own can name this
-# folder in `resources` and patch anything but the namespace, which is part of the nodes' names.
+# Set your image and the number of nodes here, then run `kubectl apply -k deploy/kubernetes`. You can also list this
+# folder in the `resources` of your own kustomization. Do not change the namespace, because it is part of the nodes'
+# names.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [andante.yaml]

@@ -1,4 +1,5 @@
-# Tests of alerts.yaml: promtool test rules alerts.test.yaml. Each alert once while it fires, and none of them on a good day.
+# Tests of alerts.yaml. Run them with `promtool test rules alerts.test.yaml`. The first test checks that no alert fires
+# in a healthy cluster. The others make each alert fire.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 tests:
@@ -108,7 +109,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-2:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Node node-2:7401 does not answer; the cluster can bear few more failures"
+              summary: "Node node-2:7401 does not answer, so the cluster may not survive another failure"
               runbook: deploy/alerts.md#andantenodedown
 
   - name: two of three nodes down
@@ -123,7 +124,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
-              summary: "2 nodes are down: shards may have lost their majority"
+              summary: "2 nodes are down, so shards may have lost their majority"
               runbook: deploy/alerts.md#andantequorumindanger
 
   - name: service discovery has forgotten two of three nodes, whose shards have no leader
@@ -141,16 +142,16 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "Prometheus does not know 2 nodes of the cluster: they are gone, or not configured there"
+              summary: "Prometheus does not know 2 of the cluster's nodes. They are gone or missing from its configuration"
               runbook: deploy/alerts.md#andantenodesnotscraped
       - alertname: AndanteQuorumInDanger
         eval_time: 15m
         exp_alerts:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
-              summary: "2 nodes are down: shards may have lost their majority"
+              summary: "2 nodes are down, so shards may have lost their majority"
               runbook: deploy/alerts.md#andantequorumindanger
-      # It can't tell whether the others lead something.
+      # Prometheus cannot know whether the missing nodes lead any shards, so this alert stays quiet.
       - { alertname: AndanteShardsLeaderless, eval_time: 15m, exp_alerts: [] }
 
   - name: the job has the name of the Kubernetes service
@@ -163,7 +164,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
-              summary: "Prometheus knows no node of Andante: either all are gone, or the job has another name"
+              summary: "Prometheus has no Andante targets. Either all nodes are gone, or the job has another name"
               runbook: deploy/alerts.md#andantenotscraped
 
   - name: three nodes are up, and one of them reaches one other only
@@ -181,7 +182,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-2:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Node node-2:7401 reaches only 1 of the other nodes that are up"
+              summary: "Node node-2:7401 can reach only 1 of the other nodes that are up"
               runbook: deploy/alerts.md#andantelinksbroken
 
   - name: one snapshot after the other fails
@@ -194,7 +195,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Snapshots to or from node-1:7401 do not arrive: a replica can't catch up"
+              summary: "Snapshots to or from node-1:7401 keep failing, so a replica cannot catch up"
               runbook: deploy/alerts.md#andantesnapshotsfail
 
   - name: a node that can follow no replica of one shard, and one that is far behind
@@ -209,11 +210,11 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Node node-1:7401 scores with an old list of campaigns, or without some shards"
+              summary: "Node node-1:7401 is scoring with an outdated or incomplete list of campaigns"
               runbook: deploy/alerts.md#andantecatalogbehind
           - exp_labels: { instance: "node-2:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Node node-2:7401 scores with an old list of campaigns, or without some shards"
+              summary: "Node node-2:7401 is scoring with an outdated or incomplete list of campaigns"
               runbook: deploy/alerts.md#andantecatalogbehind
 
   - name: one node did not hear of a change
@@ -227,7 +228,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "The nodes obey different cluster settings: one of them does not follow the directory"
+              summary: "The nodes use different cluster settings, because one gets no updates from the directory"
               runbook: deploy/alerts.md#andantesettingsdiffer
 
   - name: a shard without a majority
@@ -241,7 +242,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
-              summary: "10% of the outcomes are not taken: clients must report them again"
+              summary: "10% of outcomes could not be processed and must be reported again"
               runbook: deploy/alerts.md#andanteoutcomesnottaken
 
   - name: a client that reports too late
@@ -255,7 +256,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, status: refused_closed, severity: warning }
             exp_annotations:
-              summary: "5% of the outcomes bill nothing: refused_closed"
+              summary: "5% of outcomes are refused with the status refused_closed"
               runbook: deploy/alerts.md#andanteoutcomesrefused
 
   - name: half of the reports fail; what callers did wrong does not count
@@ -285,7 +286,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
-              summary: "Callers gave up 10% of their scores: the replies came too late"
+              summary: "Callers cancelled 10% of score requests, probably on a timeout"
               runbook: deploy/alerts.md#andantescorestoolate
 
   - name: every tenth reply lacks a shard
@@ -300,7 +301,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, reason: no_leader, severity: warning }
             exp_annotations:
-              summary: "Score replies lack shards (no_leader): their campaigns are not promoted"
+              summary: "Score replies are missing shards (no_leader), so some campaigns are not promoted"
               runbook: deploy/alerts.md#andantescoresincomplete
 
   - name: five scores in a hundred take 100 to 200 ms
@@ -315,7 +316,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "One score in a hundred takes 180ms or longer"
+              summary: "The slowest 1% of score requests take 180ms or longer"
               runbook: deploy/alerts.md#andantescoresslow
 
   - name: every task waits 50 to 100 ms
@@ -330,7 +331,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Node node-1:7401 has too much to do: tasks wait 95ms"
+              summary: "Node node-1:7401 is overloaded. Tasks wait for a CPU for 95ms"
               runbook: deploy/alerts.md#andanteoverloaded
 
   - name: a service that opens a connection for each request
@@ -343,7 +344,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "1000 connections are open on node-1:7401: too many, and new clients get no answer"
+              summary: "1000 connections are open on node-1:7401, which is close to the limit"
               runbook: deploy/alerts.md#andanteconnectionsrunout
 
   - name: a certificate that nobody has renewed two days before its end
@@ -369,7 +370,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Clients can't agree on TLS with node-1:7401"
+              summary: "TLS handshakes of clients are failing on node-1:7401"
               runbook: deploy/alerts.md#andantehandshakesfail
 
   - name: a clock that stepped
@@ -382,7 +383,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: critical }
             exp_annotations:
-              summary: "Node node-1:7401 does not trust its clock: unused money stays set aside"
+              summary: "Node node-1:7401 does not trust its clock, so unused money stays reserved"
               runbook: deploy/alerts.md#andanteclockuntrusted
 
   - name: two campaigns in quarantine
@@ -395,7 +396,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "2 campaigns on node-1:7401 hand out nothing: their actors failed too often"
+              summary: "2 campaign(s) on node-1:7401 are quarantined and get no placements"
               runbook: deploy/alerts.md#andantecampaignsquarantined
 
   - name: an actor that fails every minute
@@ -409,7 +410,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Campaigns' actors on node-1:7401 fail or hang, and hand out nothing meanwhile"
+              summary: "Campaign actors on node-1:7401 are failing or hanging, which interrupts their delivery"
               runbook: deploy/alerts.md#andanteactorsfail
 
   - name: shards that nobody leads though the nodes are up
@@ -429,7 +430,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
-              summary: "All nodes are up, but nobody leads 2 shards: outcomes and campaigns' changes wait"
+              summary: "All nodes are up, but 2 shard(s) have no leader and cannot accept outcomes or changes"
               runbook: deploy/alerts.md#andanteshardsleaderless
       - { alertname: AndanteShardsLeaderless, eval_time: 15m, exp_alerts: [] }
 
@@ -444,7 +445,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "2 shards have been on their way to other nodes for half an hour"
+              summary: "2 shard(s) have been moving to other nodes for 30 minutes"
               runbook: deploy/alerts.md#andanteshardsdontarrive
 
   - name: a dead node whose replicas nobody takes, and whose replacement failed
@@ -459,14 +460,14 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "12 shards have had fewer replicas than they should for a quarter of an hour"
+              summary: "12 shard(s) have had too few working replicas for 15 minutes"
               runbook: deploy/alerts.md#andanteshardsunderreplicated
       - alertname: AndanteOperationFailed
         eval_time: 12m
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "1 operations on shards or nodes failed within the last hour"
+              summary: "1 operation(s) on shards or nodes failed within the last hour"
               runbook: deploy/alerts.md#andanteoperationfailed
 
   - name: an operation that nobody ended
@@ -479,7 +480,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "1 operations on shards or nodes have been open for six hours: is one paused, or waiting?"
+              summary: "1 operation(s) have been unfinished for six hours, and may be paused or stuck"
               runbook: deploy/alerts.md#andanteoperationopen
 
   - name: a cordon that nobody took away
@@ -492,7 +493,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "1 nodes have been getting nothing new for a day: was a cordon forgotten?"
+              summary: "1 node(s) have been cordoned for a day. Check whether the cordon is still needed"
               runbook: deploy/alerts.md#andantenodescordoned
 
   - name: a disk that is nearly full
@@ -505,7 +506,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: critical }
             exp_annotations:
-              summary: "The disk of node-1:7401 is nearly full: new campaigns are refused"
+              summary: "The disk of node-1:7401 is nearly full, so new campaigns are refused"
               runbook: deploy/alerts.md#andantedisklow
 
   - name: a disk with hardly any space left
@@ -518,7 +519,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: critical }
             exp_annotations:
-              summary: "The disk of node-1:7401 is full: campaigns that it leads deliver nothing, soon it stops"
+              summary: "The disk of node-1:7401 is full. The campaigns that this node leads cannot deliver"
               runbook: deploy/alerts.md#andantediskfull
 
   - name: a sync takes 80 ms
@@ -532,7 +533,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "A sync takes 80000 microseconds on node-1:7401: outcomes and campaigns' changes are slow"
+              summary: "A disk sync takes 80000 microseconds on node-1:7401, which slows down all writes"
               runbook: deploy/alerts.md#andantediskslow
 
   - name: somebody has started a node from a copy of its disk
@@ -546,7 +547,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
-              summary: "A copy of a node's data was started, and refused: does the right one run?"
+              summary: "A node that was started from copied data was refused. Check that the original is running"
               runbook: deploy/alerts.md#andantenodecopied
 
   - name: a state store that writes nothing
@@ -573,7 +574,7 @@ tests:
         exp_alerts:
           - exp_labels: { job: andante, severity: warning }
             exp_annotations:
-              summary: "The latest backup is 2h 6m 0s old: the next one should be there"
+              summary: "The latest backup is 2h 6m 0s old, so the next one is overdue"
               runbook: deploy/alerts.md#andantebackupoverdue
 
   - name: ticks begin one to two seconds late
@@ -588,5 +589,5 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
             exp_annotations:
-              summary: "Shards on node-1:7401 tick up to 1.99s late: pacing lags"
+              summary: "Ticks on node-1:7401 start up to 1.99s late, so pacing reacts slowly"
               runbook: deploy/alerts.md#andantetickslate

@@ -1,7 +1,6 @@
-# Alerts for one cluster a job. Each has its section in deploy/alerts.md: what it means, what to look at, what to do. The
-# top of that page says how to install them, and how `runbook` becomes a link.
-# All metrics are Andante's own (deploy/metrics.md) except `up`, which Prometheus makes for every target; the job
-# must be named `andante`. Critical: requests fail or money is at stake, now. Warning: the next failure may do that.
+# Alert rules for Andante. They expect one cluster in a Prometheus job named `andante`. deploy/alerts.md says how to
+# install them, and has a section for each alert that explains what to do. deploy/metrics.md describes the metrics,
+# except for `up`, which Prometheus creates for every target.
 groups:
   - name: andante-cluster
     rules:
@@ -10,41 +9,42 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} does not answer; the cluster can bear few more failures"
+          summary: "Node {{ $labels.instance }} does not answer, so the cluster may not survive another failure"
           runbook: deploy/alerts.md#andantenodedown
 
       - alert: AndanteNodesNotScraped
-        # Service discovery forgets a pod that can't start, and with it the `up` that would be 0.
+        # Service discovery drops a pod that cannot start, so such a pod has no `up` series that could be 0.
         expr: max by (job) (andante_known_nodes) - count by (job) (up{job="andante"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Prometheus does not know {{ $value }} nodes of the cluster: they are gone, or not configured there"
+          summary: "Prometheus does not know {{ $value }} of the cluster's nodes. They are gone or missing from its configuration"
           runbook: deploy/alerts.md#andantenodesnotscraped
 
       - alert: AndanteNotScraped
-        # Then there is nothing that could fire another alert.
+        # Without targets, no other alert can fire.
         expr: absent(up{job="andante"})
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Prometheus knows no node of Andante: either all are gone, or the job has another name"
+          summary: "Prometheus has no Andante targets. Either all nodes are gone, or the job has another name"
           runbook: deploy/alerts.md#andantenotscraped
 
       - alert: AndanteQuorumInDanger
-        # Every shard has three replicas: two nodes that are down may hold the majority of one. The second line is for
-        # the case that no node is left to say how many there are.
+        # Every shard has three replicas, so two failed nodes can cost a shard its majority. The second line covers the
+        # case in which no node is left to report the size of the cluster.
         expr: |
           max by (job) (andante_known_nodes) - count by (job) (up{job="andante"} == 1) >= 2
           or count by (job) (up{job="andante"} == 0) >= 2
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} nodes are down: shards may have lost their majority"
+          summary: "{{ $value }} nodes are down, so shards may have lost their majority"
           runbook: deploy/alerts.md#andantequorumindanger
 
       - alert: AndanteShardsLeaderless
-        # Every node has a catalog of all shards. If one is down, it can't say what it leads: see the alerts above.
+        # The catalog metric has one series for each shard, which gives the number of shards. A node that is down cannot
+        # report what it leads, so the alerts above cover that case.
         expr: |
           count by (job) (group by (job, shard) (andante_catalog_lag_entries)) - sum by (job) (andante_leading_shards) > 0
           unless on (job) up{job="andante"} == 0
@@ -52,66 +52,66 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "All nodes are up, but nobody leads {{ $value }} shards: outcomes and campaigns' changes wait"
+          summary: "All nodes are up, but {{ $value }} shard(s) have no leader and cannot accept outcomes or changes"
           runbook: deploy/alerts.md#andanteshardsleaderless
 
       - alert: AndanteLinksBroken
-        # A node that is down is no link to miss.
+        # Links to nodes that are down do not count as broken.
         expr: andante_transport_working_links < on (job) group_left () (count by (job) (up{job="andante"} == 1) - 1)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} reaches only {{ $value }} of the other nodes that are up"
+          summary: "Node {{ $labels.instance }} can reach only {{ $value }} of the other nodes that are up"
           runbook: deploy/alerts.md#andantelinksbroken
 
       - alert: AndanteSnapshotsFail
         expr: increase(andante_snapshot_failed_snapshots_total[30m]) > 3
         labels: { severity: warning }
         annotations:
-          summary: "Snapshots to or from {{ $labels.instance }} do not arrive: a replica can't catch up"
+          summary: "Snapshots to or from {{ $labels.instance }} keep failing, so a replica cannot catch up"
           runbook: deploy/alerts.md#andantesnapshotsfail
 
       - alert: AndanteShardsDontArrive
-        # Every node says the same.
+        # Every node reports the same value.
         expr: max by (job) (andante_arriving_shards) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} shards have been on their way to other nodes for half an hour"
+          summary: "{{ $value }} shard(s) have been moving to other nodes for 30 minutes"
           runbook: deploy/alerts.md#andanteshardsdontarrive
 
       - alert: AndanteShardsUnderReplicated
-        # The directory's leader says it, the others say 0.
+        # Only the directory's leader counts these shards. The other nodes report 0.
         expr: max by (job) (andante_under_replicated_shards) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} shards have had fewer replicas than they should for a quarter of an hour"
+          summary: "{{ $value }} shard(s) have had too few working replicas for 15 minutes"
           runbook: deploy/alerts.md#andanteshardsunderreplicated
 
       - alert: AndanteNodeCopied
-        # It is shown for some minutes after the last try.
+        # The metric stays above 0 for some minutes after the copy's last attempt to connect.
         expr: max by (job) (andante_refused_copies) > 0
         labels: { severity: critical }
         annotations:
-          summary: "A copy of a node's data was started, and refused: does the right one run?"
+          summary: "A node that was started from copied data was refused. Check that the original is running"
           runbook: deploy/alerts.md#andantenodecopied
 
       - alert: AndanteOperationFailed
-        # It is shown for an hour.
+        # The metric counts a failed operation for one hour.
         expr: max by (job) (andante_failed_operations) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} operations on shards or nodes failed within the last hour"
+          summary: "{{ $value }} operation(s) on shards or nodes failed within the last hour"
           runbook: deploy/alerts.md#andanteoperationfailed
 
       - alert: AndanteOperationOpen
-        # What is large and slowed down may take that long; what is forgotten always does.
+        # A large, throttled operation can take this long, but more often somebody has forgotten a paused one.
         expr: max by (job) (andante_open_operations) > 0
         for: 6h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} operations on shards or nodes have been open for six hours: is one paused, or waiting?"
+          summary: "{{ $value }} operation(s) have been unfinished for six hours, and may be paused or stuck"
           runbook: deploy/alerts.md#andanteoperationopen
 
       - alert: AndanteNodesCordoned
@@ -119,7 +119,7 @@ groups:
         for: 1d
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} nodes have been getting nothing new for a day: was a cordon forgotten?"
+          summary: "{{ $value }} node(s) have been cordoned for a day. Check whether the cordon is still needed"
           runbook: deploy/alerts.md#andantenodescordoned
 
       - alert: AndanteCatalogBehind
@@ -127,7 +127,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} scores with an old list of campaigns, or without some shards"
+          summary: "Node {{ $labels.instance }} is scoring with an outdated or incomplete list of campaigns"
           runbook: deploy/alerts.md#andantecatalogbehind
 
       - alert: AndanteSettingsDiffer
@@ -139,7 +139,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The nodes obey different cluster settings: one of them does not follow the directory"
+          summary: "The nodes use different cluster settings, because one gets no updates from the directory"
           runbook: deploy/alerts.md#andantesettingsdiffer
 
   - name: andante-requests
@@ -151,7 +151,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the outcomes are not taken: clients must report them again"
+          summary: "{{ $value | humanizePercentage }} of outcomes could not be processed and must be reported again"
           runbook: deploy/alerts.md#andanteoutcomesnottaken
 
       - alert: AndanteOutcomesRefused
@@ -162,11 +162,11 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the outcomes bill nothing: {{ $labels.status }}"
+          summary: "{{ $value | humanizePercentage }} of outcomes are refused with the status {{ $labels.status }}"
           runbook: deploy/alerts.md#andanteoutcomesrefused
 
       - alert: AndanteRequestsFail
-        # What the caller did wrong has other codes.
+        # Mistakes of the caller have other status codes and do not count.
         expr: |
           sum by (job, method) (
             rate(andante_rpc_requests_total{code=~"UNAVAILABLE|RESOURCE_EXHAUSTED|DEADLINE_EXCEEDED|UNKNOWN|INTERNAL|DATA_LOSS"}[5m])
@@ -178,14 +178,14 @@ groups:
           runbook: deploy/alerts.md#andanterequestsfail
 
       - alert: AndanteScoresTooLate
-        # A caller whose deadline has passed cancels the call. Some callers also cancel what they no longer need.
+        # A caller cancels a call when its deadline passes. Some callers also cancel calls that they no longer need.
         expr: |
           sum by (job) (rate(andante_rpc_requests_total{method="Score",code="CANCELLED"}[5m]))
           / sum by (job) (rate(andante_rpc_requests_total{method="Score"}[5m])) > 0.05
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Callers gave up {{ $value | humanizePercentage }} of their scores: the replies came too late"
+          summary: "Callers cancelled {{ $value | humanizePercentage }} of score requests, probably on a timeout"
           runbook: deploy/alerts.md#andantescorestoolate
 
       - alert: AndanteScoresIncomplete
@@ -195,7 +195,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Score replies lack shards ({{ $labels.reason }}): their campaigns are not promoted"
+          summary: "Score replies are missing shards ({{ $labels.reason }}), so some campaigns are not promoted"
           runbook: deploy/alerts.md#andantescoresincomplete
 
       - alert: AndanteScoresSlow
@@ -203,29 +203,29 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One score in a hundred takes {{ $value | humanizeDuration }} or longer"
+          summary: "The slowest 1% of score requests take {{ $value | humanizeDuration }} or longer"
           runbook: deploy/alerts.md#andantescoresslow
 
       - alert: AndanteOverloaded
-        # Requests are refused once tasks wait for half the deadline of a score, which is 125 ms unless configured.
+        # A node refuses requests once tasks wait for half of the score deadline. By default that is 125 ms.
         expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(andante_queue_seconds_bucket[5m]))) > 0.05
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.instance }} has too much to do: tasks wait {{ $value | humanizeDuration }}"
+          summary: "Node {{ $labels.instance }} is overloaded. Tasks wait for a CPU for {{ $value | humanizeDuration }}"
           runbook: deploy/alerts.md#andanteoverloaded
 
       - alert: AndanteConnectionsRunOut
-        # Four fifths of `max_connections`, which is 1,024 unless configured.
+        # The threshold is 80 % of the default `max_connections`, which is 1,024.
         expr: andante_grpc_open_connections > 819
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} connections are open on {{ $labels.instance }}: too many, and new clients get no answer"
+          summary: "{{ $value }} connections are open on {{ $labels.instance }}, which is close to the limit"
           runbook: deploy/alerts.md#andanteconnectionsrunout
 
       - alert: AndanteCertificateExpires
-        # Those of the cluster's own authority are renewed ten days before. 0: the node has none.
+        # The cluster renews its own certificates ten days before they expire. The value 0 means that TLS is off.
         expr: (andante_certificate_expiry_seconds > 0) - time() < 3 * 86400
         for: 10m
         labels: { severity: warning }
@@ -238,7 +238,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Clients can't agree on TLS with {{ $labels.instance }}"
+          summary: "TLS handshakes of clients are failing on {{ $labels.instance }}"
           runbook: deploy/alerts.md#andantehandshakesfail
 
   - name: andante-money
@@ -248,7 +248,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "Node {{ $labels.instance }} does not trust its clock: unused money stays set aside"
+          summary: "Node {{ $labels.instance }} does not trust its clock, so unused money stays reserved"
           runbook: deploy/alerts.md#andanteclockuntrusted
 
       - alert: AndanteCampaignsQuarantined
@@ -256,14 +256,14 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} campaigns on {{ $labels.instance }} hand out nothing: their actors failed too often"
+          summary: "{{ $value }} campaign(s) on {{ $labels.instance }} are quarantined and get no placements"
           runbook: deploy/alerts.md#andantecampaignsquarantined
 
       - alert: AndanteActorsFail
         expr: increase(andante_actor_restarts_total[15m]) > 5 or increase(andante_cell_suspensions_total[15m]) > 50
         labels: { severity: warning }
         annotations:
-          summary: "Campaigns' actors on {{ $labels.instance }} fail or hang, and hand out nothing meanwhile"
+          summary: "Campaign actors on {{ $labels.instance }} are failing or hanging, which interrupts their delivery"
           runbook: deploy/alerts.md#andanteactorsfail
 
   - name: andante-disk
@@ -273,23 +273,23 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is nearly full: new campaigns are refused"
+          summary: "The disk of {{ $labels.instance }} is nearly full, so new campaigns are refused"
           runbook: deploy/alerts.md#andantedisklow
 
       - alert: AndanteDiskFull
         expr: andante_disk_full_bool == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: campaigns that it leads deliver nothing, soon it stops"
+          summary: "The disk of {{ $labels.instance }} is full. The campaigns that this node leads cannot deliver"
           runbook: deploy/alerts.md#andantediskfull
 
       - alert: AndanteDiskSlow
-        # Every billing waits for a sync.
+        # Every billed outcome waits for a disk sync.
         expr: rate(andante_log_sync_micros_total[5m]) / rate(andante_log_syncs_total[5m]) > 50000
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A sync takes {{ $value }} microseconds on {{ $labels.instance }}: outcomes and campaigns' changes are slow"
+          summary: "A disk sync takes {{ $value }} microseconds on {{ $labels.instance }}, which slows down all writes"
           runbook: deploy/alerts.md#andantediskslow
 
       - alert: AndanteStateStoreHangs
@@ -301,12 +301,12 @@ groups:
           runbook: deploy/alerts.md#andantestatestorehangs
 
       - alert: AndanteBackupOverdue
-        # Half an interval for the backup itself, and for a second try. Every node says the same.
+        # The extra half interval leaves time for the backup itself and for one retry.
         expr: max by (job) (andante_backup_age_seconds > 1.5 * andante_backup_interval_seconds)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The latest backup is {{ $value | humanizeDuration }} old: the next one should be there"
+          summary: "The latest backup is {{ $value | humanizeDuration }} old, so the next one is overdue"
           runbook: deploy/alerts.md#andantebackupoverdue
 
       - alert: AndanteTicksLate
@@ -314,5 +314,5 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Shards on {{ $labels.instance }} tick up to {{ $value | humanizeDuration }} late: pacing lags"
+          summary: "Ticks on {{ $labels.instance }} start up to {{ $value | humanizeDuration }} late, so pacing reacts slowly"
           runbook: deploy/alerts.md#andantetickslate

@@ -1,4 +1,5 @@
-# For the Prometheus Operator, which must select it: some installations want a label such as `release` for that.
+# Makes the Prometheus Operator scrape the nodes. Some installations select a PodMonitor only if it has a certain label,
+# such as `release`.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -7,7 +8,7 @@ metadata:
 spec:
   selector:
     matchLabels: { app.kubernetes.io/name: andante }
-  # The alerts count on the job's name, which is this label's value.
+  # The value of this label becomes the job's name. The alerts expect it to be `andante`.
   jobLabel: app.kubernetes.io/name
   podMetricsEndpoints:
     - { port: http, interval: 15s }
