@@ -3,75 +3,76 @@
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccessToken {
-    /// 16 hexadecimal digits.
+    /// The token's id, 16 hexadecimal digits.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    /// Name of its user.
+    /// The name of the person or service that uses the token.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// What it allows.
+    /// The token's roles.
     #[prost(enumeration = "Role", repeated, tag = "3")]
     #[cfg_attr(
         feature = "serde",
         serde(serialize_with = "crate::json::by_name::serialize_all::<Role, _>")
     )]
     pub roles: ::prost::alloc::vec::Vec<i32>,
-    /// UTC milliseconds.
+    /// When the token was created, in UTC milliseconds.
     #[prost(uint64, tag = "4")]
     pub created_ms: u64,
-    /// UTC milliseconds; 0: it does not expire.
+    /// When the token expires, in UTC milliseconds. 0 means never.
     #[prost(uint64, tag = "5")]
     pub expires_ms: u64,
 }
-/// A new token.
+/// The request of CreateToken.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTokenRequest {
-    /// Name of its user, need not be unique: 1 to 40 lower case letters, digits, `-`, `_`, `.`.
+    /// The name of the person or service that will use the token. It has 1 to 40 lowercase letters, digits, hyphens,
+    /// underscores or dots, and does not have to be unique.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// At least one.
+    /// The token's roles. At least one is required.
     #[prost(enumeration = "Role", repeated, tag = "2")]
     pub roles: ::prost::alloc::vec::Vec<i32>,
-    /// How long it is valid, at least a minute; 0: until it is revoked.
+    /// How long the token is valid, in milliseconds. The minimum is one minute. 0 means until it is revoked.
     #[prost(uint64, tag = "3")]
     pub ttl_ms: u64,
 }
-/// The new token.
+/// The response of CreateToken.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct CreateTokenResponse {
-    /// The secret that callers send. It can't be shown again.
+    /// The secret that callers send. It cannot be shown again.
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
-    /// Everything but the secret.
+    /// The new token's id, name, roles and times.
     #[prost(message, optional, tag = "2")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub access_token: ::core::option::Option<AccessToken>,
 }
-/// Empty.
+/// The request of ListTokens.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTokensRequest {}
-/// All tokens.
+/// The response of ListTokens.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTokensResponse {
-    /// By name, then id; expired ones too.
+    /// All tokens, including expired ones, sorted by name and then by id.
     #[prost(message, repeated, tag = "1")]
     pub access_tokens: ::prost::alloc::vec::Vec<AccessToken>,
 }
-/// Which token.
+/// The request of RevokeToken.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeTokenRequest {
-    /// 16 hexadecimal digits.
+    /// The id of the token to revoke, 16 hexadecimal digits.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
 }
-/// Done.
+/// The response of RevokeToken.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeTokenResponse {
-    /// The token that is no longer valid.
+    /// The token that was revoked.
     #[prost(message, optional, tag = "1")]
     #[cfg_attr(
         feature = "serde",
@@ -79,54 +80,54 @@ pub struct RevokeTokenResponse {
     )]
     pub access_token: ::core::option::Option<AccessToken>,
 }
-/// A new join token.
+/// The request of CreateJoinToken.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateJoinTokenRequest {
-    /// How long it is valid, a minute to 7 days; 0: a day.
+    /// How long the token is valid, in milliseconds, from one minute to 7 days. 0 means one day.
     #[prost(uint64, tag = "1")]
     pub ttl_ms: u64,
 }
-/// The new join token.
+/// The response of CreateJoinToken.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct CreateJoinTokenResponse {
-    /// The secret for `andante node --join-token`. It can't be shown again.
+    /// The secret for `andante node --join-token`. It cannot be shown again.
     #[prost(string, tag = "1")]
     pub join_token: ::prost::alloc::string::String,
-    /// UTC milliseconds.
+    /// When the token expires, in UTC milliseconds.
     #[prost(uint64, tag = "2")]
     pub expires_ms: u64,
 }
-/// Empty.
+/// The request of GetAuthority.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetAuthorityRequest {}
-/// The authority.
+/// The response of GetAuthority.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetAuthorityResponse {
-    /// Its certificate, PEM.
+    /// The authority's certificate in PEM format.
     #[prost(string, tag = "1")]
     pub certificate_pem: ::prost::alloc::string::String,
 }
-/// Empty.
+/// The request of RotateTokenKeys.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateTokenKeysRequest {}
-/// The keys after the rotation.
+/// The response of RotateTokenKeys.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateTokenKeysResponse {
-    /// Id of the key that signs tokens now.
+    /// The id of the key that signs tokens now.
     #[prost(uint32, tag = "1")]
     pub current: u32,
-    /// Id of the next key.
+    /// The id of the new key.
     #[prost(uint32, tag = "2")]
     pub next: u32,
-    /// When the next key begins to sign tokens, UTC milliseconds.
+    /// When the new key starts signing tokens, in UTC milliseconds.
     #[prost(uint64, tag = "3")]
     pub mints_from_ms: u64,
 }
-/// What a token allows. The first sentence of each comment is the help of `andante access token create --role`.
+/// What an access token allows. The first paragraph of each value is also its help in `andante access token create`.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -136,22 +137,16 @@ pub struct RotateTokenKeysResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Role {
-    /// Not allowed.
+    /// Not set. This value is invalid in a request.
     #[cfg_attr(feature = "clap", value(skip))]
     Unspecified = 0,
-    /// Request scores.
-    ///
-    /// Score, GetServerInfo.
+    /// Allows requesting scores and placements.
     Score = 1,
-    /// Report outcomes.
-    ///
-    /// Report, GetServerInfo.
+    /// Allows reporting outcomes.
     Outcome = 2,
-    /// Create, change, read and watch campaigns.
-    ///
-    /// All calls of CampaignService, GetServerInfo.
+    /// Allows creating, changing, reading and watching campaigns.
     Campaign = 3,
-    /// Everything.
+    /// Allows every call.
     Operator = 4,
 }
 impl Role {
@@ -191,8 +186,10 @@ pub mod access_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Manages access to the cluster, for operators. With authentication on, every call except health checks needs a token
-    /// in the metadata `authorization: Bearer TOKEN`. Each call needs one role; the role operator allows all calls.
+    /// Manages access to the cluster.
+    ///
+    /// When authentication is on, every call except a health check must carry an access token in the metadata
+    /// `authorization: Bearer TOKEN`. Most calls also need a particular role. The operator role allows every call.
     #[derive(Debug, Clone)]
     pub struct AccessServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -262,7 +259,9 @@ pub mod access_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Creates an access token. Only this response contains its text.
+        /// Creates an access token. The token's secret appears only in this response.
+        ///
+        /// Not safe to repeat. Each call creates another token.
         pub async fn create_token(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTokenRequest>,
@@ -287,7 +286,9 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("andante.v1.AccessService", "CreateToken"));
             self.inner.unary(req, path, codec).await
         }
-        /// All access tokens, without their secrets, by name.
+        /// Lists all access tokens without their secrets.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn list_tokens(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTokensRequest>,
@@ -312,8 +313,10 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("andante.v1.AccessService", "ListTokens"));
             self.inner.unary(req, path, codec).await
         }
-        /// Revokes a token, on every node as soon as the change reaches it, mostly within a second. The last valid token with
-        /// the role operator can't be revoked.
+        /// Revokes an access token. Each node rejects the token as soon as it learns of the change, usually within a second.
+        /// The last valid token with the operator role cannot be revoked.
+        ///
+        /// Safe to repeat. A repeated call fails with NOT_FOUND.
         pub async fn revoke_token(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeTokenRequest>,
@@ -338,7 +341,9 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("andante.v1.AccessService", "RevokeToken"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates a token with which a new node may join the cluster.
+        /// Creates a token that lets a new node join the cluster.
+        ///
+        /// Not safe to repeat. Each call creates another token.
         pub async fn create_join_token(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateJoinTokenRequest>,
@@ -363,7 +368,9 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("andante.v1.AccessService", "CreateJoinToken"));
             self.inner.unary(req, path, codec).await
         }
-        /// The certificate of the cluster's own authority: clients that trust it trust the nodes.
+        /// Returns the certificate of the cluster's own certificate authority. A client that trusts it can verify the nodes.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn get_authority(
             &mut self,
             request: impl tonic::IntoRequest<super::GetAuthorityRequest>,
@@ -388,8 +395,11 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("andante.v1.AccessService", "GetAuthority"));
             self.inner.unary(req, path, codec).await
         }
-        /// Rotates the keys of delivery tokens now, before the next rotation is due. Nodes get the new key at once and sign
-        /// with it a little later; tokens signed before stay valid until they expire.
+        /// Replaces the key that signs placement tokens, without waiting for the next scheduled rotation. Nodes receive the
+        /// new key at once and start signing with it a little later. Tokens that were signed earlier stay valid until they
+        /// expire.
+        ///
+        /// Not safe to repeat. A repeated call can start another rotation.
         pub async fn rotate_token_keys(
             &mut self,
             request: impl tonic::IntoRequest<super::RotateTokenKeysRequest>,
@@ -429,7 +439,9 @@ pub mod access_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with AccessServiceServer.
     #[async_trait]
     pub trait AccessService: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates an access token. Only this response contains its text.
+        /// Creates an access token. The token's secret appears only in this response.
+        ///
+        /// Not safe to repeat. Each call creates another token.
         async fn create_token(
             &self,
             request: tonic::Request<super::CreateTokenRequest>,
@@ -437,7 +449,9 @@ pub mod access_service_server {
             tonic::Response<super::CreateTokenResponse>,
             tonic::Status,
         >;
-        /// All access tokens, without their secrets, by name.
+        /// Lists all access tokens without their secrets.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn list_tokens(
             &self,
             request: tonic::Request<super::ListTokensRequest>,
@@ -445,8 +459,10 @@ pub mod access_service_server {
             tonic::Response<super::ListTokensResponse>,
             tonic::Status,
         >;
-        /// Revokes a token, on every node as soon as the change reaches it, mostly within a second. The last valid token with
-        /// the role operator can't be revoked.
+        /// Revokes an access token. Each node rejects the token as soon as it learns of the change, usually within a second.
+        /// The last valid token with the operator role cannot be revoked.
+        ///
+        /// Safe to repeat. A repeated call fails with NOT_FOUND.
         async fn revoke_token(
             &self,
             request: tonic::Request<super::RevokeTokenRequest>,
@@ -454,7 +470,9 @@ pub mod access_service_server {
             tonic::Response<super::RevokeTokenResponse>,
             tonic::Status,
         >;
-        /// Creates a token with which a new node may join the cluster.
+        /// Creates a token that lets a new node join the cluster.
+        ///
+        /// Not safe to repeat. Each call creates another token.
         async fn create_join_token(
             &self,
             request: tonic::Request<super::CreateJoinTokenRequest>,
@@ -462,7 +480,9 @@ pub mod access_service_server {
             tonic::Response<super::CreateJoinTokenResponse>,
             tonic::Status,
         >;
-        /// The certificate of the cluster's own authority: clients that trust it trust the nodes.
+        /// Returns the certificate of the cluster's own certificate authority. A client that trusts it can verify the nodes.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn get_authority(
             &self,
             request: tonic::Request<super::GetAuthorityRequest>,
@@ -470,8 +490,11 @@ pub mod access_service_server {
             tonic::Response<super::GetAuthorityResponse>,
             tonic::Status,
         >;
-        /// Rotates the keys of delivery tokens now, before the next rotation is due. Nodes get the new key at once and sign
-        /// with it a little later; tokens signed before stay valid until they expire.
+        /// Replaces the key that signs placement tokens, without waiting for the next scheduled rotation. Nodes receive the
+        /// new key at once and start signing with it a little later. Tokens that were signed earlier stay valid until they
+        /// expire.
+        ///
+        /// Not safe to repeat. A repeated call can start another rotation.
         async fn rotate_token_keys(
             &self,
             request: tonic::Request<super::RotateTokenKeysRequest>,
@@ -480,8 +503,10 @@ pub mod access_service_server {
             tonic::Status,
         >;
     }
-    /// Manages access to the cluster, for operators. With authentication on, every call except health checks needs a token
-    /// in the metadata `authorization: Bearer TOKEN`. Each call needs one role; the role operator allows all calls.
+    /// Manages access to the cluster.
+    ///
+    /// When authentication is on, every call except a health check must carry an access token in the metadata
+    /// `authorization: Bearer TOKEN`. Most calls also need a particular role. The operator role allows every call.
     #[derive(Debug)]
     pub struct AccessServiceServer<T> {
         inner: Arc<T>,
@@ -870,62 +895,63 @@ pub mod access_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// An operation's goal and limits.
+/// The goal and the limits of an operation.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationSpec {
-    /// Kind.
+    /// Required. What the operation does.
     #[prost(enumeration = "OperationKind", tag = "1")]
     pub kind: i32,
-    /// The node (DRAIN, DECOMMISSION, REPLACE, CORDON, UNCORDON), or the new leader (TRANSFER).
+    /// The node to drain, decommission, replace, cordon or uncordon. For TRANSFER, this is the new leader.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// The shard (MOVE, TRANSFER).
+    /// For MOVE and TRANSFER, the number of the shard.
     #[prost(uint32, tag = "3")]
     pub shard: u32,
-    /// The node that has the replica (MOVE).
+    /// For MOVE, the node that has the replica now.
     #[prost(uint64, tag = "4")]
     pub from_node_id: u64,
-    /// The node that gets it (MOVE).
+    /// For MOVE, the node that gets the replica.
     #[prost(uint64, tag = "5")]
     pub to_node_id: u64,
-    /// The reason, recorded with the operation; up to 1024 bytes.
+    /// An optional reason of up to 1,024 bytes, which is recorded with the operation.
     #[prost(string, tag = "6")]
     pub reason: ::prost::alloc::string::String,
-    /// Most steps at once, 1 to 64; 0: 1.
+    /// The most steps that run at the same time, up to 64. 0 means 1.
     #[prost(uint32, tag = "7")]
     pub moves_at_once: u32,
-    /// Bytes of snapshots that each node sends per second, 65536 or more; 0: the default rate. A step's timeout must leave
-    /// enough time.
+    /// The most snapshot bytes that each node sends per second, at least 65,536. 0 means the default rate. With a low
+    /// rate, make sure that the step timeout is long enough.
     #[prost(uint64, tag = "8")]
     pub bytes_per_second: u64,
-    /// A step that takes longer is reverted, and tried with another node if there is one: in milliseconds, 1000 to
-    /// 86400000; 0: ten minutes.
+    /// The time limit for one step, in milliseconds, from 1,000 to 86,400,000. 0 means ten minutes. A step that takes
+    /// longer is rolled back and tried with another node, if there is one.
     #[prost(uint64, tag = "9")]
     pub step_timeout_ms: u64,
-    /// When a cordon ends by itself, UTC milliseconds; 0: never. Only for CORDON: a drained node must stay empty.
+    /// For CORDON, when the cordon is lifted automatically, in UTC milliseconds. 0 means never. Other kinds do not allow
+    /// this field, because a drained node must stay empty.
     #[prost(uint64, tag = "10")]
     pub until_ms: u64,
 }
-/// One shard gets other nodes, or another leader.
+/// One step of an operation. It changes the nodes or the leader of one shard.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationStep {
-    /// The shard.
+    /// The shard that the step changes.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// Its nodes before, the preferred leader first.
+    /// The shard's nodes before the step, with the preferred leader first.
     #[prost(uint64, repeated, tag = "2")]
     #[cfg_attr(feature = "serde", serde(rename = "from"))]
     pub from_node_ids: ::prost::alloc::vec::Vec<u64>,
-    /// Its nodes afterwards, the preferred leader first.
+    /// The shard's nodes after the step, with the preferred leader first.
     #[prost(uint64, repeated, tag = "3")]
     #[cfg_attr(feature = "serde", serde(rename = "to"))]
     pub to_node_ids: ::prost::alloc::vec::Vec<u64>,
-    /// Why it is planned.
+    /// Why the step is needed.
     #[prost(string, tag = "4")]
     #[cfg_attr(feature = "serde", serde(rename = "why"))]
     pub reason: ::prost::alloc::string::String,
-    /// State.
+    /// The state of the step.
     #[prost(enumeration = "StepState", tag = "5")]
     #[cfg_attr(
         feature = "serde",
@@ -935,257 +961,262 @@ pub struct OperationStep {
         )
     )]
     pub state: i32,
-    /// Why it was reverted.
+    /// Why the step was rolled back, if it was.
     #[prost(string, tag = "6")]
     pub note: ::prost::alloc::string::String,
-    /// When it started, UTC milliseconds; 0: not yet.
+    /// When the step started, in UTC milliseconds. 0 if it has not started.
     #[prost(uint64, tag = "7")]
     pub begun_ms: u64,
-    /// When it ended, UTC milliseconds; 0: not yet.
+    /// When the step ended, in UTC milliseconds. 0 if it has not ended.
     #[prost(uint64, tag = "8")]
     pub ended_ms: u64,
-    /// What it waits for, in words; empty: nothing.
+    /// What the step is waiting for, as text for people. Empty if it is not waiting.
     #[prost(string, tag = "9")]
     pub waits_for: ::prost::alloc::string::String,
-    /// Bytes copied to the shard's new nodes.
+    /// The number of bytes copied to the shard's new nodes so far.
     #[prost(uint64, tag = "10")]
     pub bytes_done: u64,
-    /// Bytes to copy, from the size of the shard's latest snapshot; 0: none, or not known.
+    /// The number of bytes to copy, estimated from the shard's latest snapshot. 0 if there is nothing to copy or the size
+    /// is unknown.
     #[prost(uint64, tag = "11")]
     pub bytes_total: u64,
-    /// Bytes copied per second, on average.
+    /// The average number of bytes copied per second.
     #[prost(uint64, tag = "12")]
     pub bytes_per_second: u64,
 }
-/// The steps to a goal.
+/// The steps that reach an operation's goal.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationPlan {
-    /// The generation of nodes and placements for which it was made. Once that changes, the plan is stale and refused.
+    /// The version of the cluster's layout that the plan was made for. The plan is refused once the nodes or the
+    /// assignment of shards have changed.
     #[prost(uint64, tag = "1")]
     pub generation: u64,
-    /// The steps; none: there is nothing to do.
+    /// The planned steps. Empty if there is nothing to do.
     #[prost(message, repeated, tag = "2")]
     pub steps: ::prost::alloc::vec::Vec<OperationStep>,
 }
-/// An operation, open or ended.
+/// An operation that is open or has ended.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
-    /// Its number.
+    /// The operation's id.
     #[prost(uint64, tag = "1")]
     pub operation_id: u64,
-    /// Goal and limits.
+    /// The operation's goal and limits.
     #[prost(message, optional, tag = "2")]
     pub spec: ::core::option::Option<OperationSpec>,
-    /// Who started it.
+    /// Who started the operation.
     #[prost(string, tag = "3")]
     pub owner: ::prost::alloc::string::String,
-    /// State.
+    /// The state of the operation.
     #[prost(enumeration = "OperationState", tag = "4")]
     pub state: i32,
-    /// Its steps.
+    /// The operation's steps.
     #[prost(message, repeated, tag = "5")]
     pub steps: ::prost::alloc::vec::Vec<OperationStep>,
-    /// When it started, UTC milliseconds.
+    /// When the operation started, in UTC milliseconds.
     #[prost(uint64, tag = "6")]
     pub begun_ms: u64,
-    /// When it ended, UTC milliseconds; 0: not yet.
+    /// When the operation ended, in UTC milliseconds. 0 if it is still open.
     #[prost(uint64, tag = "7")]
     pub ended_ms: u64,
-    /// The result; or what the operation waits for after all its steps have ended.
+    /// The result as text for people. If all steps have ended but the operation is still open, this says what it is
+    /// waiting for.
     #[prost(string, tag = "8")]
     pub result: ::prost::alloc::string::String,
-    /// Changes with every change of the operation.
+    /// An opaque version that changes whenever the operation changes.
     #[prost(string, tag = "9")]
     pub etag: ::prost::alloc::string::String,
-    /// Steps that have ended.
+    /// The number of steps that have ended.
     #[prost(uint32, tag = "10")]
     pub steps_ended: u32,
-    /// Estimated time left, in milliseconds; 0: not known.
+    /// The estimated time until the operation ends, in milliseconds. 0 means unknown.
     #[prost(uint64, tag = "11")]
     pub left_ms: u64,
-    /// The latest requested changes, at most 16, the oldest first.
+    /// The latest 16 changes that were requested with UpdateOperation, oldest first.
     #[prost(message, repeated, tag = "12")]
     pub changes: ::prost::alloc::vec::Vec<OperationChange>,
-    /// Bytes copied by its steps, as far as known.
+    /// The number of bytes that the steps are known to have copied.
     #[prost(uint64, tag = "13")]
     pub bytes_done: u64,
-    /// Bytes to copy.
+    /// The total number of bytes to copy.
     #[prost(uint64, tag = "14")]
     pub bytes_total: u64,
-    /// Bytes copied per second.
+    /// The number of bytes copied per second.
     #[prost(uint64, tag = "15")]
     pub bytes_per_second: u64,
 }
-/// A requested change of an operation.
+/// A change that was requested for an operation.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationChange {
-    /// Who.
+    /// Who requested the change.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
-    /// When, UTC milliseconds.
+    /// When the change was requested, in UTC milliseconds.
     #[prost(uint64, tag = "2")]
     pub changed_ms: u64,
-    /// The request.
+    /// The request as it was received.
     #[prost(message, optional, tag = "3")]
     pub request: ::core::option::Option<UpdateOperationRequest>,
 }
-/// An operation to plan.
+/// The request of PlanOperation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanOperationRequest {
-    /// An operation's goal and limits.
+    /// The operation's goal and limits.
     #[prost(message, optional, tag = "1")]
     pub spec: ::core::option::Option<OperationSpec>,
-    /// Exactly this plan; not set: a new one.
+    /// An existing plan to check. If not set, the cluster makes a new plan.
     #[prost(message, optional, tag = "2")]
     pub plan: ::core::option::Option<OperationPlan>,
 }
-/// The plan, and its result.
+/// The response of PlanOperation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PlanOperationResponse {
-    /// The plan.
+    /// The steps that the operation would take.
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<OperationPlan>,
-    /// The result for the operation's node, in words, or the open operation that does the same. Empty, and no steps in the
-    /// plan: there is nothing to do.
+    /// Text that describes what would happen to the operation's node, or names an open operation with the same goal. If
+    /// this is empty and the plan has no steps, there is nothing to do.
     #[prost(string, tag = "2")]
     pub result: ::prost::alloc::string::String,
 }
-/// An operation to start.
+/// The request of StartOperation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartOperationRequest {
-    /// Up to 64 bytes. A repeated request returns the operation that it started.
+    /// An optional id of up to 64 bytes. A repeated request with the same id returns the operation that the first one
+    /// started.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
-    /// An operation's goal and limits.
+    /// The operation's goal and limits.
     #[prost(message, optional, tag = "2")]
     pub spec: ::core::option::Option<OperationSpec>,
-    /// Exactly this plan; not set: a new one.
+    /// A plan from PlanOperation, which the operation follows exactly. If not set, the cluster makes a new plan.
     #[prost(message, optional, tag = "3")]
     pub plan: ::core::option::Option<OperationPlan>,
 }
-/// The started operation.
+/// The response of StartOperation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StartOperationResponse {
-    /// The operation. Not set: there is nothing to do.
+    /// The operation. Not set if there is nothing to do.
     #[prost(message, optional, tag = "1")]
     pub operation: ::core::option::Option<Operation>,
 }
-/// Which operation.
+/// The request of GetOperation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetOperationRequest {
-    /// Its number.
+    /// The operation's id.
     #[prost(uint64, tag = "1")]
     pub operation_id: u64,
 }
-/// The operation.
+/// The response of GetOperation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetOperationResponse {
-    /// The operation.
+    /// The requested operation.
     #[prost(message, optional, tag = "1")]
     pub operation: ::core::option::Option<Operation>,
 }
-/// Which operations.
+/// The request of ListOperations.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOperationsRequest {
-    /// Only open ones.
+    /// If true, operations that have ended are left out.
     #[prost(bool, tag = "1")]
     pub open_only: bool,
 }
-/// The operations.
+/// The response of ListOperations.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListOperationsResponse {
-    /// The newest first; without what their steps wait for.
+    /// The operations, newest first. The `waits_for` field of their steps is not filled in.
     #[prost(message, repeated, tag = "1")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
 }
-/// Changes how an operation goes on.
+/// The request of UpdateOperation.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateOperationRequest {
-    /// Its number.
+    /// The operation's id.
     #[prost(uint64, tag = "1")]
     pub operation_id: u64,
-    /// RUNNING resumes it, PAUSED pauses it, CANCELLING cancels it; not set: no change.
+    /// RUNNING resumes the operation, PAUSED pauses it, and CANCELLING cancels it. If not set, the state stays the same.
     #[prost(enumeration = "OperationState", tag = "2")]
     pub state: i32,
-    /// Cancels only the step of this shard.
+    /// If set, only the step for this shard is cancelled.
     #[prost(uint32, optional, tag = "3")]
     pub cancel_shard: ::core::option::Option<u32>,
-    /// Most steps at once, 1 to 64.
+    /// If set, the new limit on steps that run at the same time, from 1 to 64.
     #[prost(uint32, optional, tag = "4")]
     pub moves_at_once: ::core::option::Option<u32>,
-    /// Bytes of snapshots that each node sends per second, 65536 or more; 0: the default rate.
+    /// If set, the new limit on snapshot bytes that each node sends per second, at least 65,536. 0 means the default rate.
     #[prost(uint64, optional, tag = "5")]
     pub bytes_per_second: ::core::option::Option<u64>,
-    /// From a read: the change is refused if the operation has changed since; empty: never refused.
+    /// If set, the call fails with STALE_ETAG unless the operation still has this etag.
     #[prost(string, tag = "6")]
     pub etag: ::prost::alloc::string::String,
-    /// Changes nothing; returns the operation as it would be.
+    /// If true, the call changes nothing and returns the operation as it would be after the change.
     #[prost(bool, tag = "7")]
     pub dry_run: bool,
-    /// The reason, recorded with the change; at most 1024 bytes.
+    /// An optional reason of up to 1,024 bytes, which is recorded with the change.
     #[prost(string, tag = "8")]
     pub reason: ::prost::alloc::string::String,
 }
-/// The operation after the change.
+/// The response of UpdateOperation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateOperationResponse {
-    /// The operation.
+    /// The operation after the change.
     #[prost(message, optional, tag = "1")]
     pub operation: ::core::option::Option<Operation>,
 }
-/// A question about a shard, a node or a campaign.
+/// The request of Explain.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainRequest {
-    /// The subject.
+    /// What to explain. Exactly one field must be set.
     #[prost(oneof = "explain_request::Subject", tags = "1, 2, 3")]
     pub subject: ::core::option::Option<explain_request::Subject>,
 }
 /// Nested message and enum types in `ExplainRequest`.
 pub mod explain_request {
-    /// The subject.
+    /// What to explain. Exactly one field must be set.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Subject {
-        /// A shard.
+        /// The number of a shard to explain.
         #[prost(uint32, tag = "1")]
         Shard(u32),
-        /// A node.
+        /// The id of a node to explain.
         #[prost(uint64, tag = "2")]
         NodeId(u64),
-        /// A campaign, by its name.
+        /// The name of a campaign to explain.
         #[prost(string, tag = "3")]
         Campaign(::prost::alloc::string::String),
     }
 }
-/// The reasons.
+/// The response of Explain.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainResponse {
-    /// One sentence each, the most important first.
+    /// The explanation as a list of sentences, with the most important first.
     #[prost(string, repeated, tag = "1")]
     pub reasons: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// Kind of an operation.
+/// What an operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum OperationKind {
     /// Not set.
     Unspecified = 0,
-    /// Balances replicas and leaders over the nodes, with the replicas of a shard in different zones.
+    /// Spreads replicas and leaders evenly over the nodes, and puts each shard's replicas in different zones.
     Rebalance = 1,
     /// Moves a shard's replica from one node to another.
     Move = 2,
-    /// Transfers a shard's leadership to another of its nodes.
+    /// Makes another replica the leader of a shard.
     Transfer = 3,
-    /// Moves everything away from a node, leaders first, and cordons it.
+    /// Cordons a node and moves all of its work to other nodes, starting with the shards that it leads.
     Drain = 4,
-    /// Drains a node, verifies that it is empty, and removes it from the cluster. Its process stops by itself.
+    /// Drains a node, verifies that it is empty, and removes it from the cluster. The node's process then exits.
     Decommission = 5,
-    /// Rebuilds the replicas of a lost node elsewhere, and removes it from the cluster.
+    /// Rebuilds the replicas of a lost node on other nodes, and removes the lost node from the cluster.
     Replace = 6,
-    /// Rebuilds the replicas of a node that has been down for long elsewhere. Started by the cluster itself.
+    /// Rebuilds the replicas of a node that has been down for longer than `heal_after_ms`. Only the cluster itself starts
+    /// this operation.
     Heal = 7,
-    /// Cordons a node: it gets no new replicas.
+    /// Stops a node from getting new replicas.
     Cordon = 8,
-    /// Removes the cordon.
+    /// Lets a cordoned node get new replicas again.
     Uncordon = 9,
 }
 impl OperationKind {
@@ -1224,7 +1255,7 @@ impl OperationKind {
         }
     }
 }
-/// State of an operation.
+/// The state of an operation. An operation is open until it is done, cancelled or failed.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -1235,17 +1266,17 @@ impl OperationKind {
 pub enum OperationState {
     /// Not set.
     Unspecified = 0,
-    /// Under way.
+    /// The operation is in progress.
     Running = 1,
-    /// Steps under way continue, no others start.
+    /// Steps in progress continue, but no new steps start.
     Paused = 2,
-    /// Steps under way are reverted.
+    /// Steps in progress are being rolled back.
     Cancelling = 3,
-    /// Done, and verified.
+    /// The operation has finished, and its result has been verified.
     Done = 4,
-    /// Cancelled; `result` says what was done before.
+    /// The operation was cancelled. Its `result` says what had already been done.
     Cancelled = 5,
-    /// Failed; `result` says why.
+    /// The operation failed. Its `result` says why.
     Failed = 6,
 }
 impl OperationState {
@@ -1278,7 +1309,7 @@ impl OperationState {
         }
     }
 }
-/// State of a step of an operation.
+/// The state of one step of an operation.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -1289,19 +1320,19 @@ impl OperationState {
 pub enum StepState {
     /// Not set.
     Unspecified = 0,
-    /// Not started.
+    /// The step has not started.
     Waiting = 1,
-    /// Under way.
+    /// The step is in progress.
     Moving = 2,
-    /// Being reverted, because it was cancelled.
+    /// The step is being rolled back because it was cancelled.
     Cancelling = 3,
-    /// Being reverted, because it failed or took too long.
+    /// The step is being rolled back because it failed or timed out.
     Failing = 4,
-    /// Done: the shard's leader has confirmed it.
+    /// The shard's leader has confirmed that the step is complete.
     Done = 5,
-    /// Cancelled.
+    /// The step was cancelled.
     Cancelled = 6,
-    /// Failed; `note` says why.
+    /// The step failed. Its `note` says why.
     Failed = 7,
 }
 impl StepState {
@@ -1336,14 +1367,14 @@ impl StepState {
         }
     }
 }
-/// Empty.
+/// The request of GetClusterStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterStatusRequest {}
-/// Status of the cluster.
+/// The response of GetClusterStatus.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetClusterStatusResponse {
-    /// The verdict in one word.
+    /// The overall health of the cluster.
     #[prost(enumeration = "ClusterHealth", tag = "1")]
     #[cfg_attr(
         feature = "serde",
@@ -1353,255 +1384,260 @@ pub struct GetClusterStatusResponse {
         )
     )]
     pub health: i32,
-    /// The verdict in one sentence.
+    /// The overall health as one sentence.
     #[prost(string, tag = "2")]
     pub verdict: ::prost::alloc::string::String,
-    /// How many more nodes may fail, in any combination, with every shard still served.
+    /// How many more nodes can fail, in any combination, while every shard stays available.
     #[prost(uint32, tag = "3")]
     pub survives: u32,
-    /// The nodes.
+    /// The status of each node.
     #[prost(message, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<NodeStatus>,
-    /// The shards.
+    /// The status of each shard.
     #[prost(message, repeated, tag = "5")]
     pub shards: ::prost::alloc::vec::Vec<ShardStatus>,
-    /// The directory's own group; its number means nothing.
+    /// The status of the directory, the replicated group that stores the cluster's members and settings. Ignore its
+    /// `shard` field.
     #[prost(message, optional, tag = "6")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub directory: ::core::option::Option<ShardStatus>,
-    /// Intended number of replicas of each shard.
+    /// The number of replicas that each shard should have.
     #[prost(uint32, tag = "7")]
     pub replication_factor: u32,
-    /// The cluster uses commands of this level and below.
+    /// The cluster's feature level. The cluster uses only features that were introduced at this level or below.
     #[prost(uint32, tag = "8")]
     pub feature_level: u32,
-    /// What is wrong, and what comes next. Empty: nothing.
+    /// The cluster's problems, each with a suggested command. Empty if there are none.
     #[prost(message, repeated, tag = "9")]
     pub troubles: ::prost::alloc::vec::Vec<Remark>,
-    /// What is good to know, but nothing wrong.
+    /// Information that is useful to know but is not a problem.
     #[prost(message, repeated, tag = "10")]
     pub notes: ::prost::alloc::vec::Vec<Remark>,
 }
-/// A sentence for operators.
+/// A problem or a note for operators.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Remark {
-    /// The sentence.
+    /// The problem or note as one sentence.
     #[prost(string, tag = "1")]
     pub text: ::prost::alloc::string::String,
-    /// The command to type next; empty: none of `andante` helps.
+    /// The command to run next. Empty if no `andante` command helps.
     #[prost(string, tag = "2")]
     pub command: ::prost::alloc::string::String,
 }
-/// One node.
+/// The status of one node.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeStatus {
-    /// The node.
+    /// The node's id.
     #[prost(uint64, tag = "1")]
     #[cfg_attr(feature = "serde", serde(rename = "node"))]
     pub node_id: u64,
-    /// Its address for other nodes.
+    /// The address at which other nodes reach this node.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// Why it did not answer; empty if it did.
+    /// Why the node did not answer. Empty if it answered.
     #[prost(string, tag = "3")]
     #[cfg_attr(
         feature = "serde",
         serde(flatten, serialize_with = "crate::json::up_or_error")
     )]
     pub error: ::prost::alloc::string::String,
-    /// Shards it leads.
+    /// The number of shards that the node leads.
     #[prost(uint32, tag = "4")]
     pub leads: u32,
-    /// Shards it has a replica of.
+    /// The number of shards of which the node has a replica.
     #[prost(uint32, tag = "5")]
     pub replicas: u32,
-    /// Highest feature level it knows.
+    /// The highest feature level that the node's program supports.
     #[prost(uint32, tag = "6")]
     pub feature_level: u32,
-    /// Shards with which its catalog is not in sync.
+    /// The number of shards with which the node's catalog is not in sync. The catalog is the node's index from tracks to
+    /// campaigns.
     #[prost(uint32, tag = "7")]
     pub catalog_shards_behind: u32,
-    /// Largest lag of its catalog, in log entries.
+    /// The largest number of log entries by which the node's catalog is behind any shard.
     #[prost(uint64, tag = "8")]
     pub catalog_lag_entries: u64,
-    /// Its failure domain; empty: none.
+    /// The node's zone (failure domain). Empty if it has none.
     #[prost(string, tag = "9")]
     pub zone: ::prost::alloc::string::String,
-    /// Set: it gets no new replicas.
+    /// Set if the node is cordoned.
     #[prost(message, optional, tag = "10")]
     pub cordon: ::core::option::Option<Cordon>,
-    /// Load of the shards that it leads, and the bytes of all that it holds. Not set: not known yet for one of them.
+    /// The traffic of the shards that the node leads, and the size of all shards that it stores. Not set while the load of
+    /// any of them is unknown.
     #[prost(message, optional, tag = "11")]
     pub load: ::core::option::Option<Load>,
-    /// What is wrong with it although it answers, in a few words each.
+    /// Short descriptions of problems that the node has even though it answers.
     #[prost(string, repeated, tag = "12")]
     pub flaws: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// CPU time that its process has used since its start, microseconds; 0: not known.
+    /// The CPU time that the node's process has used since it started, in microseconds. 0 means unknown.
     #[prost(uint64, tag = "13")]
     pub cpu_micros: u64,
 }
-/// Load of shards, measured by their leaders. It is not known for the first half minute of a leader.
+/// The load of one or more shards, as measured by their leaders. It is unknown for about 30 seconds after a leader takes
+/// over.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Load {
-    /// Candidates per second that match a campaign's targeting, in requests for placements.
+    /// Candidates per second that match a campaign's targeting. Only requests for placements are counted.
     #[prost(uint64, tag = "1")]
     pub candidates_per_second: u64,
     /// Outcomes and other writes per second.
     #[prost(uint64, tag = "2")]
     pub writes_per_second: u64,
-    /// Bytes of their latest snapshots.
+    /// The size of the shards' latest snapshots, in bytes.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
 }
-/// A cordoned node keeps its replicas and gets no new ones.
+/// A mark that stops a node from getting new replicas. The node keeps the replicas that it has.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Cordon {
-    /// Who cordoned it.
+    /// Who cordoned the node.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
-    /// Why.
+    /// The reason that was given for the cordon.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
-    /// When it ends by itself, UTC milliseconds; 0: never.
+    /// When the cordon is lifted automatically, in UTC milliseconds. 0 means never.
     #[prost(uint64, tag = "3")]
     pub until_ms: u64,
-    /// The operation that cordoned it; 0: none.
+    /// The operation that cordoned the node, or 0 if there is none.
     #[prost(uint64, tag = "4")]
     #[cfg_attr(feature = "serde", serde(rename = "operation"))]
     pub operation_id: u64,
 }
-/// One shard.
+/// The status of one shard.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShardStatus {
-    /// The shard.
+    /// The shard's number.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// The node that leads it; 0: no leader is known.
+    /// The id of the node that leads the shard, or 0 if no leader is known.
     #[prost(uint64, tag = "2")]
     pub leader: u64,
-    /// The leader's term.
+    /// The leader's Raft term.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// Last index of the leader's log.
+    /// The index of the last entry in the leader's log.
     #[prost(uint64, tag = "4")]
     pub last_log: u64,
-    /// Its replicas.
+    /// The status of each replica.
     #[prost(message, repeated, tag = "5")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaStatus>,
-    /// The nodes that it should be on, the preferred leader first.
+    /// The nodes that should have a replica, with the preferred leader first.
     #[prost(uint64, repeated, tag = "6")]
     pub target: ::prost::alloc::vec::Vec<u64>,
-    /// Time to replicate the probe, in microseconds; 0 if it failed.
+    /// How long it took to replicate the probe, in microseconds. 0 if the probe failed.
     #[prost(uint64, tag = "7")]
     pub probe_micros: u64,
-    /// Why the probe failed; empty if it did not.
+    /// Why the probe failed. Empty if it succeeded.
     #[prost(string, tag = "8")]
     pub probe_error: ::prost::alloc::string::String,
-    /// Fewer replicas than intended follow the leader closely.
+    /// True if fewer replicas than intended are keeping up with the leader.
     #[prost(bool, tag = "9")]
     pub under_replicated: bool,
-    /// The operation that moves it; 0: none.
+    /// The operation that is moving the shard, or 0 if there is none.
     #[prost(uint64, tag = "10")]
     #[cfg_attr(feature = "serde", serde(rename = "operation"))]
     pub operation_id: u64,
-    /// Its load; not set: not known yet.
+    /// The shard's load. Not set while it is unknown.
     #[prost(message, optional, tag = "11")]
     pub load: ::core::option::Option<Load>,
 }
-/// One replica.
+/// The status of one replica of a shard.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaStatus {
-    /// The node.
+    /// The node that has the replica.
     #[prost(uint64, tag = "1")]
     #[cfg_attr(feature = "serde", serde(rename = "node"))]
     pub node_id: u64,
-    /// Whether it is a voter; otherwise a learner.
+    /// True if the replica votes in Raft. False if it is a learner, which only copies the log.
     #[prost(bool, tag = "2")]
     pub voter: bool,
-    /// Log entries that it lacks.
+    /// The number of log entries by which the replica is behind the leader.
     #[prost(uint64, tag = "3")]
     pub lag_entries: u64,
-    /// Whether it answered its leader recently, and gets what it lacks.
+    /// True if the replica answered its leader recently and is receiving the entries that it lacks.
     #[prost(bool, tag = "4")]
     pub follows: bool,
-    /// It answers, but does not get the entries that it lacks.
+    /// True if the replica answers but is not receiving the entries that it lacks.
     #[prost(bool, tag = "5")]
     pub stuck: bool,
 }
-/// Settings that all nodes share. The node that forms the cluster takes them from its configuration; later nodes use
-/// these values instead of their own configuration.
+/// The settings that all nodes share. The node that forms the cluster takes them from its configuration. Nodes that join
+/// later use the cluster's values instead of their own.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterSettings {
-    /// Largest difference between clocks of clients and nodes, in milliseconds, 100 to 60000: an allowance closes this
-    /// long after its last token has expired, or later. A longer margin keeps unused money set aside for longer.
+    /// The largest expected difference between the clocks of clients and nodes, in milliseconds, from 100 to 60,000. An
+    /// allowance stays open for at least this long after its last token expires, so a larger margin keeps unused money
+    /// reserved for longer. A node whose clock is off by more than the margin stops trusting its clock and closes no
+    /// allowances.
     ///
-    /// A change applies to all allowances that are not closed yet. Before the margin is lowered, clocks must agree within
-    /// the new one: otherwise tokens may be refused, unbilled. A node whose clock is off by more than the margin stops
-    /// trusting it and closes no allowance.
+    /// A change applies to all open allowances. Before you lower the margin, make sure that the clocks agree within the
+    /// new value. Otherwise valid tokens may be refused and not billed.
     #[prost(uint64, tag = "1")]
     pub skew_margin_ms: u64,
-    /// A new leader of a shard waits this long before it closes allowances, in milliseconds, 0 to 600000; longer than
-    /// clients retry an outcome. After a change a leader waits until it has led for the new time.
+    /// How long a shard's new leader waits before it closes allowances, in milliseconds, from 0 to 600,000. Make it longer
+    /// than the time for which clients retry an outcome. A change also applies to current leaders, counted from when they
+    /// took over.
     #[prost(uint64, tag = "2")]
     pub close_grace_ms: u64,
-    /// Retries of outcomes are answered exactly for this long after an allowance has closed, in milliseconds, 1000 to
-    /// 86400000 (a day); costs memory and disk. Later retries are answered with CLOSED_UNKNOWN, and bill nothing.
+    /// How long a closed allowance is remembered, in milliseconds, from 1,000 to 86,400,000 (a day). During this time a
+    /// repeated outcome gets an exact answer. Afterwards it gets CLOSED_UNKNOWN and is not billed. Deleted campaigns are
+    /// remembered for the same time. A longer window costs memory and disk space.
     ///
-    /// Deletions of campaigns are recorded for as long. A lower value applies to closed allowances too; a higher one does
-    /// not restore purged ones. Old keys of delivery tokens are kept longer with a higher value; a new key signs for at
-    /// least twice as long as an old one is kept.
+    /// A lower value also applies to allowances that are already closed. A higher value does not bring back forgotten
+    /// ones. It does make nodes keep old token keys for longer, and each key signs tokens for at least twice as long as an
+    /// old key is kept.
     #[prost(uint64, tag = "3")]
     pub retry_window_ms: u64,
-    /// The replicas of a node that is down for this long are rebuilt elsewhere, in milliseconds, 5000 to 604800000 (a
-    /// week); 0: never.
-    ///
-    /// A change applies to nodes that are down already, too.
+    /// How long a node must be down before its replicas are rebuilt on other nodes, in milliseconds, from 5,000 to
+    /// 604,800,000 (a week). 0 means never. A change also applies to nodes that are already down.
     #[prost(uint64, tag = "4")]
     pub heal_after_ms: u64,
 }
-/// Empty.
+/// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterSettingsRequest {}
-/// The settings.
+/// The response of GetClusterSettings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterSettingsResponse {
-    /// The settings.
+    /// The settings that all nodes share.
     #[prost(message, optional, tag = "1")]
     pub settings: ::core::option::Option<ClusterSettings>,
-    /// Changes with every change.
+    /// An opaque version that changes whenever the settings change.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
 }
-/// A change.
+/// The request of UpdateClusterSettings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateClusterSettingsRequest {
-    /// The new values of the fields in the mask.
+    /// Required. The new values of the fields in the mask.
     #[prost(message, optional, tag = "1")]
     pub settings: ::core::option::Option<ClusterSettings>,
-    /// Fields of ClusterSettings to change, e.g. `skew_margin_ms`; at least one.
+    /// Required. The fields of ClusterSettings to change, such as `skew_margin_ms`.
     #[prost(message, optional, tag = "2")]
     pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
-    /// From a read: the change is refused if the settings have changed since; empty: never refused.
+    /// If set, the call fails with STALE_ETAG unless the settings still have this etag.
     #[prost(string, tag = "3")]
     pub etag: ::prost::alloc::string::String,
 }
-/// Done.
+/// The response of UpdateClusterSettings.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateClusterSettingsResponse {
     /// All settings after the change.
     #[prost(message, optional, tag = "1")]
     pub settings: ::core::option::Option<ClusterSettings>,
-    /// Their etag.
+    /// The etag of the new settings.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
 }
-/// Health of a cluster.
+/// The overall health of a cluster.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -1613,12 +1649,12 @@ pub enum ClusterHealth {
     /// Not set.
     #[cfg_attr(feature = "serde", serde(rename = "unavailable"))]
     Unspecified = 0,
-    /// All nodes and replicas are up, in sync and in place. Disks have room and are fast enough, clocks are trusted, no
-    /// node runs twice, and backups are on time.
+    /// All nodes and replicas are up, in sync and where they should be. Disks have free space and are fast enough, clocks
+    /// are trusted, no node is running twice, and backups are on time.
     Healthy = 1,
-    /// Every shard answers, but something is wrong: see `troubles`.
+    /// Every shard answers, but `troubles` lists at least one problem.
     Degraded = 2,
-    /// A shard, or the directory, does not answer.
+    /// A shard or the directory does not answer.
     Unavailable = 3,
 }
 impl ClusterHealth {
@@ -1656,10 +1692,7 @@ pub mod cluster_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// For operators.
-    ///
-    /// The header `andante-cluster` of every answer, of every service, is the id of the node's cluster, 32 hexadecimal
-    /// digits. A call with this header is refused as UNAVAILABLE by any other cluster.
+    /// Reports the cluster's status, changes its settings, and runs operations on nodes and shards.
     #[derive(Debug, Clone)]
     pub struct ClusterServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1729,8 +1762,11 @@ pub mod cluster_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Queries every node, and has each shard's leader replicate a probe (at most one per shard and second, shared by
-        /// concurrent calls): the status is current.
+        /// Returns the current status of all nodes and shards. The call queries every node and asks each shard's leader to
+        /// replicate a test entry, called a probe. Concurrent calls share probes, and a shard gets at most one probe per
+        /// second.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn get_cluster_status(
             &mut self,
             request: impl tonic::IntoRequest<super::GetClusterStatusRequest>,
@@ -1757,7 +1793,9 @@ pub mod cluster_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// The settings that all nodes share, as the node that answers applies them.
+        /// Returns the settings that all nodes share, as the answering node currently applies them.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn get_cluster_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::GetClusterSettingsRequest>,
@@ -1784,13 +1822,14 @@ pub mod cluster_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Changes the settings named in the mask, all or none. The node that answers applies them before it answers, the
-        /// others as soon as the change reaches them, mostly within a second; no node is restarted. ClusterSettings says how
-        /// each change affects existing allowances and nodes. No change can overspend a budget or bill a token twice.
+        /// Changes the settings that the mask names. Either all of them change or none does. The answering node applies them
+        /// before it answers. The other nodes usually follow within a second, without a restart. No change can overspend a
+        /// budget or bill a token twice.
         ///
-        /// A change that is in effect already succeeds with any etag: a call with an unknown outcome can be repeated. Refused
-        /// with UNSUPPORTED while the cluster's feature level is below 2: nodes with older programs use their own
+        /// The call fails with UNSUPPORTED while the cluster's feature level is below 2, because older nodes use their own
         /// configuration.
+        ///
+        /// Safe to repeat. A change that is already in effect succeeds with any etag.
         pub async fn update_cluster_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateClusterSettingsRequest>,
@@ -1817,7 +1856,9 @@ pub mod cluster_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// The steps that an operation would take, or the error with which StartOperation would refuse it. Changes nothing.
+        /// Returns the steps that an operation would take, or the error with which StartOperation would refuse it.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn plan_operation(
             &mut self,
             request: impl tonic::IntoRequest<super::PlanOperationRequest>,
@@ -1842,10 +1883,13 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "PlanOperation"));
             self.inner.unary(req, path, codec).await
         }
-        /// Starts an operation, which continues by itself even if nodes fail. No request fails because of it. Returns an open
-        /// operation that does the same with the same limits, if there is one. Refused with IMPOSSIBLE, and the reason, if it
-        /// can't succeed, or if its request id belongs to another operation; with NOT_FOUND if its node or shard does not
-        /// exist; with STALE_ETAG if its plan is stale.
+        /// Starts an operation. The operation continues by itself even if nodes fail, and does not cause client requests to
+        /// fail. If an open operation already has the same goal and limits, the call returns that operation.
+        ///
+        /// The call fails with IMPOSSIBLE if the operation cannot succeed or its request id belongs to another operation. It
+        /// fails with NOT_FOUND if the node or shard does not exist, and with STALE_ETAG if the plan is out of date.
+        ///
+        /// Safe to repeat with the same `request_id`.
         pub async fn start_operation(
             &mut self,
             request: impl tonic::IntoRequest<super::StartOperationRequest>,
@@ -1870,7 +1914,9 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "StartOperation"));
             self.inner.unary(req, path, codec).await
         }
-        /// One operation, with what its steps wait for.
+        /// Returns one operation, including what its steps are waiting for.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn get_operation(
             &mut self,
             request: impl tonic::IntoRequest<super::GetOperationRequest>,
@@ -1895,7 +1941,9 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "GetOperation"));
             self.inner.unary(req, path, codec).await
         }
-        /// All open operations and the latest 256 that have ended.
+        /// Lists all open operations and the 256 that ended most recently.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn list_operations(
             &mut self,
             request: impl tonic::IntoRequest<super::ListOperationsRequest>,
@@ -1921,6 +1969,8 @@ pub mod cluster_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Pauses, resumes, cancels or throttles an operation.
+        ///
+        /// Safe to repeat. Set `etag` so that a retry cannot undo a later change.
         pub async fn update_operation(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateOperationRequest>,
@@ -1945,7 +1995,9 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "UpdateOperation"));
             self.inner.unary(req, path, codec).await
         }
-        /// Explains why a shard is where it is, what is wrong with a node, or why a campaign does not deliver.
+        /// Explains why a shard is on its nodes, what is wrong with a node, or why a campaign is not delivering.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn explain(
             &mut self,
             request: impl tonic::IntoRequest<super::ExplainRequest>,
@@ -1985,8 +2037,11 @@ pub mod cluster_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServiceServer.
     #[async_trait]
     pub trait ClusterService: std::marker::Send + std::marker::Sync + 'static {
-        /// Queries every node, and has each shard's leader replicate a probe (at most one per shard and second, shared by
-        /// concurrent calls): the status is current.
+        /// Returns the current status of all nodes and shards. The call queries every node and asks each shard's leader to
+        /// replicate a test entry, called a probe. Concurrent calls share probes, and a shard gets at most one probe per
+        /// second.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn get_cluster_status(
             &self,
             request: tonic::Request<super::GetClusterStatusRequest>,
@@ -1994,7 +2049,9 @@ pub mod cluster_service_server {
             tonic::Response<super::GetClusterStatusResponse>,
             tonic::Status,
         >;
-        /// The settings that all nodes share, as the node that answers applies them.
+        /// Returns the settings that all nodes share, as the answering node currently applies them.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn get_cluster_settings(
             &self,
             request: tonic::Request<super::GetClusterSettingsRequest>,
@@ -2002,13 +2059,14 @@ pub mod cluster_service_server {
             tonic::Response<super::GetClusterSettingsResponse>,
             tonic::Status,
         >;
-        /// Changes the settings named in the mask, all or none. The node that answers applies them before it answers, the
-        /// others as soon as the change reaches them, mostly within a second; no node is restarted. ClusterSettings says how
-        /// each change affects existing allowances and nodes. No change can overspend a budget or bill a token twice.
+        /// Changes the settings that the mask names. Either all of them change or none does. The answering node applies them
+        /// before it answers. The other nodes usually follow within a second, without a restart. No change can overspend a
+        /// budget or bill a token twice.
         ///
-        /// A change that is in effect already succeeds with any etag: a call with an unknown outcome can be repeated. Refused
-        /// with UNSUPPORTED while the cluster's feature level is below 2: nodes with older programs use their own
+        /// The call fails with UNSUPPORTED while the cluster's feature level is below 2, because older nodes use their own
         /// configuration.
+        ///
+        /// Safe to repeat. A change that is already in effect succeeds with any etag.
         async fn update_cluster_settings(
             &self,
             request: tonic::Request<super::UpdateClusterSettingsRequest>,
@@ -2016,7 +2074,9 @@ pub mod cluster_service_server {
             tonic::Response<super::UpdateClusterSettingsResponse>,
             tonic::Status,
         >;
-        /// The steps that an operation would take, or the error with which StartOperation would refuse it. Changes nothing.
+        /// Returns the steps that an operation would take, or the error with which StartOperation would refuse it.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn plan_operation(
             &self,
             request: tonic::Request<super::PlanOperationRequest>,
@@ -2024,10 +2084,13 @@ pub mod cluster_service_server {
             tonic::Response<super::PlanOperationResponse>,
             tonic::Status,
         >;
-        /// Starts an operation, which continues by itself even if nodes fail. No request fails because of it. Returns an open
-        /// operation that does the same with the same limits, if there is one. Refused with IMPOSSIBLE, and the reason, if it
-        /// can't succeed, or if its request id belongs to another operation; with NOT_FOUND if its node or shard does not
-        /// exist; with STALE_ETAG if its plan is stale.
+        /// Starts an operation. The operation continues by itself even if nodes fail, and does not cause client requests to
+        /// fail. If an open operation already has the same goal and limits, the call returns that operation.
+        ///
+        /// The call fails with IMPOSSIBLE if the operation cannot succeed or its request id belongs to another operation. It
+        /// fails with NOT_FOUND if the node or shard does not exist, and with STALE_ETAG if the plan is out of date.
+        ///
+        /// Safe to repeat with the same `request_id`.
         async fn start_operation(
             &self,
             request: tonic::Request<super::StartOperationRequest>,
@@ -2035,7 +2098,9 @@ pub mod cluster_service_server {
             tonic::Response<super::StartOperationResponse>,
             tonic::Status,
         >;
-        /// One operation, with what its steps wait for.
+        /// Returns one operation, including what its steps are waiting for.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn get_operation(
             &self,
             request: tonic::Request<super::GetOperationRequest>,
@@ -2043,7 +2108,9 @@ pub mod cluster_service_server {
             tonic::Response<super::GetOperationResponse>,
             tonic::Status,
         >;
-        /// All open operations and the latest 256 that have ended.
+        /// Lists all open operations and the 256 that ended most recently.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn list_operations(
             &self,
             request: tonic::Request<super::ListOperationsRequest>,
@@ -2052,6 +2119,8 @@ pub mod cluster_service_server {
             tonic::Status,
         >;
         /// Pauses, resumes, cancels or throttles an operation.
+        ///
+        /// Safe to repeat. Set `etag` so that a retry cannot undo a later change.
         async fn update_operation(
             &self,
             request: tonic::Request<super::UpdateOperationRequest>,
@@ -2059,16 +2128,15 @@ pub mod cluster_service_server {
             tonic::Response<super::UpdateOperationResponse>,
             tonic::Status,
         >;
-        /// Explains why a shard is where it is, what is wrong with a node, or why a campaign does not deliver.
+        /// Explains why a shard is on its nodes, what is wrong with a node, or why a campaign is not delivering.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn explain(
             &self,
             request: tonic::Request<super::ExplainRequest>,
         ) -> std::result::Result<tonic::Response<super::ExplainResponse>, tonic::Status>;
     }
-    /// For operators.
-    ///
-    /// The header `andante-cluster` of every answer, of every service, is the id of the node's cluster, 32 hexadecimal
-    /// digits. A call with this header is refused as UNAVAILABLE by any other cluster.
+    /// Reports the cluster's status, changes its settings, and runs operations on nodes and shards.
     #[derive(Debug)]
     pub struct ClusterServiceServer<T> {
         inner: Arc<T>,
@@ -2599,154 +2667,155 @@ pub mod cluster_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Empty.
+/// The request of DescribeCluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeClusterRequest {}
-/// The whole cluster, without secrets: a backup contains no keys, no access tokens, no authority.
+/// The response of DescribeCluster. A backup contains no keys, access tokens or certificate authority.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeClusterResponse {
-    /// 32 hexadecimal digits.
+    /// The cluster's id, 32 hexadecimal digits.
     #[prost(string, tag = "1")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// Grows with each restore from a backup.
+    /// The cluster's incarnation, a number that increases with each restore from a backup.
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
-    /// The cluster uses commands of this level and below.
+    /// The cluster's feature level. The cluster uses only features that were introduced at this level or below.
     #[prost(uint32, tag = "3")]
     pub feature_level: u32,
-    /// Number of shards.
+    /// The number of shards in the cluster.
     #[prost(uint32, tag = "4")]
     pub shards: u32,
     /// The settings that all nodes share.
     #[prost(message, optional, tag = "5")]
     pub settings: ::core::option::Option<ClusterSettings>,
-    /// Clock of the node that answers, UTC milliseconds.
+    /// The time on the clock of the node that answered, in UTC milliseconds.
     #[prost(uint64, tag = "6")]
     pub now_ms: u64,
 }
-/// Which shard.
+/// The request of ReadShard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadShardRequest {
-    /// From 0.
+    /// The shard to read. Shards are numbered from 0.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
 }
-/// A part of a shard's campaigns, or the end.
+/// One message of the ReadShard stream.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadShardResponse {
-    /// Campaigns, opaque.
+    /// A batch of campaigns, each as opaque bytes.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    /// Only in the last message: a stream without it is incomplete.
+    /// Set only in the last message. A stream that ends without a summary is incomplete.
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<ShardSummary>,
 }
-/// Summary of a shard's campaigns.
+/// A summary of a shard's campaigns, used to verify a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardSummary {
-    /// Index in the shard's log up to which the campaigns are current.
+    /// The index of the last entry of the shard's log that the snapshot includes.
     #[prost(uint64, tag = "1")]
     pub applied_index: u64,
-    /// How many campaigns.
+    /// The number of campaigns in the shard.
     #[prost(uint64, tag = "2")]
     pub campaigns: u64,
-    /// Their digest, 16 bytes: the sum modulo 2^128 of the first 16 bytes of each campaign's BLAKE3 hash, big-endian.
+    /// A 16-byte digest of the campaigns. Take the first 16 bytes of each campaign's BLAKE3 hash as a big-endian number,
+    /// and add these numbers modulo 2^128.
     #[prost(bytes = "vec", tag = "3")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
-    /// Incarnation of the shard's next campaign.
+    /// The incarnation that the shard will give to its next new campaign.
     #[prost(uint32, tag = "4")]
     pub next_incarnation: u32,
 }
-/// The backup to restore.
+/// The request of BeginRestore.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BeginRestoreRequest {
-    /// 16 bytes, unique to the backup.
+    /// An id of 16 bytes that is unique to the backup.
     #[prost(bytes = "vec", tag = "1")]
     pub backup_id: ::prost::alloc::vec::Vec<u8>,
-    /// Incarnation of the cluster that was backed up.
+    /// The incarnation of the cluster that was backed up.
     #[prost(uint64, tag = "2")]
     pub incarnation: u64,
-    /// Its feature level; this cluster's must be at least as high.
+    /// The feature level of the cluster that was backed up. This cluster's level must be at least as high.
     #[prost(uint32, tag = "3")]
     pub feature_level: u32,
-    /// Its settings.
+    /// The settings of the cluster that was backed up.
     #[prost(message, optional, tag = "4")]
     pub settings: ::core::option::Option<ClusterSettings>,
-    /// The highest `next_incarnation` of its shards.
+    /// The highest `next_incarnation` among the backup's shards.
     #[prost(uint32, tag = "5")]
     pub next_incarnation: u32,
-    /// How many campaigns the backup has.
+    /// The total number of campaigns in the backup.
     #[prost(uint64, tag = "6")]
     pub campaigns: u64,
-    /// Only checks whether the backup fits.
+    /// If true, the call only checks whether the backup fits this cluster.
     #[prost(bool, tag = "7")]
     pub dry_run: bool,
 }
-/// The cluster is ready.
+/// The response of BeginRestore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BeginRestoreResponse {
-    /// The cluster's incarnation; with `dry_run` the one before the restore.
+    /// The cluster's new incarnation. With `dry_run`, this is its current incarnation.
     #[prost(uint64, tag = "1")]
     pub incarnation: u64,
-    /// Its number of shards.
+    /// The number of shards in the cluster.
     #[prost(uint32, tag = "2")]
     pub shards: u32,
-    /// This backup was restored here before, completely.
+    /// True if this backup has already been restored completely into this cluster.
     #[prost(bool, tag = "3")]
     pub finished: bool,
 }
-/// Some campaigns.
+/// The request of RestoreCampaigns.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreCampaignsRequest {
-    /// The backup's.
+    /// The id that was given to BeginRestore.
     #[prost(bytes = "vec", tag = "1")]
     pub backup_id: ::prost::alloc::vec::Vec<u8>,
-    /// Campaigns as ReadShard returned them; at most 4 MiB, or one.
+    /// Campaigns as ReadShard returned them. A batch may have at most 4 MiB, unless it holds only one campaign.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
-/// The campaigns are restored.
+/// The response of RestoreCampaigns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreCampaignsResponse {}
-/// The expected content.
+/// The request of FinishRestore.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishRestoreRequest {
-    /// The backup's.
+    /// The id that was given to BeginRestore.
     #[prost(bytes = "vec", tag = "1")]
     pub backup_id: ::prost::alloc::vec::Vec<u8>,
-    /// How many campaigns all its shards have together.
+    /// The total number of campaigns in the backup.
     #[prost(uint64, tag = "2")]
     pub campaigns: u64,
-    /// The sum of its shards' digests.
+    /// The sum of the digests of the backup's shards, modulo 2^128.
     #[prost(bytes = "vec", tag = "3")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
 }
-/// The campaigns deliver.
+/// The response of FinishRestore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishRestoreResponse {}
-/// How the backups of a schedule are.
+/// The request of ReportBackups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportBackupsRequest {
-    /// Where they are kept, as people call it; at most 1,000 bytes.
+    /// Where the backups are stored, such as a path or a URL. At most 1,000 bytes.
     #[prost(string, tag = "1")]
     pub target: ::prost::alloc::string::String,
-    /// Name of the program, the same after a restart; at most 1,000 bytes.
+    /// The scheduler's name, which must stay the same when it restarts. At most 1,000 bytes.
     #[prost(string, tag = "2")]
     pub keeper: ::prost::alloc::string::String,
-    /// Time between two backups; 0: no further ones are due, and the cluster forgets the target.
+    /// The time between two backups, in milliseconds. 0 tells the cluster to stop expecting backups for this target.
     #[prost(uint64, tag = "3")]
     pub every_ms: u64,
-    /// `now_ms` at the begin of the latest complete backup, UTC milliseconds; 0: there is none.
+    /// The `now_ms` that DescribeCluster returned for the latest complete backup. 0 means that there is no backup yet.
     #[prost(uint64, tag = "4")]
     pub latest_ms: u64,
 }
-/// Who makes them.
+/// The response of ReportBackups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportBackupsResponse {
-    /// The program that makes the backups instead of the caller; empty: the caller does.
+    /// The name of the scheduler that makes the backups instead of the caller. If empty, the caller should make them.
     #[prost(string, tag = "1")]
     pub other_keeper: ::prost::alloc::string::String,
-    /// All targets of which the cluster expected backups before this report.
+    /// All targets for which the cluster expected backups before this call.
     #[prost(string, repeated, tag = "2")]
     pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -2761,10 +2830,11 @@ pub mod backup_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// For operators. Any node answers for all shards.
+    /// Backs up and restores a cluster. Any node can answer for all shards.
     ///
-    /// A backup is DescribeCluster and, for each shard, ReadShard. A restore is BeginRestore, RestoreCampaigns for each
-    /// batch of campaigns, FinishRestore. Campaigns are opaque: the restore sends them as the backup read them.
+    /// To make a backup, call DescribeCluster and then ReadShard for each shard. To restore it, call BeginRestore, then
+    /// RestoreCampaigns for each batch of campaigns, and finally FinishRestore. Campaigns are opaque bytes. Send them back
+    /// exactly as ReadShard returned them.
     #[derive(Debug, Clone)]
     pub struct BackupServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2834,7 +2904,9 @@ pub mod backup_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The part of a backup that is about the whole cluster.
+        /// Returns the part of a backup that describes the whole cluster.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn describe_cluster(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeClusterRequest>,
@@ -2859,8 +2931,10 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "DescribeCluster"));
             self.inner.unary(req, path, codec).await
         }
-        /// A consistent snapshot of all campaigns of a shard, with every write that was acknowledged before the call. The
-        /// shard serves meanwhile.
+        /// Streams a consistent snapshot of a shard's campaigns. The snapshot includes every write that was acknowledged
+        /// before the call. The shard keeps serving requests while it is read.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn read_shard(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadShardRequest>,
@@ -2885,9 +2959,12 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "ReadShard"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Prepares a cluster without campaigns: raises its incarnation above that of the backup, waits until every node knows
-        /// it, applies the backup's settings except heal_after_ms, and locks all shards for everything but the restore.
-        /// Refused with NOT_RESTORABLE if the backup does not fit; then nothing was changed. Safe to repeat.
+        /// Prepares a cluster that has no campaigns for a restore. The call raises the cluster's incarnation above the
+        /// backup's and waits until every node knows it. It then applies the backup's settings, except `heal_after_ms`, and
+        /// locks all shards for everything but the restore. If the backup does not fit this cluster, the call fails with
+        /// NOT_RESTORABLE and changes nothing.
+        ///
+        /// Safe to repeat.
         pub async fn begin_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::BeginRestoreRequest>,
@@ -2912,7 +2989,9 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "BeginRestore"));
             self.inner.unary(req, path, codec).await
         }
-        /// Restores campaigns, each into the shard of its name. Campaigns that exist already stay as they are. Safe to repeat.
+        /// Restores a batch of campaigns. Each campaign goes to the shard that its name maps to.
+        ///
+        /// Safe to repeat. Campaigns that already exist stay as they are.
         pub async fn restore_campaigns(
             &mut self,
             request: impl tonic::IntoRequest<super::RestoreCampaignsRequest>,
@@ -2937,8 +3016,10 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "RestoreCampaigns"));
             self.inner.unary(req, path, codec).await
         }
-        /// Compares all campaigns with the backup. If they are equal, they deliver from now on; if not, nothing is changed,
-        /// and the call is refused with NOT_RESTORABLE. Safe to repeat.
+        /// Compares the restored campaigns with the backup. If they match, the campaigns start delivering. Otherwise the call
+        /// fails with NOT_RESTORABLE and changes nothing.
+        ///
+        /// Safe to repeat.
         pub async fn finish_restore(
             &mut self,
             request: impl tonic::IntoRequest<super::FinishRestoreRequest>,
@@ -2963,9 +3044,11 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "FinishRestore"));
             self.inner.unary(req, path, codec).await
         }
-        /// For programs that make backups on a schedule, every minute: the cluster remembers how old the latest backup is, and
-        /// of several programs with one target it lets one make them. Another one takes its place after five minutes of
-        /// silence. Safe to repeat.
+        /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this once a minute. If several
+        /// schedulers write to the same target, the cluster chooses one of them to make the backups. Another one takes over
+        /// when the chosen scheduler has not called for five minutes.
+        ///
+        /// Safe to repeat.
         pub async fn report_backups(
             &mut self,
             request: impl tonic::IntoRequest<super::ReportBackupsRequest>,
@@ -3005,7 +3088,9 @@ pub mod backup_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with BackupServiceServer.
     #[async_trait]
     pub trait BackupService: std::marker::Send + std::marker::Sync + 'static {
-        /// The part of a backup that is about the whole cluster.
+        /// Returns the part of a backup that describes the whole cluster.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn describe_cluster(
             &self,
             request: tonic::Request<super::DescribeClusterRequest>,
@@ -3019,15 +3104,20 @@ pub mod backup_service_server {
             >
             + std::marker::Send
             + 'static;
-        /// A consistent snapshot of all campaigns of a shard, with every write that was acknowledged before the call. The
-        /// shard serves meanwhile.
+        /// Streams a consistent snapshot of a shard's campaigns. The snapshot includes every write that was acknowledged
+        /// before the call. The shard keeps serving requests while it is read.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn read_shard(
             &self,
             request: tonic::Request<super::ReadShardRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadShardStream>, tonic::Status>;
-        /// Prepares a cluster without campaigns: raises its incarnation above that of the backup, waits until every node knows
-        /// it, applies the backup's settings except heal_after_ms, and locks all shards for everything but the restore.
-        /// Refused with NOT_RESTORABLE if the backup does not fit; then nothing was changed. Safe to repeat.
+        /// Prepares a cluster that has no campaigns for a restore. The call raises the cluster's incarnation above the
+        /// backup's and waits until every node knows it. It then applies the backup's settings, except `heal_after_ms`, and
+        /// locks all shards for everything but the restore. If the backup does not fit this cluster, the call fails with
+        /// NOT_RESTORABLE and changes nothing.
+        ///
+        /// Safe to repeat.
         async fn begin_restore(
             &self,
             request: tonic::Request<super::BeginRestoreRequest>,
@@ -3035,7 +3125,9 @@ pub mod backup_service_server {
             tonic::Response<super::BeginRestoreResponse>,
             tonic::Status,
         >;
-        /// Restores campaigns, each into the shard of its name. Campaigns that exist already stay as they are. Safe to repeat.
+        /// Restores a batch of campaigns. Each campaign goes to the shard that its name maps to.
+        ///
+        /// Safe to repeat. Campaigns that already exist stay as they are.
         async fn restore_campaigns(
             &self,
             request: tonic::Request<super::RestoreCampaignsRequest>,
@@ -3043,8 +3135,10 @@ pub mod backup_service_server {
             tonic::Response<super::RestoreCampaignsResponse>,
             tonic::Status,
         >;
-        /// Compares all campaigns with the backup. If they are equal, they deliver from now on; if not, nothing is changed,
-        /// and the call is refused with NOT_RESTORABLE. Safe to repeat.
+        /// Compares the restored campaigns with the backup. If they match, the campaigns start delivering. Otherwise the call
+        /// fails with NOT_RESTORABLE and changes nothing.
+        ///
+        /// Safe to repeat.
         async fn finish_restore(
             &self,
             request: tonic::Request<super::FinishRestoreRequest>,
@@ -3052,9 +3146,11 @@ pub mod backup_service_server {
             tonic::Response<super::FinishRestoreResponse>,
             tonic::Status,
         >;
-        /// For programs that make backups on a schedule, every minute: the cluster remembers how old the latest backup is, and
-        /// of several programs with one target it lets one make them. Another one takes its place after five minutes of
-        /// silence. Safe to repeat.
+        /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this once a minute. If several
+        /// schedulers write to the same target, the cluster chooses one of them to make the backups. Another one takes over
+        /// when the chosen scheduler has not called for five minutes.
+        ///
+        /// Safe to repeat.
         async fn report_backups(
             &self,
             request: tonic::Request<super::ReportBackupsRequest>,
@@ -3063,10 +3159,11 @@ pub mod backup_service_server {
             tonic::Status,
         >;
     }
-    /// For operators. Any node answers for all shards.
+    /// Backs up and restores a cluster. Any node can answer for all shards.
     ///
-    /// A backup is DescribeCluster and, for each shard, ReadShard. A restore is BeginRestore, RestoreCampaigns for each
-    /// batch of campaigns, FinishRestore. Campaigns are opaque: the restore sends them as the backup read them.
+    /// To make a backup, call DescribeCluster and then ReadShard for each shard. To restore it, call BeginRestore, then
+    /// RestoreCampaigns for each batch of campaigns, and finally FinishRestore. Campaigns are opaque bytes. Send them back
+    /// exactly as ReadShard returned them.
     #[derive(Debug)]
     pub struct BackupServiceServer<T> {
         inner: Arc<T>,
@@ -3456,7 +3553,7 @@ pub mod backup_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Settings of a campaign.
+/// The settings of a campaign. The time from its start to its end is called the flight.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize, serde::Deserialize),
@@ -3464,40 +3561,42 @@ pub mod backup_service_server {
 )]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CampaignSpec {
-    /// Unique name: 1-63 characters \[a-z0-9._-\], starting and ending with a letter or digit.
+    /// Required. A unique name of 1 to 63 lowercase letters, digits, dots, underscores or hyphens. It must start and end
+    /// with a letter or digit, and cannot be changed.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Who pays; 1-63 bytes.
+    /// Required. Who pays for the campaign, such as a record label. 1 to 63 bytes.
     #[prost(string, tag = "2")]
     pub owner: ::prost::alloc::string::String,
-    /// Labels to filter by: at most 16, keys and values at most 63 bytes.
+    /// Up to 16 labels for finding and grouping campaigns. Each key and each value may have at most 63 bytes.
     #[prost(btree_map = "string, string", tag = "3")]
     pub labels: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Opted-in tracks, 1-500, each once, without spaces around them.
+    /// Required. The 1 to 500 tracks to promote, without duplicates. Each id has 1 to 64 bytes and no surrounding spaces.
     #[prost(string, repeated, tag = "4")]
     pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Surfaces to promote on; empty: all.
+    /// Up to 32 surfaces to promote on, such as `radio`. An empty list means all surfaces.
     #[prost(string, repeated, tag = "5")]
     pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Markets to promote in, ISO 3166-1 alpha-2 or XK; empty: all.
+    /// The countries to promote in, as ISO 3166-1 alpha-2 codes or `XK` for Kosovo. An empty list means all countries.
     #[prost(string, repeated, tag = "6")]
     pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Start of the flight, UTC milliseconds; 0: now.
+    /// When the campaign starts, in UTC milliseconds. 0 means now.
     #[prost(uint64, tag = "7")]
     pub start_ms: u64,
-    /// End of the flight, UTC milliseconds, exclusive.
+    /// Required. When the campaign stops, in UTC milliseconds. This moment is not part of the flight. A flight lasts at
+    /// most 366 days.
     #[prost(uint64, tag = "8")]
     pub end_ms: u64,
-    /// Budget in micros of the cluster's currency; at least one delivery, at most 2^53-1.
+    /// Required. The total budget in micros. It must be at least the price and at most 2^53 - 1.
     #[prost(uint64, tag = "9")]
     pub budget_micros: u64,
-    /// Price of one delivery in micros; at least 1.
+    /// Required. The price of one billed stream or impression, in micros. It must be at least 1.
     #[prost(uint64, tag = "10")]
     pub price_micros: u64,
-    /// The outcome that is billed: IMPRESSION or STREAM (default). Fixed at creation.
+    /// What the owner pays for. The default is STREAM. It cannot be changed later.
     #[prost(enumeration = "BillableKind", tag = "11")]
     #[cfg_attr(
         feature = "serde",
@@ -3507,41 +3606,44 @@ pub struct CampaignSpec {
         )
     )]
     pub billable: i32,
-    /// Shortest stream that counts, in milliseconds; 0: 30,000.
+    /// How long a play must last to count as a stream, in milliseconds, up to 3,600,000. 0 means 30,000.
     #[prost(uint64, tag = "12")]
     pub min_stream_ms: u64,
-    /// How long a token stays billable, in milliseconds: 10,000 to 3,600,000; 0: 2,700,000, for slates of
-    /// half an hour and tracks that are reported at their end.
+    /// How long a token can be billed after it is issued, in milliseconds, from 10,000 to 3,600,000. 0 means 2,700,000 (45
+    /// minutes). That is enough for a track that is queued half an hour ahead and reported when it ends.
     #[prost(uint64, tag = "13")]
     pub hold_ms: u64,
-    /// Candidates with a lower organic relevance are not promoted.
+    /// The campaign does not promote a candidate whose relevance is below this number. The default is 0.
     #[prost(double, tag = "14")]
     pub relevance_floor: f64,
-    /// Highest promotion score, above 0 and at most 10; 0: 1.
+    /// The highest promotion score that the campaign may give a track, at most 10. 0 means 1.
     #[prost(double, tag = "15")]
     pub boost_cap: f64,
-    /// At most this many placements per listener and window; 0: no cap.
+    /// The most placements that one listener gets within the frequency window, up to 1,000. 0 means no limit.
     #[prost(uint32, tag = "16")]
     pub frequency_cap: u32,
-    /// Length of the frequency window in milliseconds, 60,000 to 604,800,000; 0 with a cap: 86,400,000 (a day).
+    /// The period that the frequency cap applies to, in milliseconds, from 60,000 to 604,800,000 (a week). If there is a
+    /// cap, 0 means 86,400,000 (a day).
     #[prost(uint64, tag = "17")]
     pub frequency_window_ms: u64,
-    /// Expected share of placements that become billable, above 0 and at most 1; 0: 0.5. The learned share replaces it.
+    /// The share of placements that you expect to be billed, at most 1. Pacing uses it until it has measured the real
+    /// share. 0 means 0.5.
     #[prost(double, tag = "18")]
     pub expected_billable_share: f64,
 }
-/// A campaign and its ledger.
+/// A campaign with its settings, state and ledger.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Campaign {
-    /// Settings.
+    /// The campaign's settings, with defaults filled in.
     #[prost(message, optional, tag = "1")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub spec: ::core::option::Option<CampaignSpec>,
-    /// Changes with every change of settings or state; a later campaign of the same name never has the same one. Opaque.
+    /// An opaque version that changes whenever the settings or the state change. A later campaign of the same name never
+    /// has the same etag.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
-    /// State.
+    /// The campaign's stored state.
     #[prost(enumeration = "CampaignState", tag = "3")]
     #[cfg_attr(
         feature = "serde",
@@ -3551,23 +3653,23 @@ pub struct Campaign {
         )
     )]
     pub state: i32,
-    /// Distinguishes campaigns of the same name.
+    /// A number that distinguishes this campaign from earlier and later campaigns of the same name.
     #[prost(uint32, tag = "4")]
     pub incarnation: u32,
-    /// Creation, UTC milliseconds.
+    /// When the campaign was created, in UTC milliseconds.
     #[prost(uint64, tag = "5")]
     pub created_ms: u64,
-    /// Latest change of settings or state, UTC milliseconds.
+    /// When the settings or the state last changed, in UTC milliseconds.
     #[prost(uint64, tag = "6")]
     pub updated_ms: u64,
-    /// Money and counts.
+    /// The campaign's money and outcome counts.
     #[prost(message, optional, tag = "7")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub ledger: ::core::option::Option<Ledger>,
-    /// Why it does not deliver as planned, in words; empty if it does.
+    /// Why the campaign is not delivering as planned, as text for people. Empty if it is on plan.
     #[prost(string, tag = "8")]
     pub explanation: ::prost::alloc::string::String,
-    /// Where it stands now.
+    /// What the campaign is doing now.
     #[prost(enumeration = "CampaignPhase", tag = "9")]
     #[cfg_attr(
         feature = "serde",
@@ -3577,361 +3679,368 @@ pub struct Campaign {
         )
     )]
     pub phase: i32,
-    /// When it was removed, UTC milliseconds; 0: it is there.
+    /// When the campaign was removed, in UTC milliseconds. 0 means that it still exists.
     #[prost(uint64, tag = "10")]
     pub deleted_ms: u64,
 }
-/// Money and counts. `settled + open` never exceeds the budget.
+/// A campaign's money and outcome counts since its creation. `settled_micros` plus `open_micros` never exceeds the
+/// budget.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ledger {
-    /// Billed, micros.
+    /// The money that has been billed, in micros.
     #[prost(uint64, tag = "1")]
     pub settled_micros: u64,
-    /// Set aside in open allowances, micros.
+    /// The money that is reserved in open allowances, in micros. It covers unbilled placements and tokens that have not
+    /// been issued yet.
     #[prost(uint64, tag = "2")]
     pub open_micros: u64,
-    /// Billed outcomes.
+    /// The number of billed outcomes.
     #[prost(uint64, tag = "3")]
     pub billed: u64,
-    /// Recorded impressions.
+    /// The number of reported impressions.
     #[prost(uint64, tag = "4")]
     pub impressions: u64,
-    /// Recorded streams of at least the minimum length.
+    /// The number of reported plays that reached the minimum stream length.
     #[prost(uint64, tag = "5")]
     pub streams: u64,
-    /// Recorded shorter streams.
+    /// The number of reported plays that were shorter than the minimum stream length.
     #[prost(uint64, tag = "6")]
     pub short_streams: u64,
-    /// Recorded skips.
+    /// The number of reported skips.
     #[prost(uint64, tag = "7")]
     pub skips: u64,
-    /// Recorded saves.
+    /// The number of reported saves.
     #[prost(uint64, tag = "8")]
     pub saves: u64,
-    /// Tokens released by NOT_USED.
+    /// The number of tokens that were reported as NOT_USED.
     #[prost(uint64, tag = "9")]
     pub released: u64,
-    /// Tokens that were neither billed nor released when their allowance closed.
+    /// The number of tokens that were neither billed nor released when their allowance closed.
     #[prost(uint64, tag = "10")]
     pub expired: u64,
-    /// Outcomes reported after their allowance had closed.
+    /// The number of outcomes that were refused because their allowance had already closed.
     #[prost(uint64, tag = "11")]
     pub refused_closed: u64,
-    /// Open allowances.
+    /// The number of open allowances.
     #[prost(uint32, tag = "12")]
     pub open_allowances: u32,
 }
-/// A new campaign.
+/// The request of CreateCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateCampaignRequest {
-    /// Caller's id of this request; 1-64 bytes.
+    /// Required. An id of 1 to 64 bytes that the caller chooses for this request. Use the same id for a retry.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
-    /// Settings.
+    /// Required. The settings of the new campaign.
     #[prost(message, optional, tag = "2")]
     pub spec: ::core::option::Option<CampaignSpec>,
 }
-/// The campaign.
+/// The response of CreateCampaign.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateCampaignResponse {
-    /// The campaign.
+    /// The new campaign.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
-    /// Doubtful settings, for instance a hold time that is shorter than a usual track.
+    /// Warnings about settings that are valid but probably a mistake, such as a hold time that is shorter than a typical
+    /// track.
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// Which campaign.
+/// The request of GetCampaign.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetCampaignRequest {
-    /// Its name.
+    /// Required. The name of the campaign.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// The campaign of this name that was deleted last, with its final ledger, as long as it is kept.
+    /// If true, the call returns the most recently deleted campaign of this name, with its final ledger.
     #[prost(bool, tag = "2")]
     pub deleted: bool,
 }
-/// The campaign.
+/// The response of GetCampaign.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetCampaignResponse {
-    /// The campaign.
+    /// The requested campaign.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
 }
-/// Which campaigns.
+/// The request of ListCampaigns.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListCampaignsRequest {
-    /// At most 1,000; 0: 100. Pages of large campaigns have fewer.
+    /// The most campaigns to return, up to 1,000. 0 means 100. A page of large campaigns may have fewer.
     #[prost(uint32, tag = "1")]
     pub page_size: u32,
-    /// From the previous page.
+    /// The `next_page_token` of the previous page, or empty for the first page. The filters must stay the same.
     #[prost(string, tag = "2")]
     pub page_token: ::prost::alloc::string::String,
-    /// Only campaigns of this owner; empty: all.
+    /// If set, only the campaigns of this owner are listed.
     #[prost(string, tag = "3")]
     pub owner: ::prost::alloc::string::String,
-    /// Only campaigns with this label, `key` or `key=value`; empty: all.
+    /// If set, only campaigns with this label are listed. Write it as `key` or `key=value`.
     #[prost(string, tag = "4")]
     pub label: ::prost::alloc::string::String,
-    /// Only campaigns in this state; unset: all.
+    /// If set, only campaigns in this state are listed.
     #[prost(enumeration = "CampaignState", tag = "5")]
     pub state: i32,
 }
-/// A page.
+/// The response of ListCampaigns.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListCampaignsResponse {
-    /// The campaigns.
+    /// The campaigns of this page.
     #[prost(message, repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<Campaign>,
-    /// Empty on the last page.
+    /// The token for the next page. It is empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
 }
-/// A change.
+/// The request of UpdateCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateCampaignRequest {
-    /// Caller's id of this request, at most 64 bytes; may be empty.
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
-    /// The name, and the new values of the fields in the mask.
+    /// Required. The campaign's name, and the new values of the fields in the mask.
     #[prost(message, optional, tag = "2")]
     pub spec: ::core::option::Option<CampaignSpec>,
-    /// Fields of CampaignSpec to change, e.g. `budget_micros`; at least one.
+    /// Required. The fields of CampaignSpec to change, such as `budget_micros`.
     #[prost(message, optional, tag = "3")]
     pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
-    /// From a read: the change is refused if the campaign has changed since; empty: never refused.
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
     #[prost(string, tag = "4")]
     pub etag: ::prost::alloc::string::String,
 }
-/// The campaign.
+/// The response of UpdateCampaign.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateCampaignResponse {
-    /// The campaign.
+    /// The campaign after the change.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
-    /// Doubtful settings, and whether the request was applied before.
+    /// Warnings about settings that are probably a mistake, or a note that this request had already been applied.
     #[prost(string, repeated, tag = "2")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What changed.
+    /// The settings that changed.
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
 }
-/// A setting before and after a change.
+/// The value of one setting before and after a change.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FieldChange {
-    /// Its name in CampaignSpec.
+    /// The name of the field in CampaignSpec.
     #[prost(string, tag = "1")]
     pub field: ::prost::alloc::string::String,
-    /// The value before; of a list, the entries that are gone. At most 200 characters.
+    /// The old value as text. For a list, these are the removed entries. At most 200 characters.
     #[prost(string, tag = "2")]
     pub before: ::prost::alloc::string::String,
-    /// The value after; of a list, the entries that are new. At most 200 characters.
+    /// The new value as text. For a list, these are the added entries. At most 200 characters.
     #[prost(string, tag = "3")]
     pub after: ::prost::alloc::string::String,
 }
-/// Which campaign.
+/// The request of PauseCampaign.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseCampaignRequest {
-    /// Its name.
+    /// Required. The name of the campaign.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// From a read: the change is refused if the campaign has changed since; empty: never refused.
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
-    /// Caller's id of this request, at most 64 bytes; may be empty.
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
-/// The campaign.
+/// The response of PauseCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PauseCampaignResponse {
-    /// The campaign.
+    /// The campaign after the change.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
 }
-/// Which campaign.
+/// The request of ResumeCampaign.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResumeCampaignRequest {
-    /// Its name.
+    /// Required. The name of the campaign.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// From a read: the change is refused if the campaign has changed since; empty: never refused.
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
-    /// Caller's id of this request, at most 64 bytes; may be empty.
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
-/// The campaign.
+/// The response of ResumeCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ResumeCampaignResponse {
-    /// The campaign.
+    /// The campaign after the change.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
 }
-/// Which campaign.
+/// The request of EndCampaign.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndCampaignRequest {
-    /// Its name.
+    /// Required. The name of the campaign.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// From a read: the change is refused if the campaign has changed since; empty: never refused.
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
-    /// Caller's id of this request, at most 64 bytes; may be empty.
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
-/// The campaign.
+/// The response of EndCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EndCampaignResponse {
-    /// The campaign.
+    /// The campaign after the change.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
 }
-/// Which campaign.
+/// The request of DeleteCampaign.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteCampaignRequest {
-    /// Its name.
+    /// Required. The name of the campaign.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// From a read: the change is refused if the campaign has changed since; empty: never refused.
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
-    /// Caller's id of this request, at most 64 bytes; may be empty.
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
 }
-/// The rest of the campaign.
+/// The response of DeleteCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteCampaignResponse {
-    /// The campaign while allowances are open; unset once it is deleted.
+    /// The campaign, if it still has open allowances. Not set if it has already been removed.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
 }
-/// One campaign to create, or to change.
+/// One record of an import: a campaign to create or update.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImportCampaignsRequest {
-    /// Settings. Repeating an import changes nothing.
+    /// The campaign's settings.
     #[prost(message, optional, tag = "1")]
     pub spec: ::core::option::Option<CampaignSpec>,
-    /// The settings that the caller gives, e.g. `budget_micros`: others are neither compared nor changed in a campaign
-    /// that exists. Unset or empty: all.
+    /// The fields that this record provides, such as `budget_micros`. If the campaign exists, its other fields are neither
+    /// compared nor changed. An empty mask means all fields.
     #[prost(message, optional, tag = "2")]
     pub given: ::core::option::Option<::prost_types::FieldMask>,
-    /// Whether a campaign that exists with other settings gets these. Its state stays: what is paused stays paused.
+    /// What to do if the campaign exists with different settings. If true, it is updated and keeps its state. If false,
+    /// the record fails.
     #[prost(bool, tag = "3")]
     pub update: bool,
 }
-/// Result of an import.
+/// The response of ImportCampaigns.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImportCampaignsResponse {
-    /// New campaigns.
+    /// The number of campaigns that were created.
     #[prost(uint64, tag = "1")]
     pub created: u64,
-    /// Campaigns that existed with the same settings.
+    /// The number of campaigns that already had the given settings.
     #[prost(uint64, tag = "2")]
     pub unchanged: u64,
-    /// Campaigns that could neither be created nor changed, or that exist with other settings.
+    /// The number of records that failed.
     #[prost(uint64, tag = "3")]
     pub failed: u64,
-    /// The first 100 failures.
+    /// Up to 100 of the failed records.
     #[prost(message, repeated, tag = "4")]
     pub failures: ::prost::alloc::vec::Vec<ImportFailure>,
-    /// Campaigns that existed and got other settings.
+    /// The number of existing campaigns that were updated.
     #[prost(uint64, tag = "5")]
     pub updated: u64,
-    /// The first 100 of them.
+    /// Up to 100 of the updated campaigns.
     #[prost(message, repeated, tag = "6")]
     pub changes: ::prost::alloc::vec::Vec<ImportChange>,
 }
-/// A campaign that existed and got other settings.
+/// An existing campaign that an import updated.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImportChange {
-    /// Position in the stream, from 0.
+    /// The record's position in the import, counted from 0.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its name.
+    /// The campaign's name as given in the record.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// What changed.
+    /// The settings that changed.
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
 }
-/// Campaigns of an import.
+/// The request of CheckImport.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckImportRequest {
-    /// At most 1,000.
+    /// The records to check, at most 1,000.
     #[prost(message, repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<ImportCampaignsRequest>,
 }
-/// What the import would do.
+/// The response of CheckImport.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckImportResponse {
-    /// As the import would answer.
+    /// The response that the import would return.
     #[prost(message, optional, tag = "1")]
     pub result: ::core::option::Option<ImportCampaignsResponse>,
 }
-/// A campaign that could not be imported.
+/// A record that could not be imported.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportFailure {
-    /// Position in the stream, from 0.
+    /// The record's position in the import, counted from 0.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its name, as sent.
+    /// The campaign's name as given in the record.
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// Why.
+    /// Why the record failed, as text for people.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
-/// The campaign to follow.
+/// The request of WatchPacing.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchPacingRequest {
-    /// The campaign.
+    /// Required. The name of the campaign.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Time between two messages in milliseconds, 100 to 60,000; 0: 1,000.
+    /// The time between two messages, in milliseconds, from 100 to 60,000. 0 means 1,000.
     #[prost(uint64, tag = "2")]
     pub interval_ms: u64,
 }
-/// Spend against plan, now.
+/// A campaign's actual and planned spend at one moment.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchPacingResponse {
-    /// UTC milliseconds.
+    /// The time of this message, in UTC milliseconds.
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
-    /// Billed so far, micros.
+    /// The money that has been billed, in micros.
     #[prost(uint64, tag = "2")]
     pub settled_micros: u64,
-    /// Set aside, micros.
+    /// The money that is reserved in open allowances, in micros. It covers unbilled placements and tokens that have not
+    /// been issued yet.
     #[prost(uint64, tag = "3")]
     pub open_micros: u64,
-    /// Planned spend up to now, micros. After a change of settings or state it goes on from what was billed by then.
+    /// The money that should have been billed by now, in micros. After a change of settings or state, the plan starts
+    /// again from the amount that was billed at that time.
     #[prost(uint64, tag = "4")]
     pub planned_micros: u64,
-    /// The budget, micros.
+    /// The campaign's budget, in micros.
     #[prost(uint64, tag = "5")]
     pub budget_micros: u64,
-    /// The pacing multiplier: above 1 the campaign bids for fewer candidates than on average.
+    /// The pacing threshold. At 1, the campaign promotes candidates whose value for the price is above average. At higher
+    /// values it promotes fewer candidates.
     #[prost(double, tag = "6")]
     pub mu: f64,
-    /// Learned probability that a placement becomes billable.
+    /// The measured probability that a placement is billed.
     #[prost(double, tag = "7")]
     pub billable_share: f64,
-    /// Money in open allowances that is not expected to be billed (escrow), micros.
+    /// The part of the reserved money that is not expected to be billed, in micros.
     #[prost(uint64, tag = "8")]
     pub stranded_micros: u64,
-    /// State.
+    /// The campaign's stored state.
     #[prost(enumeration = "CampaignState", tag = "9")]
     #[cfg_attr(
         feature = "serde",
@@ -3941,10 +4050,10 @@ pub struct WatchPacingResponse {
         )
     )]
     pub state: i32,
-    /// Why it does not deliver as planned, in words; empty if it does.
+    /// Why the campaign is not delivering as planned, as text for people. Empty if it is on plan.
     #[prost(string, tag = "10")]
     pub explanation: ::prost::alloc::string::String,
-    /// Where it stands now.
+    /// What the campaign is doing now.
     #[prost(enumeration = "CampaignPhase", tag = "11")]
     #[cfg_attr(
         feature = "serde",
@@ -3955,7 +4064,7 @@ pub struct WatchPacingResponse {
     )]
     pub phase: i32,
 }
-/// The outcome that is billed. The comments are the help of `andante campaign create --billable`.
+/// What a campaign's owner pays for. The comments are also the help of `andante campaign create --billable`.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize, serde::Deserialize),
@@ -3965,16 +4074,16 @@ pub struct WatchPacingResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum BillableKind {
-    /// STREAM.
+    /// Not set, which means STREAM.
     #[cfg_attr(
         feature = "serde",
         serde(rename(serialize = "STREAM"), skip_deserializing)
     )]
     #[cfg_attr(feature = "clap", value(skip))]
     Unspecified = 0,
-    /// Each impression.
+    /// Pay for each placement that is shown or started.
     Impression = 1,
-    /// Each stream of at least the minimum length.
+    /// Pay for each play that lasts at least the minimum stream length.
     Stream = 2,
 }
 impl BillableKind {
@@ -3999,7 +4108,7 @@ impl BillableKind {
         }
     }
 }
-/// State of a campaign. The comments are the help of `andante campaign list --state`.
+/// The stored state of a campaign. Only calls change it. CampaignPhase also takes the time and the budget into account.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -4012,13 +4121,13 @@ pub enum CampaignState {
     /// Not set.
     #[cfg_attr(feature = "clap", value(skip))]
     Unspecified = 0,
-    /// Delivers during its flight.
+    /// The campaign delivers during its flight.
     Active = 1,
-    /// Paused.
+    /// The campaign is paused.
     Paused = 2,
-    /// Over for good.
+    /// The campaign was ended permanently.
     Ended = 3,
-    /// Deleted as soon as its last allowance has closed.
+    /// The campaign will be removed when none of its placements can be billed any more.
     Deleting = 4,
 }
 impl CampaignState {
@@ -4047,8 +4156,8 @@ impl CampaignState {
         }
     }
 }
-/// Where a campaign stands now, by its state, flight and ledger. The comments are the help of
-/// `andante campaign list --phase`.
+/// What a campaign is doing now, derived from its state, flight and ledger. The comments are also the help of `andante
+/// campaign list --phase`.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -4061,19 +4170,19 @@ pub enum CampaignPhase {
     /// Not set.
     #[cfg_attr(feature = "clap", value(skip))]
     Unspecified = 0,
-    /// Its flight has not started.
+    /// The campaign's start time has not come yet.
     Scheduled = 1,
-    /// In its flight, with money left.
+    /// The campaign is between its start and end times and has budget left.
     Running = 2,
-    /// Paused.
+    /// The campaign is paused.
     Paused = 3,
-    /// In its flight, but its budget is billed.
+    /// The end time has not come yet, but the whole budget has been billed.
     Exhausted = 4,
-    /// Its flight is over.
+    /// The campaign's end time has passed.
     Finished = 5,
-    /// Ended by its owner.
+    /// The campaign was ended permanently.
     Ended = 6,
-    /// Deleted as soon as its last allowance has closed.
+    /// The campaign will be removed when none of its placements can be billed any more.
     Deleting = 7,
 }
 impl CampaignPhase {
@@ -4119,13 +4228,14 @@ pub mod campaign_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Manages campaigns.
+    /// Creates, changes and reads campaigns. A write is durable once it has been answered.
     ///
-    /// Writes are durable when answered. A call with an unknown outcome (reason UNKNOWN_FATE in ErrorInfo) can be repeated
-    /// with the same `request_id`: it is applied at most once. That holds for the latest 16 writes of a campaign, and for a
-    /// retry window after its deletion: the repetition of a write to a campaign that was deleted since is refused with the
-    /// reason GONE; it neither creates the campaign again nor changes a later one of the same name. Another write to the
-    /// same campaign with a used `request_id` is refused with the reason REQUEST_REUSED.
+    /// If a write fails with the reason UNKNOWN_FATE, it may or may not have been applied. Repeat it with the same
+    /// `request_id`, and it is applied at most once. A campaign remembers the ids of its latest 16 writes. Using one of
+    /// these ids for a different write to the same campaign fails with REQUEST_REUSED.
+    ///
+    /// The ids are also remembered for the cluster's retry window after a campaign is deleted. During that time, a repeated
+    /// write fails with GONE. It does not create the campaign again or change a newer campaign of the same name.
     #[derive(Debug, Clone)]
     pub struct CampaignServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4195,8 +4305,9 @@ pub mod campaign_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Creates a campaign. Repeated with the same `request_id` it returns the campaign created the first time, as long as
-        /// that one exists.
+        /// Creates a campaign.
+        ///
+        /// Safe to repeat with the same `request_id`. A repeated call returns the campaign that the first call created.
         pub async fn create_campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateCampaignRequest>,
@@ -4221,7 +4332,10 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "CreateCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// One campaign with its ledger. The final ledger of a deleted one is kept for 90 days (`purge_after_ms`).
+        /// Returns one campaign with its ledger. The final ledger of a deleted campaign is kept for 90 days by default (the
+        /// node setting `purge_after_ms`).
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn get_campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::GetCampaignRequest>,
@@ -4246,7 +4360,9 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "GetCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Campaigns in the order of their names, page by page. Pages end at the requested number, or at about 3 MiB.
+        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn list_campaigns(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCampaignsRequest>,
@@ -4271,7 +4387,10 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "ListCampaigns"));
             self.inner.unary(req, path, codec).await
         }
-        /// Changes the settings named in the mask. What is fixed at creation may be named with its value.
+        /// Changes the settings that the mask names. The mask may name a setting that cannot be changed, as long as the value
+        /// stays the same.
+        ///
+        /// Safe to repeat with the same `request_id`.
         pub async fn update_campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::UpdateCampaignRequest>,
@@ -4296,7 +4415,9 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "UpdateCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Pauses delivery until resumed. Tokens already issued stay billable.
+        /// Stops new placements until the campaign is resumed. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
         pub async fn pause_campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::PauseCampaignRequest>,
@@ -4321,7 +4442,9 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "PauseCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Resumes delivery after a pause.
+        /// Resumes a paused campaign.
+        ///
+        /// Safe to repeat with the same `request_id`.
         pub async fn resume_campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::ResumeCampaignRequest>,
@@ -4346,7 +4469,9 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "ResumeCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends a campaign for good. Tokens already issued stay billable.
+        /// Ends a campaign permanently. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
         pub async fn end_campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::EndCampaignRequest>,
@@ -4371,8 +4496,10 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "EndCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Deletes a campaign as soon as its last allowance has closed. Repeated with the same `request_id` within the retry
-        /// window it does not delete a later campaign of the same name.
+        /// Stops a campaign at once, and removes it when its last allowance has closed.
+        ///
+        /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
+        /// campaign of the same name.
         pub async fn delete_campaign(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteCampaignRequest>,
@@ -4397,8 +4524,11 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "DeleteCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates many campaigns, and changes those that exist if that is wanted. Safe to repeat. What is paused stays
-        /// paused; what has ended, or is being deleted, fails. Of several records of one campaign the first counts.
+        /// Creates many campaigns, and optionally updates those that already exist. A paused campaign stays paused. The record
+        /// of a campaign that has been ended or is being deleted fails. If several records have the same name, the first one
+        /// is used.
+        ///
+        /// Safe to repeat. Campaigns that already have the given settings are counted as unchanged.
         pub async fn import_campaigns(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -4427,7 +4557,9 @@ pub mod campaign_service_client {
                 );
             self.inner.client_streaming(req, path, codec).await
         }
-        /// What an import would do; changes nothing. A request has at most 1 MiB.
+        /// Reports what an import would do, without changing anything. The request may have at most 1 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn check_import(
             &mut self,
             request: impl tonic::IntoRequest<super::CheckImportRequest>,
@@ -4452,7 +4584,9 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "CheckImport"));
             self.inner.unary(req, path, codec).await
         }
-        /// Follows spend against plan until the campaign's end or the caller's.
+        /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn watch_pacing(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchPacingRequest>,
@@ -4492,8 +4626,9 @@ pub mod campaign_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with CampaignServiceServer.
     #[async_trait]
     pub trait CampaignService: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates a campaign. Repeated with the same `request_id` it returns the campaign created the first time, as long as
-        /// that one exists.
+        /// Creates a campaign.
+        ///
+        /// Safe to repeat with the same `request_id`. A repeated call returns the campaign that the first call created.
         async fn create_campaign(
             &self,
             request: tonic::Request<super::CreateCampaignRequest>,
@@ -4501,7 +4636,10 @@ pub mod campaign_service_server {
             tonic::Response<super::CreateCampaignResponse>,
             tonic::Status,
         >;
-        /// One campaign with its ledger. The final ledger of a deleted one is kept for 90 days (`purge_after_ms`).
+        /// Returns one campaign with its ledger. The final ledger of a deleted campaign is kept for 90 days by default (the
+        /// node setting `purge_after_ms`).
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn get_campaign(
             &self,
             request: tonic::Request<super::GetCampaignRequest>,
@@ -4509,7 +4647,9 @@ pub mod campaign_service_server {
             tonic::Response<super::GetCampaignResponse>,
             tonic::Status,
         >;
-        /// Campaigns in the order of their names, page by page. Pages end at the requested number, or at about 3 MiB.
+        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn list_campaigns(
             &self,
             request: tonic::Request<super::ListCampaignsRequest>,
@@ -4517,7 +4657,10 @@ pub mod campaign_service_server {
             tonic::Response<super::ListCampaignsResponse>,
             tonic::Status,
         >;
-        /// Changes the settings named in the mask. What is fixed at creation may be named with its value.
+        /// Changes the settings that the mask names. The mask may name a setting that cannot be changed, as long as the value
+        /// stays the same.
+        ///
+        /// Safe to repeat with the same `request_id`.
         async fn update_campaign(
             &self,
             request: tonic::Request<super::UpdateCampaignRequest>,
@@ -4525,7 +4668,9 @@ pub mod campaign_service_server {
             tonic::Response<super::UpdateCampaignResponse>,
             tonic::Status,
         >;
-        /// Pauses delivery until resumed. Tokens already issued stay billable.
+        /// Stops new placements until the campaign is resumed. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
         async fn pause_campaign(
             &self,
             request: tonic::Request<super::PauseCampaignRequest>,
@@ -4533,7 +4678,9 @@ pub mod campaign_service_server {
             tonic::Response<super::PauseCampaignResponse>,
             tonic::Status,
         >;
-        /// Resumes delivery after a pause.
+        /// Resumes a paused campaign.
+        ///
+        /// Safe to repeat with the same `request_id`.
         async fn resume_campaign(
             &self,
             request: tonic::Request<super::ResumeCampaignRequest>,
@@ -4541,7 +4688,9 @@ pub mod campaign_service_server {
             tonic::Response<super::ResumeCampaignResponse>,
             tonic::Status,
         >;
-        /// Ends a campaign for good. Tokens already issued stay billable.
+        /// Ends a campaign permanently. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
         async fn end_campaign(
             &self,
             request: tonic::Request<super::EndCampaignRequest>,
@@ -4549,8 +4698,10 @@ pub mod campaign_service_server {
             tonic::Response<super::EndCampaignResponse>,
             tonic::Status,
         >;
-        /// Deletes a campaign as soon as its last allowance has closed. Repeated with the same `request_id` within the retry
-        /// window it does not delete a later campaign of the same name.
+        /// Stops a campaign at once, and removes it when its last allowance has closed.
+        ///
+        /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
+        /// campaign of the same name.
         async fn delete_campaign(
             &self,
             request: tonic::Request<super::DeleteCampaignRequest>,
@@ -4558,8 +4709,11 @@ pub mod campaign_service_server {
             tonic::Response<super::DeleteCampaignResponse>,
             tonic::Status,
         >;
-        /// Creates many campaigns, and changes those that exist if that is wanted. Safe to repeat. What is paused stays
-        /// paused; what has ended, or is being deleted, fails. Of several records of one campaign the first counts.
+        /// Creates many campaigns, and optionally updates those that already exist. A paused campaign stays paused. The record
+        /// of a campaign that has been ended or is being deleted fails. If several records have the same name, the first one
+        /// is used.
+        ///
+        /// Safe to repeat. Campaigns that already have the given settings are counted as unchanged.
         async fn import_campaigns(
             &self,
             request: tonic::Request<tonic::Streaming<super::ImportCampaignsRequest>>,
@@ -4567,7 +4721,9 @@ pub mod campaign_service_server {
             tonic::Response<super::ImportCampaignsResponse>,
             tonic::Status,
         >;
-        /// What an import would do; changes nothing. A request has at most 1 MiB.
+        /// Reports what an import would do, without changing anything. The request may have at most 1 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn check_import(
             &self,
             request: tonic::Request<super::CheckImportRequest>,
@@ -4581,7 +4737,9 @@ pub mod campaign_service_server {
             >
             + std::marker::Send
             + 'static;
-        /// Follows spend against plan until the campaign's end or the caller's.
+        /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn watch_pacing(
             &self,
             request: tonic::Request<super::WatchPacingRequest>,
@@ -4590,13 +4748,14 @@ pub mod campaign_service_server {
             tonic::Status,
         >;
     }
-    /// Manages campaigns.
+    /// Creates, changes and reads campaigns. A write is durable once it has been answered.
     ///
-    /// Writes are durable when answered. A call with an unknown outcome (reason UNKNOWN_FATE in ErrorInfo) can be repeated
-    /// with the same `request_id`: it is applied at most once. That holds for the latest 16 writes of a campaign, and for a
-    /// retry window after its deletion: the repetition of a write to a campaign that was deleted since is refused with the
-    /// reason GONE; it neither creates the campaign again nor changes a later one of the same name. Another write to the
-    /// same campaign with a used `request_id` is refused with the reason REQUEST_REUSED.
+    /// If a write fails with the reason UNKNOWN_FATE, it may or may not have been applied. Repeat it with the same
+    /// `request_id`, and it is applied at most once. A campaign remembers the ids of its latest 16 writes. Using one of
+    /// these ids for a different write to the same campaign fails with REQUEST_REUSED.
+    ///
+    /// The ids are also remembered for the cluster's retry window after a campaign is deleted. During that time, a repeated
+    /// write fails with GONE. It does not create the campaign again or change a newer campaign of the same name.
     #[derive(Debug)]
     pub struct CampaignServiceServer<T> {
         inner: Arc<T>,
@@ -5219,25 +5378,25 @@ pub mod campaign_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Some events.
+/// The request of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportRequest {
-    /// 1-1,000 events.
+    /// Required. 1 to 1,000 events.
     #[prost(message, repeated, tag = "1")]
     pub events: ::prost::alloc::vec::Vec<OutcomeEvent>,
 }
-/// The outcome of one placement.
+/// One thing that happened to one placement.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutcomeEvent {
-    /// The placement's token.
+    /// Required. The placement's token, exactly as Score returned it.
     #[prost(bytes = "vec", tag = "1")]
     #[cfg_attr(
         feature = "serde",
         serde(deserialize_with = "crate::json::token::deserialize")
     )]
     pub token: ::prost::alloc::vec::Vec<u8>,
-    /// What happened.
+    /// Required. What happened to the placement.
     #[prost(enumeration = "OutcomeKind", tag = "2")]
     #[cfg_attr(
         feature = "serde",
@@ -5247,33 +5406,33 @@ pub struct OutcomeEvent {
         )
     )]
     pub kind: i32,
-    /// With STREAM: how long it was played, in milliseconds.
+    /// For STREAM, how long the track was played, in milliseconds.
     #[prost(uint64, tag = "3")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub stream_ms: u64,
 }
-/// One result per event, in order.
+/// The response of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportResponse {
-    /// The results.
+    /// One result for each event, in the order of the request.
     #[prost(message, repeated, tag = "1")]
     pub results: ::prost::alloc::vec::Vec<OutcomeResult>,
 }
 /// The result of one event.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutcomeResult {
-    /// The status.
+    /// What Andante did with the event.
     #[prost(enumeration = "OutcomeStatus", tag = "1")]
     pub status: i32,
-    /// In words, where it helps; empty otherwise.
+    /// An explanation for people. It may be empty.
     #[prost(string, tag = "2")]
     pub detail: ::prost::alloc::string::String,
-    /// The server tried this event more than once within this call, because the outcome of an earlier try was unknown: a
-    /// DUPLICATE may be this event itself, counted by the earlier try.
+    /// True if the node tried to apply this event more than once during the call. In that case, DUPLICATE may mean that an
+    /// earlier attempt in this same call counted the event.
     #[prost(bool, tag = "3")]
     pub retried: bool,
 }
-/// Kind of an outcome. The first sentence of each comment is the help of `andante outcome --kind`.
+/// What happened to a placement. The first paragraph of each value is also its help in `andante outcome`.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Deserialize),
@@ -5283,24 +5442,26 @@ pub struct OutcomeResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum OutcomeKind {
-    /// Never valid.
+    /// Not set. This value is invalid in a request.
     #[cfg_attr(feature = "serde", serde(skip_deserializing))]
     #[cfg_attr(feature = "clap", value(skip))]
     Unspecified = 0,
-    /// It was shown or started.
+    /// The track was shown to the listener or started playing.
     Impression = 1,
-    /// It was played for some time.
+    /// The track was played for some time.
     ///
-    /// Campaigns that bill streams bill those of at least their minimum length (default 30 s); shorter ones are recorded.
-    /// A token keeps the minimum length that it was issued with, like its price.
+    /// A campaign that pays for streams is billed if the play reached its minimum stream length, 30 seconds by default. A
+    /// shorter play is only recorded. A token keeps the minimum length and the price that applied when its money was
+    /// reserved.
     Stream = 2,
-    /// It was skipped.
+    /// The listener skipped the track.
     ///
-    /// Recorded, but it does not speak against the campaign if the play counts as a stream.
+    /// A skip is recorded but does not free the token's money. It does not count against the campaign if the play also
+    /// counts as a stream.
     Skip = 3,
-    /// It was saved to the listener's collection.
+    /// The listener saved the track to their collection.
     Save = 4,
-    /// It will not be used: its money is free again.
+    /// The placement will not be used, so its reserved money is freed.
     NotUsed = 5,
 }
 impl OutcomeKind {
@@ -5331,7 +5492,7 @@ impl OutcomeKind {
         }
     }
 }
-/// Status of one event.
+/// What Andante did with an event. Report the event again after UNAVAILABLE or UNKNOWN. Every other status is final.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -5342,29 +5503,32 @@ impl OutcomeKind {
 pub enum OutcomeStatus {
     /// Not set.
     Unspecified = 0,
-    /// The campaign's budget was debited by this event. Durable.
+    /// The event billed the campaign. The billing is durable.
     Billed = 1,
-    /// Recorded, not billed: not of the campaign's billable kind. As durable as BILLED.
+    /// The event was recorded durably but did not bill. For example, it was a skip or a play that was too short.
     Recorded = 2,
-    /// Recorded before for this token, or a short stream of a play that counts as a longer one: nothing changed.
+    /// Nothing changed, because this event was already recorded. A short play of a token that already counts as a stream
+    /// also gets this status.
     Duplicate = 3,
-    /// The token is released, by this event or an earlier one; it will not bill.
+    /// The token was released by this event or an earlier one. It will never be billed.
     Released = 4,
-    /// Too late: the token's allowance is closed. This token did not bill and never will.
+    /// The event came too late, because the token's allowance has closed. The token was not billed and never will be.
     RefusedClosed = 5,
-    /// Much too late: the token's allowance is closed and no longer recorded. Not billed now, perhaps earlier.
+    /// The token's allowance closed so long ago that it is no longer remembered. This event did not bill, but an earlier
+    /// report may have.
     ClosedUnknown = 6,
-    /// Not a token of this cluster, damaged, or of an older incarnation: issued before the cluster was restored, or before
-    /// the campaign was deleted (longer ago than the retry window) and created again. Don't retry.
+    /// The token is damaged or was not issued by this cluster. A token is also invalid if the cluster has been restored
+    /// from a backup since it was issued, or if its campaign was deleted and created again and the retry window has
+    /// passed.
     InvalidToken = 7,
-    /// The token's campaign no longer exists: nothing was recorded. Events recorded before are answered with DUPLICATE or
-    /// RELEASED for a retry window after the deletion; later this status leaves open whether they were. Don't retry.
+    /// The token's campaign no longer exists, so nothing was recorded. During the retry window after the deletion, an
+    /// event that was recorded earlier gets DUPLICATE or RELEASED instead. After the window, it gets this status too.
     UnknownCampaign = 8,
-    /// Not applied and never will be; report it again.
+    /// The event was not applied. Report it again.
     Unavailable = 9,
-    /// May or may not have been applied; report the same event again to find out.
+    /// The event may or may not have been applied. Report it again to find out.
     Unknown = 10,
-    /// The event itself is malformed (its kind is missing or unknown). Don't retry.
+    /// The event's kind is missing or unknown.
     InvalidEvent = 11,
 }
 impl OutcomeStatus {
@@ -5418,7 +5582,7 @@ pub mod outcome_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Takes outcomes of placements.
+    /// Records what listeners did with placements, and bills the campaigns.
     #[derive(Debug, Clone)]
     pub struct OutcomeServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5488,9 +5652,13 @@ pub mod outcome_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Reports up to 1,000 events, answered one by one in order. Safe to repeat: an event counts once per token and
-        /// kind, however often it is reported. A play may be reported several times while it goes on, in any order: it counts
-        /// once, as a stream if one of the reports is long enough.
+        /// Reports up to 1,000 events and returns one result for each. Check every result, because the call can succeed while
+        /// single events fail.
+        ///
+        /// You can report a play several times while it continues, and the reports may arrive in any order. The play is
+        /// counted once. It counts as a stream if any of the reports reaches the minimum stream length.
+        ///
+        /// Safe to repeat. Each kind of event is counted once per token, and a token is billed at most once.
         pub async fn report(
             &mut self,
             request: impl tonic::IntoRequest<super::ReportRequest>,
@@ -5527,15 +5695,19 @@ pub mod outcome_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with OutcomeServiceServer.
     #[async_trait]
     pub trait OutcomeService: std::marker::Send + std::marker::Sync + 'static {
-        /// Reports up to 1,000 events, answered one by one in order. Safe to repeat: an event counts once per token and
-        /// kind, however often it is reported. A play may be reported several times while it goes on, in any order: it counts
-        /// once, as a stream if one of the reports is long enough.
+        /// Reports up to 1,000 events and returns one result for each. Check every result, because the call can succeed while
+        /// single events fail.
+        ///
+        /// You can report a play several times while it continues, and the reports may arrive in any order. The play is
+        /// counted once. It counts as a stream if any of the reports reaches the minimum stream length.
+        ///
+        /// Safe to repeat. Each kind of event is counted once per token, and a token is billed at most once.
         async fn report(
             &self,
             request: tonic::Request<super::ReportRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status>;
     }
-    /// Takes outcomes of placements.
+    /// Records what listeners did with placements, and bills the campaigns.
     #[derive(Debug)]
     pub struct OutcomeServiceServer<T> {
         inner: Arc<T>,
@@ -5697,7 +5869,7 @@ pub mod outcome_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A listener and the tracks the caller considers for them.
+/// A listener and the tracks that the caller is considering for them.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Deserialize),
@@ -5705,110 +5877,115 @@ pub mod outcome_service_server {
 )]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScoreRequest {
-    /// Caller's id of this request, for tracing; at most 64 bytes.
+    /// An optional id of up to 64 bytes. It is used only for tracing.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
-    /// The listener's stable pseudonymous id; 1-128 bytes.
+    /// Required. A stable, pseudonymous id of the listener, 1 to 128 bytes.
     #[prost(string, tag = "2")]
     pub listener_id: ::prost::alloc::string::String,
-    /// Where the tracks will appear: radio, autoplay, mix, ...; 1-32 characters \[a-z0-9_-\].
+    /// Required. Where the tracks will appear, such as `radio`, `autoplay` or `mix`. It has 1 to 32 lowercase letters,
+    /// digits, underscores or hyphens.
     #[prost(string, tag = "3")]
     pub surface: ::prost::alloc::string::String,
-    /// Market of the listener, ISO 3166 alpha-2.
+    /// Required. The listener's country as an ISO 3166-1 alpha-2 code in capitals, such as `SE`.
     #[prost(string, tag = "4")]
     pub market: ::prost::alloc::string::String,
-    /// The candidates, 1-500. If a track is there more than once, because several generators feed one ranker, its highest
-    /// relevance counts.
+    /// Required. 1 to 500 candidate tracks. If a track is listed more than once, its highest relevance is used.
     #[prost(message, repeated, tag = "5")]
     pub candidates: ::prost::alloc::vec::Vec<Candidate>,
-    /// Number of promoted placements that the caller will use; 0: scores only. At most the number of candidates.
+    /// The most placements that the caller wants, up to the number of candidates. 0 requests only scores.
     #[prost(uint32, tag = "6")]
     pub slots: u32,
-    /// A shorter hold time for the tokens of this reply, in milliseconds; 0: the campaign's. At least 1,000. Streams of
-    /// campaigns whose `min_stream_ms` is not shorter than this can't bill: the token has expired when they count.
+    /// Shortens the time in which this response's tokens can be billed, in milliseconds, from 1,000 to 3,600,000. 0 means
+    /// each campaign's own hold time. Keep it well above the campaigns' `min_stream_ms`, or a token expires before its
+    /// play counts as a stream.
     #[prost(uint64, tag = "7")]
     pub hold_ms: u64,
-    /// The model or ranker that made the relevances; at most 64 bytes, may be empty. Relevance is compared within its own
-    /// source: surface and model.
+    /// The optional name of the model that computed the relevances, up to 64 bytes. Relevances are compared only with
+    /// others from the same surface and model.
     #[prost(string, tag = "8")]
     pub model: ::prost::alloc::string::String,
 }
-/// One track the caller considers.
+/// A track that the caller is considering.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Candidate {
-    /// The track; 1-64 bytes.
+    /// Required. The track's id, 1 to 64 bytes.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// Organic relevance for this listener, finite, at least 0 and at most 1,000,000. Any scale: each source (surface and
-    /// model) may have its own, and a changed scale is noticed.
+    /// How well the track suits this listener without promotion, from 0 to 1,000,000. Higher is better. Each combination
+    /// of surface and model may use its own scale, and Andante adapts when a scale changes.
     #[prost(double, tag = "2")]
     pub relevance: f64,
 }
-/// Scores in the order of the request's candidates, and placements.
+/// The response of Score.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScoreResponse {
-    /// One per candidate, in order; the same one wherever a track is repeated.
+    /// One score for each candidate, in the order of the request. A repeated track has the same score each time.
     #[prost(message, repeated, tag = "1")]
     pub scores: ::prost::alloc::vec::Vec<CandidateScore>,
-    /// At most `slots`, highest score first, each track once.
+    /// The tracks to promote, with the highest score first. There are at most `slots` of them, and each track appears
+    /// once.
     #[prost(message, repeated, tag = "2")]
     pub placements: ::prost::alloc::vec::Vec<Placement>,
-    /// How many shards answered.
+    /// Whether all relevant shards contributed to this response.
     #[prost(message, optional, tag = "3")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub coverage: ::core::option::Option<Coverage>,
 }
-/// The best offer for one candidate.
+/// The highest promotion score that any campaign gives to one candidate.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CandidateScore {
-    /// The track.
+    /// The track's id.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// Promotion score in \[0, boost cap\]; 0: do not promote.
+    /// How strongly the campaign wants to promote the track, from 0 to its `boost_cap`. 0 means that no campaign promotes
+    /// it now. The score does not use the scale of the relevances.
     #[prost(double, tag = "2")]
     pub score: f64,
-    /// The campaign that offers it; empty when the score is 0.
+    /// The name of the campaign that gave the score. Empty if the score is 0.
     #[prost(string, tag = "3")]
     pub campaign: ::prost::alloc::string::String,
 }
-/// A promoted placement that may be used and will be billable until it expires.
+/// A promoted track whose price has been reserved.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Placement {
-    /// The track.
+    /// The track's id.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// The campaign.
+    /// The name of the campaign that pays. If several campaigns promote the track, the one with the highest price wins,
+    /// and ties are broken at random.
     #[prost(string, tag = "2")]
     pub campaign: ::prost::alloc::string::String,
-    /// The lift.
+    /// The promotion score that this campaign gave to the track.
     #[prost(double, tag = "3")]
     pub score: f64,
-    /// To be sent with the outcomes. Opaque; at most 64 bytes.
+    /// The token to send with every outcome of this placement. It is opaque and has at most 64 bytes.
     #[prost(bytes = "vec", tag = "4")]
     #[cfg_attr(
         feature = "serde",
         serde(serialize_with = "crate::json::token::serialize")
     )]
     pub token: ::prost::alloc::vec::Vec<u8>,
-    /// Outcomes reported until then are billable, UTC milliseconds.
+    /// The time until which the token is guaranteed to be billable, in UTC milliseconds. Report outcomes before then.
     #[prost(uint64, tag = "5")]
     pub expires_ms: u64,
 }
-/// How complete a reply is. Complete when `missing` is empty.
+/// How complete a response is. The campaigns of a missing shard could not compete, but the rest of the response is
+/// valid.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Coverage {
-    /// Shards whose campaigns could compete for this request.
+    /// The number of shards whose campaigns could compete for this request.
     #[prost(uint32, tag = "1")]
     pub shards_asked: u32,
-    /// Those of them that answered in time.
+    /// The number of those shards that answered in time.
     #[prost(uint32, tag = "2")]
     pub shards_answered: u32,
-    /// The others, with the reason.
+    /// The shards that did not answer. Empty if the response is complete.
     #[prost(message, repeated, tag = "3")]
     pub missing: ::prost::alloc::vec::Vec<MissingShard>,
 }
@@ -5816,10 +5993,10 @@ pub struct Coverage {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MissingShard {
-    /// The shard.
+    /// The shard's number.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// Why.
+    /// Why the shard did not answer.
     #[prost(enumeration = "MissingReason", tag = "2")]
     #[cfg_attr(
         feature = "serde",
@@ -5841,11 +6018,11 @@ pub struct MissingShard {
 pub enum MissingReason {
     /// Not set.
     Unspecified = 0,
-    /// No answer before the deadline.
+    /// The shard did not answer before the deadline.
     Deadline = 1,
-    /// No leader is known.
+    /// No leader of the shard is known.
     NoLeader = 2,
-    /// The catalog is not in sync with the shard yet.
+    /// The answering node has not caught up with the shard's campaigns yet.
     Catalog = 3,
     /// The shard's leader could not be reached.
     Unreachable = 4,
@@ -5891,7 +6068,7 @@ pub mod score_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Scores candidate tracks: which to promote, and by how much.
+    /// Tells a ranking service which of its candidate tracks to promote.
     #[derive(Debug, Clone)]
     pub struct ScoreServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5961,17 +6138,28 @@ pub mod score_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Scores up to 500 candidates for one listener and issues tokens for at most `slots` placements.
+        /// Scores up to 500 candidate tracks for one listener. The field `slots` selects one of two ways to use the call.
         ///
-        /// Scores alone are cheap; placements set money aside. A retry with the same `request_id` is a new request: it is
-        /// scored again and gets new tokens. Tokens of a lost response hold their money until they expire, and are not billed.
-        /// `request_id` is for tracing only.
+        /// If `slots` is above 0, Andante chooses up to that many placements. Each placement is a promoted track with a token,
+        /// and its price is reserved from the campaign's budget. Put these tracks into what you play or show, and report what
+        /// happened to each token with OutcomeService. Report NOT_USED for a placement that you drop. Only placements can be
+        /// billed. A track that has a score but no placement earns nothing.
         ///
-        /// Frequency caps count the placements that a listener got from all nodes, those of another node after about a second:
-        /// nodes that serve one listener within the same second may each give up to the cap. A placement that was reported, other
-        /// than as NOT_USED, counts for the whole window from its first report on, through restarts, changes of leader and moves
-        /// of its shard. One without a report counts until it is released, or until its allowance closes after it has expired; a
-        /// restart or a change of leader may forget it earlier. A restored backup has no counts.
+        /// If `slots` is 0, the response has only scores. They show how strongly campaigns would promote each track at this
+        /// moment. Nothing is reserved or billed, and pacing and frequency caps do not count the request.
+        ///
+        /// A campaign that has had no recent traffic needs a moment to reserve money, so the first requests for its tracks may
+        /// return no placement.
+        ///
+        /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
+        /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
+        ///
+        /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
+        /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
+        /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
+        ///
+        /// Not safe to repeat if `slots` is above 0. Every call issues new tokens, even with the same `request_id`. The tokens
+        /// of a lost response are never billed, but their money stays reserved until they expire.
         pub async fn score(
             &mut self,
             request: impl tonic::IntoRequest<super::ScoreRequest>,
@@ -6008,23 +6196,34 @@ pub mod score_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ScoreServiceServer.
     #[async_trait]
     pub trait ScoreService: std::marker::Send + std::marker::Sync + 'static {
-        /// Scores up to 500 candidates for one listener and issues tokens for at most `slots` placements.
+        /// Scores up to 500 candidate tracks for one listener. The field `slots` selects one of two ways to use the call.
         ///
-        /// Scores alone are cheap; placements set money aside. A retry with the same `request_id` is a new request: it is
-        /// scored again and gets new tokens. Tokens of a lost response hold their money until they expire, and are not billed.
-        /// `request_id` is for tracing only.
+        /// If `slots` is above 0, Andante chooses up to that many placements. Each placement is a promoted track with a token,
+        /// and its price is reserved from the campaign's budget. Put these tracks into what you play or show, and report what
+        /// happened to each token with OutcomeService. Report NOT_USED for a placement that you drop. Only placements can be
+        /// billed. A track that has a score but no placement earns nothing.
         ///
-        /// Frequency caps count the placements that a listener got from all nodes, those of another node after about a second:
-        /// nodes that serve one listener within the same second may each give up to the cap. A placement that was reported, other
-        /// than as NOT_USED, counts for the whole window from its first report on, through restarts, changes of leader and moves
-        /// of its shard. One without a report counts until it is released, or until its allowance closes after it has expired; a
-        /// restart or a change of leader may forget it earlier. A restored backup has no counts.
+        /// If `slots` is 0, the response has only scores. They show how strongly campaigns would promote each track at this
+        /// moment. Nothing is reserved or billed, and pacing and frequency caps do not count the request.
+        ///
+        /// A campaign that has had no recent traffic needs a moment to reserve money, so the first requests for its tracks may
+        /// return no placement.
+        ///
+        /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
+        /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
+        ///
+        /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
+        /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
+        /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
+        ///
+        /// Not safe to repeat if `slots` is above 0. Every call issues new tokens, even with the same `request_id`. The tokens
+        /// of a lost response are never billed, but their money stays reserved until they expire.
         async fn score(
             &self,
             request: tonic::Request<super::ScoreRequest>,
         ) -> std::result::Result<tonic::Response<super::ScoreResponse>, tonic::Status>;
     }
-    /// Scores candidate tracks: which to promote, and by how much.
+    /// Tells a ranking service which of its candidate tracks to promote.
     #[derive(Debug)]
     pub struct ScoreServiceServer<T> {
         inner: Arc<T>,
@@ -6185,92 +6384,92 @@ pub mod score_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Empty.
+/// The request of GetServerInfo.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetServerInfoRequest {}
-/// The server.
+/// The response of GetServerInfo.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetServerInfoResponse {
-    /// Version of the program.
+    /// The version of the node's program.
     #[prost(string, tag = "1")]
     pub version: ::prost::alloc::string::String,
     /// The cluster's id, 32 hexadecimal digits.
     #[prost(string, tag = "2")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// Grows with each restore from a backup.
+    /// The cluster's incarnation, a number that increases with each restore from a backup.
     #[prost(uint32, tag = "3")]
     pub incarnation: u32,
-    /// This node.
+    /// The id of the node that answered.
     #[prost(uint64, tag = "4")]
     pub node_id: u64,
-    /// Number of starts of this node.
+    /// The number of times that this node has started.
     #[prost(uint64, tag = "5")]
     pub boot_id: u64,
-    /// Number of shards.
+    /// The number of shards in the cluster.
     #[prost(uint32, tag = "6")]
     pub shards: u32,
-    /// Limits in force.
+    /// The limits that the node applies.
     #[prost(message, optional, tag = "7")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub limits: ::core::option::Option<Limits>,
-    /// Whether the clock is trusted; if not, no allowance is closed until an operator confirms it.
+    /// Whether the node trusts its clock. If false, it closes no allowances until an operator confirms the clock.
     #[prost(bool, tag = "8")]
     pub clock_trusted: bool,
-    /// The server's wall clock, UTC milliseconds.
+    /// The time on the clock of the node that answered, in UTC milliseconds.
     #[prost(uint64, tag = "9")]
     pub now_ms: u64,
 }
-/// Limits in force.
+/// The limits that a node applies.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Limits {
-    /// Candidates per Score.
+    /// The most candidates in one Score call.
     #[prost(uint32, tag = "1")]
     pub candidates: u32,
-    /// Events per Report.
+    /// The most events in one Report call.
     #[prost(uint32, tag = "2")]
     pub events: u32,
-    /// Bytes of a request message.
+    /// The largest request message, in bytes.
     #[prost(uint64, tag = "3")]
     pub message_bytes: u64,
-    /// Tracks per campaign.
+    /// The most tracks in one campaign.
     #[prost(uint32, tag = "4")]
     pub tracks_per_campaign: u32,
-    /// Campaigns per node.
+    /// The most campaigns on one node.
     #[prost(uint64, tag = "5")]
     pub campaigns: u64,
-    /// Shortest hold time.
+    /// The shortest hold time of a campaign, in milliseconds.
     #[prost(uint64, tag = "6")]
     pub hold_min_ms: u64,
-    /// Longest hold time.
+    /// The longest hold time of a campaign, in milliseconds.
     #[prost(uint64, tag = "7")]
     pub hold_max_ms: u64,
-    /// Largest budget, micros.
+    /// The largest budget, in micros.
     #[prost(uint64, tag = "8")]
     pub budget_max_micros: u64,
-    /// Campaigns per page of a list.
+    /// The most campaigns on one page of ListCampaigns.
     #[prost(uint32, tag = "9")]
     pub page_size: u32,
-    /// Deadline of a Score call without one.
+    /// The deadline for a Score call that sets none, in milliseconds.
     #[prost(uint64, tag = "10")]
     pub score_deadline_ms: u64,
-    /// Deadline of a Report call without one.
+    /// The deadline for a Report call that sets none, in milliseconds.
     #[prost(uint64, tag = "11")]
     pub report_deadline_ms: u64,
 }
-/// The operator's time.
+/// The request of ConfirmClock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmClockRequest {
-    /// UTC milliseconds by the operator's clock.
+    /// The current time on the operator's clock, in UTC milliseconds.
     #[prost(uint64, tag = "1")]
     pub expected_now_ms: u64,
 }
-/// The time now in use.
+/// The response of ConfirmClock.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmClockResponse {
-    /// The server's wall clock, UTC milliseconds.
+    /// The time on the clock of the node that answered, in UTC milliseconds.
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
 }
@@ -6285,7 +6484,7 @@ pub mod server_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// About the server.
+    /// Describes the node that answers the call, and confirms its clock.
     #[derive(Debug, Clone)]
     pub struct ServerServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6355,7 +6554,9 @@ pub mod server_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Version, cluster and limits.
+        /// Returns the node's version, cluster and limits.
+        ///
+        /// Safe to repeat. The call changes nothing.
         pub async fn get_server_info(
             &mut self,
             request: impl tonic::IntoRequest<super::GetServerInfoRequest>,
@@ -6380,8 +6581,11 @@ pub mod server_service_client {
                 .insert(GrpcMethod::new("andante.v1.ServerService", "GetServerInfo"));
             self.inner.unary(req, path, codec).await
         }
-        /// Confirms that the node's wall clock is right after it jumped by more than the skew margin. Until then no allowance
-        /// is closed or purged. Refused if `expected_now_ms` differs by more than the margin.
+        /// Confirms that the node's clock is right. After its clock jumps by more than the skew margin, a node does not close
+        /// or forget any allowance until the clock is confirmed. The call fails with CLOCK_DIFFERS if `expected_now_ms`
+        /// differs from the node's time by more than the margin.
+        ///
+        /// Safe to repeat with the current time.
         pub async fn confirm_clock(
             &mut self,
             request: impl tonic::IntoRequest<super::ConfirmClockRequest>,
@@ -6421,7 +6625,9 @@ pub mod server_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ServerServiceServer.
     #[async_trait]
     pub trait ServerService: std::marker::Send + std::marker::Sync + 'static {
-        /// Version, cluster and limits.
+        /// Returns the node's version, cluster and limits.
+        ///
+        /// Safe to repeat. The call changes nothing.
         async fn get_server_info(
             &self,
             request: tonic::Request<super::GetServerInfoRequest>,
@@ -6429,8 +6635,11 @@ pub mod server_service_server {
             tonic::Response<super::GetServerInfoResponse>,
             tonic::Status,
         >;
-        /// Confirms that the node's wall clock is right after it jumped by more than the skew margin. Until then no allowance
-        /// is closed or purged. Refused if `expected_now_ms` differs by more than the margin.
+        /// Confirms that the node's clock is right. After its clock jumps by more than the skew margin, a node does not close
+        /// or forget any allowance until the clock is confirmed. The call fails with CLOCK_DIFFERS if `expected_now_ms`
+        /// differs from the node's time by more than the margin.
+        ///
+        /// Safe to repeat with the current time.
         async fn confirm_clock(
             &self,
             request: tonic::Request<super::ConfirmClockRequest>,
@@ -6439,7 +6648,7 @@ pub mod server_service_server {
             tonic::Status,
         >;
     }
-    /// About the server.
+    /// Describes the node that answers the call, and confirms its clock.
     #[derive(Debug)]
     pub struct ServerServiceServer<T> {
         inner: Arc<T>,
