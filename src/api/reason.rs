@@ -1,65 +1,103 @@
-//! Reasons in ErrorInfo. They never change; new ones may be added.
+//! The reasons that the `ErrorInfo` of an error can have. A reason never changes, but new ones may be added.
 
-/// A field of the request is wrong; BadRequest names it. Change the request.
-pub const INVALID_REQUEST: &str = "INVALID_REQUEST";
-/// The message is larger than the server reads. Send less at once.
-pub const MESSAGE_TOO_LARGE: &str = "MESSAGE_TOO_LARGE";
-/// No campaign of this name.
-pub const NOT_FOUND: &str = "NOT_FOUND";
-/// This request was applied before, to a campaign that is deleted now. Nothing was changed, not in a later campaign of
-/// the same name either.
-pub const GONE: &str = "GONE";
-/// The request's id belongs to another request that was applied; nothing was changed. Give this one an id of its own.
-pub const REQUEST_REUSED: &str = "REQUEST_REUSED";
-/// A campaign of this name exists.
-pub const ALREADY_EXISTS: &str = "ALREADY_EXISTS";
-/// Another campaign's name has the same hash. Choose another name.
-pub const NAME_COLLISION: &str = "NAME_COLLISION";
-/// The object has changed since the etag was read. Read it again; metadata `etag` has the current one.
-pub const STALE_ETAG: &str = "STALE_ETAG";
-/// The budget is below the money that is billed or set aside; metadata `lowest_budget_micros` has the lowest possible
-/// one.
-pub const BUDGET_TOO_LOW: &str = "BUDGET_TOO_LOW";
-/// The campaign's state does not allow it; metadata `state` has it.
-pub const WRONG_STATE: &str = "WRONG_STATE";
-/// The shard has its maximum of campaigns.
-pub const SHARD_FULL: &str = "SHARD_FULL";
-/// The node accepts no new campaigns: it has its maximum, or its disk is nearly full.
-pub const NODE_FULL: &str = "NODE_FULL";
-/// This version of the cluster does not support the command, or how the request is compressed. With metadata
-/// `feature_level` the cluster's level is too low until every node runs a newer program.
-pub const UNSUPPORTED: &str = "UNSUPPORTED";
-/// The operator's time and the node's differ too much.
-pub const CLOCK_DIFFERS: &str = "CLOCK_DIFFERS";
-/// Nothing was changed; retry after the time in RetryInfo.
-pub const UNAVAILABLE: &str = "UNAVAILABLE";
-/// The server is stopping; nothing was changed. Retry with another node, or with this one later.
-pub const DRAINING: &str = "DRAINING";
-/// Too many requests in flight; nothing was changed. Retry after the time in RetryInfo.
-pub const OVERLOADED: &str = "OVERLOADED";
-/// The write may or may not have been applied. Repeat it with the same request id to find out.
-pub const UNKNOWN_FATE: &str = "UNKNOWN_FATE";
-/// The token is missing or invalid. Get a new one from an operator.
-pub const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
-/// The token lacks a role; metadata `role` has it.
-pub const ROLE_NEEDED: &str = "ROLE_NEEDED";
-/// There is the maximum of access tokens, or of token keys.
-pub const TOO_MANY: &str = "TOO_MANY";
-/// The last operator's token can't be revoked.
-pub const LAST_OPERATOR: &str = "LAST_OPERATOR";
-/// The port uses TLS; nothing was changed. Connect with TLS, and trust the nodes' authority.
-pub const TLS_NEEDED: &str = "TLS_NEEDED";
-/// The cluster has no authority: its nodes talk without TLS.
-pub const NO_AUTHORITY: &str = "NO_AUTHORITY";
-/// The backup can't be restored into this cluster; the message says why. No restored campaign delivers.
-pub const NOT_RESTORABLE: &str = "NOT_RESTORABLE";
-/// Not answered before the deadline; nothing was changed.
-pub const DEADLINE: &str = "DEADLINE";
-/// A bug. The server's log has the details.
-pub const INTERNAL: &str = "INTERNAL";
-/// The operation can't succeed, or conflicts with another one: the message says why. Nothing was changed.
-pub const IMPOSSIBLE: &str = "IMPOSSIBLE";
-/// There is no such method.
-pub const NO_SUCH_METHOD: &str = "NO_SUCH_METHOD";
-/// The call was interrupted, or its bytes are invalid.
-pub const BROKEN_CALL: &str = "BROKEN_CALL";
+use tonic::Code;
+
+/// A reason as the API reference describes it.
+#[derive(Debug, Clone, Copy)]
+pub struct Reason {
+    /// The text in `ErrorInfo`.
+    pub name: &'static str,
+    /// The gRPC codes that come with it.
+    pub codes: &'static [Code],
+    /// What it means, and what the caller should do.
+    pub advice: &'static str,
+}
+
+/// Defines a constant for each reason, and the list of all reasons.
+macro_rules! reasons {
+    ($($(#[doc = $doc:literal])+ $name:ident: $($code:ident)|+;)+) => {
+        $(
+            $(#[doc = $doc])+
+            pub const $name: &str = stringify!($name);
+        )+
+
+        /// Every reason.
+        pub const ALL: &[Reason] = &[
+            $(Reason { name: $name, codes: &[$(Code::$code),+], advice: concat!($($doc),+) }),+
+        ];
+    };
+}
+
+reasons! {
+    /// The request is invalid. Correct the fields that the `BadRequest` detail names.
+    INVALID_REQUEST: InvalidArgument;
+    /// The request is larger than the node accepts. Send less in each call.
+    MESSAGE_TOO_LARGE: OutOfRange | ResourceExhausted;
+    /// The campaign, access token, operation, node or shard does not exist. Check the name or id.
+    NOT_FOUND: NotFound;
+    /// This request was applied earlier, and its campaign has since been deleted. Nothing was changed, even if a newer
+    /// campaign has the same name. Do not retry.
+    GONE: NotFound;
+    /// A different request with this request id was already applied. Send this request with a new id.
+    REQUEST_REUSED: FailedPrecondition;
+    /// A campaign of this name already exists. Update it, or choose another name.
+    ALREADY_EXISTS: AlreadyExists;
+    /// The name of another campaign has the same hash as this name. Choose another name.
+    NAME_COLLISION: AlreadyExists;
+    /// The campaign, settings, operation or plan changed after you read it. Read it again and retry. For campaigns and
+    /// settings, the metadata `etag` has the current etag.
+    STALE_ETAG: Aborted;
+    /// The new budget is lower than the money that is billed or reserved. Use at least the amount in the metadata
+    /// `lowest_budget_micros`, or pause the campaign to free unused reservations and try again.
+    BUDGET_TOO_LOW: FailedPrecondition;
+    /// The campaign has been ended or is being deleted, so it cannot be changed in this way. The metadata `state` has
+    /// its state. Do not retry.
+    WRONG_STATE: FailedPrecondition;
+    /// The shard that this name maps to has reached its limit of campaigns. Delete campaigns that you no longer need.
+    SHARD_FULL: FailedPrecondition;
+    /// The node has reached its limit of campaigns, or its disk is nearly full. Delete campaigns that you no longer
+    /// need, or ask an operator to add capacity.
+    NODE_FULL: FailedPrecondition;
+    /// The cluster does not support this command or this compression. If the metadata has `feature_level`, upgrade
+    /// every node. For compression, use gzip or none.
+    UNSUPPORTED: FailedPrecondition | Unimplemented;
+    /// The time in the request is too far from the node's time. Correct the clock that is wrong and try again.
+    CLOCK_DIFFERS: FailedPrecondition;
+    /// The cluster cannot handle the call now, for example because a shard has no leader. Nothing was changed. Retry
+    /// after the delay in the `RetryInfo` detail, if there is one.
+    UNAVAILABLE: Unavailable;
+    /// The node is shutting down. Nothing was changed. Retry on another node.
+    DRAINING: Unavailable;
+    /// The node is handling too many requests. Nothing was changed. Retry after the delay in the `RetryInfo` detail.
+    OVERLOADED: ResourceExhausted;
+    /// The write may or may not have been applied. Repeat it with the same request id to find out.
+    UNKNOWN_FATE: Unknown | DeadlineExceeded;
+    /// The access token is missing, invalid or expired. Ask an operator for a new one.
+    UNAUTHENTICATED: Unauthenticated;
+    /// The access token lacks the role that the metadata `role` names. Use a token that has this role.
+    ROLE_NEEDED: PermissionDenied;
+    /// The cluster has reached its limit of access tokens or token keys. Revoke unused tokens, or wait until old keys
+    /// have expired.
+    TOO_MANY: FailedPrecondition;
+    /// This is the last valid token with the operator role. Create another one before you revoke it.
+    LAST_OPERATOR: FailedPrecondition;
+    /// The port uses TLS, but the client does not. Connect with TLS and trust the cluster's certificate authority.
+    TLS_NEEDED: FailedPrecondition;
+    /// The cluster has no certificate authority, because its nodes connect to each other without TLS. Do not retry.
+    NO_AUTHORITY: FailedPrecondition;
+    /// The backup cannot be restored into this cluster, and no restored campaign is delivering. Fix the cause that the
+    /// message gives.
+    NOT_RESTORABLE: FailedPrecondition;
+    /// The deadline passed before the node could answer. Nothing was changed. Retry, perhaps with a longer deadline.
+    DEADLINE: DeadlineExceeded;
+    /// The node hit a bug. Report it together with the node's log.
+    INTERNAL: Internal;
+    /// The operation cannot succeed, or it conflicts with another operation. Nothing was changed. Fix the cause that
+    /// the message gives.
+    IMPOSSIBLE: FailedPrecondition;
+    /// The node does not have this method. Check the method's name and the node's version.
+    NO_SUCH_METHOD: Unimplemented;
+    /// The call was interrupted, or its bytes could not be decoded. The gRPC library chooses the code, so other codes
+    /// are possible. Retry if the call is safe to repeat.
+    BROKEN_CALL: Internal;
+}

@@ -1,6 +1,7 @@
 //! Tests of the program `andante` with real processes, and of the repository as a whole: its manual and its layers.
 
 mod access;
+mod api_reference;
 mod backup;
 #[cfg(target_os = "linux")]
 mod backup_schedule;
