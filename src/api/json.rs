@@ -27,7 +27,7 @@ pub fn token_to_text(token: &[u8]) -> String {
 /// It is no base64.
 pub fn token_from_text(text: &str) -> Result<Vec<u8>, String> {
     let bytes = BASE64.decode(text.replace('+', "-").replace('/', "_"));
-    bytes.map_err(|_| format!("{text:?} is no token: copy all of it, as the placement has it"))
+    bytes.map_err(|_| format!("{text:?} is not a token. Copy the whole token from the placement"))
 }
 
 /// For fields with a token.

@@ -35,24 +35,24 @@ reasons! {
     /// Another campaign's score was higher, or the reply had no slot left.
     NoSlot: "other campaigns win the slots with higher scores",
     /// Another campaign promotes the same track at the same price or a higher one.
-    SharedTrack: "campaigns that pay as much or more share these tracks",
+    SharedTrack: "other campaigns promote the same tracks at an equal or higher price",
     /// The reply had its share of promoted tracks.
-    PromotedShare: "replies have reached the maximum share of promoted tracks",
+    PromotedShare: "replies already contain the maximum share of promoted tracks",
     /// The listener has reached the campaign's frequency cap.
     FrequencyCap: "listeners have reached the frequency cap",
-    /// No token: the budget that is not billed is all set aside.
-    NothingFree: "the money is set aside for placements whose outcomes are not back yet",
+    /// No token, because all of the unbilled budget is reserved.
+    NothingFree: "the remaining budget is reserved for placements whose outcomes have not been reported yet",
     /// No token: the limit of open allowances is reached, the next one is not applied yet, or no actor is running.
-    NoAllowance: "waiting for an allowance: the next one is being granted, or too many are still open",
+    NoAllowance: "the campaign is waiting for its next allowance (a block of reserved budget)",
     /// The candidate's relevance is below the campaign's floor. That is no opportunity: no multiplier changes it.
     RelevanceFloor: "most candidates are below the relevance floor",
 
     // Derived by pacing.
     /// The candidate's value per price is below the multiplier.
-    Pacing: "pacing: most candidates are not relevant enough for the price",
+    Pacing: "pacing skips most candidates because they are not relevant enough for the price",
 
     /// The plan needs more placements than there are opportunities.
-    LittleTraffic: "too little traffic for the budget",
+    LittleTraffic: "there is too little traffic to spend the budget",
 
     // True of the whole campaign, never counted.
     /// The flight has not begun.
@@ -140,8 +140,8 @@ impl RecentLosses {
         }
     }
 
-    /// The reason that costs most; `None` if nothing was lost. Pacing refuses by plan: it is the reason only where there
-    /// is no other.
+    /// The reason that costs most; `None` if nothing was lost. Pacing refuses by plan: it is the reason only where
+    /// there is no other.
     pub(super) fn main(&self, now_ms: u64) -> Option<LostReason> {
         if now_ms.saturating_sub(self.last_traffic_ms) >= NO_TRAFFIC_MS {
             return Some(LostReason::NoTraffic);

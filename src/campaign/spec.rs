@@ -37,7 +37,7 @@ pub fn validate_new(spec: &Spec, now_ms: u64) -> Result<(), Vec<FieldError>> {
     let mut errors = Errors::default();
     validate_fields(spec, None, &mut errors);
     if validate_flight(spec, now_ms, &mut errors) {
-        errors.check("end_ms", spec.end_ms > now_ms, || "the flight is over already".into());
+        errors.check("end_ms", spec.end_ms > now_ms, || "must be in the future".into());
     }
     errors.finish()
 }
@@ -50,13 +50,13 @@ pub fn validate_new(spec: &Spec, now_ms: u64) -> Result<(), Vec<FieldError>> {
 pub fn validate_update(old: &Spec, new: &Spec, now_ms: u64) -> Result<(), Vec<FieldError>> {
     let mut errors = Errors::default();
     validate_fields(new, Some(old), &mut errors);
-    errors.check("name", new.name == old.name, || "is fixed at creation".into());
+    errors.check("name", new.name == old.name, || "can't be changed after the campaign is created".into());
     errors.check("billable", new.billable == old.billable, || {
         let stays = if old.billable() == Kind::Impression { "IMPRESSION" } else { "STREAM" };
-        format!("is fixed at creation: it stays {stays}")
+        format!("can't be changed after the campaign is created, so it must stay {stays}")
     });
     if validate_flight(new, now_ms, &mut errors) {
-        errors.check("end_ms", new.end_ms == old.end_ms || new.end_ms > now_ms, || "lies in the past".into());
+        errors.check("end_ms", new.end_ms == old.end_ms || new.end_ms > now_ms, || "must be in the future".into());
     }
     errors.finish()
 }
@@ -152,8 +152,8 @@ impl Errors {
         max: usize,
         wrong: impl Fn(&str) -> Option<String>,
     ) {
-        self.check(field, list.len() <= max, || format!("has {} entries, at most {max} are allowed", list.len()));
-        self.check(field, list.is_sorted_by(|a, b| a < b), || "must be sorted, each entry once".into());
+        self.check(field, list.len() <= max, || format!("must have at most {max} entries, but has {}", list.len()));
+        self.check(field, list.is_sorted_by(|a, b| a < b), || "must be sorted and have no duplicates".into());
         let new = list.iter().filter(|entry| before.binary_search(entry).is_err());
         let reasons: Vec<String> = new.filter_map(|entry| wrong(entry)).take(WRONG_ENTRIES_NAMED).collect();
         self.check(field, reasons.is_empty(), || reasons.join("; "));
@@ -179,11 +179,14 @@ fn wrong_track(track: &str) -> Option<String> {
         return Some(format!("{} has spaces around it: write {}", shown(track), shown(bare)));
     }
     let is_track = !bare.is_empty() && is_text(track, TRACK_BYTES_MAX);
-    (!is_track).then(|| format!("{} is not a track id of 1-{TRACK_BYTES_MAX} bytes", shown(track)))
+    (!is_track).then(|| format!("{} is not a track id of 1 to {TRACK_BYTES_MAX} bytes", shown(track)))
 }
 
 fn wrong_surface(surface: &str) -> Option<String> {
-    let form = || format!("{} is not a surface of 1-{SURFACE_BYTES_MAX} characters [a-z0-9_-]", shown(surface));
+    let form = || {
+        let allowed = "lowercase letters, digits, underscores or hyphens";
+        format!("{} is not a valid surface: use 1 to {SURFACE_BYTES_MAX} {allowed}", shown(surface))
+    };
     (!is_surface(surface)).then(form)
 }
 
@@ -193,9 +196,9 @@ fn wrong_market(market: &str) -> Option<String> {
     }
     let instead = match suggest(market) {
         Some(meant) => format!("write {meant:?}"),
-        None => "name countries, like \"SE\"".into(),
+        None => "write a code for each country, like \"SE\"".into(),
     };
-    Some(format!("{} is no market of ISO 3166-1 alpha-2: {instead}", shown(market)))
+    Some(format!("{} is not an ISO 3166-1 country code: {instead}", shown(market)))
 }
 
 /// Checks the times. `false`: the end is missing, or they are in seconds, so that nothing else can be said of them.
@@ -205,19 +208,19 @@ fn validate_flight(spec: &Spec, now_ms: u64, errors: &mut Errors) -> bool {
         // Near the present if it is taken for seconds, and in January 1970 otherwise.
         let in_seconds = (now_ms / 2_000..now_ms / 500).contains(&time_ms);
         errors.check(field, !in_seconds, || {
-            format!("{time_ms} looks like seconds since 1970: in milliseconds it is {}", time_ms * 1_000)
+            format!("{time_ms} looks like seconds since 1970. In milliseconds it is {}", time_ms * 1_000)
         });
         in_ms &= !in_seconds;
     }
     if spec.end_ms == 0 {
-        errors.check("end_ms", false, || "is missing: a flight needs an end".into());
+        errors.check("end_ms", false, || "is required".into());
         return false;
     }
     if in_ms {
-        errors.check("end_ms", spec.end_ms > spec.start_ms, || "the flight must end after its start".into());
-        errors.check("end_ms", spec.end_ms <= TIME_MAX_MS, || "lies beyond the year 9999".into());
+        errors.check("end_ms", spec.end_ms > spec.start_ms, || "must be after the start".into());
+        errors.check("end_ms", spec.end_ms <= TIME_MAX_MS, || "must be before the year 10000".into());
         errors.check("end_ms", spec.end_ms.saturating_sub(spec.start_ms) <= FLIGHT_MAX_MS, || {
-            "a flight lasts at most 366 days".into()
+            "must be at most 366 days after the start".into()
         });
     }
     in_ms
@@ -226,34 +229,39 @@ fn validate_flight(spec: &Spec, now_ms: u64, errors: &mut Errors) -> bool {
 /// Checks all settings but the times. `old`: those that the campaign has already.
 fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     errors.check("name", is_name(&spec.name), || {
-        let instead = name_for(&spec.name).map_or_else(String::new, |name| format!(": write {name}"));
-        format!(
-            "must be 1-{NAME_BYTES_MAX} characters [a-z0-9._-], starting and ending with a letter or digit{instead}"
-        )
+    let instead = name_for(&spec.name).map_or_else(String::new, |name| format!(". Try {name:?}"));
+    format!(
+        "must have 1 to {NAME_BYTES_MAX} lowercase letters, digits, dots, underscores or hyphens, and must start and \
+         end with a letter or digit{instead}"
+    )
+});
+    errors.check("owner", is_text(&spec.owner, OWNER_BYTES_MAX), || match spec.owner.len() {
+        0 => "is required. Name who pays for the campaign".into(),
+        1..=OWNER_BYTES_MAX => "must not contain control characters, such as tabs or line breaks".into(),
+        bytes => format!("must be at most {OWNER_BYTES_MAX} bytes long, but is {bytes} bytes long"),
     });
-    errors.check("owner", is_text(&spec.owner, OWNER_BYTES_MAX), || match spec.owner.as_str() {
-        "" => "is missing: who pays?".into(),
-        _ => format!("must be 1-{OWNER_BYTES_MAX} bytes without control characters"),
-    });
-    errors.check("labels", spec.labels.len() <= LABELS_MAX, || format!("at most {LABELS_MAX} are allowed"));
+    errors.check("labels", spec.labels.len() <= LABELS_MAX, || format!("must have at most {LABELS_MAX} entries"));
     let is_label = |(key, value): (&String, &String)| {
         is_text(key, LABEL_BYTES_MAX) && !key.contains('=') && (value.is_empty() || is_text(value, LABEL_BYTES_MAX))
     };
     errors.check("labels", spec.labels.iter().all(is_label), || {
-        format!("keys (without '=') and values must have at most {LABEL_BYTES_MAX} bytes, keys at least one")
+        format!(
+            "each key and value must be at most {LABEL_BYTES_MAX} bytes long and have no control characters. A key \
+             must not be empty or contain '='"
+        )
     });
-    errors.check("tracks", !spec.tracks.is_empty(), || "at least one track is needed".into());
+    errors.check("tracks", !spec.tracks.is_empty(), || "at least one track is required".into());
     let nothing = Spec::default();
     let before = old.unwrap_or(&nothing);
     errors.check_list("tracks", (&spec.tracks, &before.tracks), TRACKS_MAX, wrong_track);
     errors.check_list("surfaces", (&spec.surfaces, &before.surfaces), SURFACES_MAX, wrong_surface);
     errors.check_list("markets", (&spec.markets, &before.markets), MARKETS_MAX, wrong_market);
 
-    errors.check("budget_micros", spec.budget_micros <= MICROS_MAX, || format!("at most {MICROS_MAX} is allowed"));
-    errors.check("price_micros", spec.price_micros >= 1, || "is missing, or 0: it must be at least 1".into());
+    errors.check("budget_micros", spec.budget_micros <= MICROS_MAX, || format!("must be at most {MICROS_MAX} micros"));
+    errors.check("price_micros", spec.price_micros >= 1, || "is required and must be at least 1 micro".into());
     errors.check("budget_micros", spec.budget_micros >= spec.price_micros.max(1), || match spec.budget_micros {
-        0 => "is missing, or 0: it must pay for at least one delivery".into(),
-        _ => "must pay for at least one delivery".into(),
+        0 => "is required and must be at least as high as the price".into(),
+        _ => format!("must be at least as high as the price, which is {} micros", spec.price_micros),
     });
     errors.check("billable", is_billable(spec.billable), || "must be IMPRESSION or STREAM".into());
     range(errors, "min_stream_ms", spec.min_stream_ms, MIN_STREAM_MIN_MS, MIN_STREAM_MAX_MS);
@@ -270,7 +278,7 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
         "must be a number above 0 and at most 1".into()
     });
     errors.check("frequency_cap", spec.frequency_cap <= FREQUENCY_CAP_MAX, || {
-        format!("at most {FREQUENCY_CAP_MAX} is allowed")
+        format!("must be at most {FREQUENCY_CAP_MAX}")
     });
     if spec.frequency_cap > 0 || spec.frequency_window_ms > 0 {
         let window = spec.frequency_window_ms;
@@ -278,8 +286,8 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     }
 }
 
-fn range(errors: &mut Errors, field: &'static str, value: u64, min: u64, max: u64) {
-    errors.check(field, (min..=max).contains(&value), || format!("must be from {min} to {max}"));
+fn range(errors: &mut Errors, field: &'static str, value_ms: u64, min_ms: u64, max_ms: u64) {
+    errors.check(field, (min_ms..=max_ms).contains(&value_ms), || format!("must be from {min_ms} ms to {max_ms} ms"));
 }
 
 #[cfg(test)]
@@ -376,7 +384,7 @@ mod tests {
         let errors = validate_new(&bare, 0).expect_err("nearly nothing is given");
         let fields: Vec<&str> = errors.iter().map(|error| error.field).collect();
         assert_eq!(fields, ["owner", "price_micros", "budget_micros", "end_ms"]);
-        assert!(errors.iter().all(|error| error.reason.starts_with("is missing")), "{errors:?}");
+        assert!(errors.iter().all(|error| error.reason.starts_with("is required")), "{errors:?}");
     }
 
     #[test]
@@ -391,7 +399,7 @@ mod tests {
         ] {
             assert_eq!(name_for(title).as_deref(), name, "{title}");
             let errors = validate_new(&Spec { name: title.into(), ..spec() }, 0).expect_err("is no name");
-            assert_eq!(errors[0].reason.contains(": write "), name.is_some(), "{errors:?}");
+            assert_eq!(errors[0].reason.contains(". Try "), name.is_some(), "{errors:?}");
         }
     }
 
@@ -403,12 +411,12 @@ mod tests {
             (|s| s.tracks = vec!["t1\u{a0}".into()], "\"t1\\u{a0}\" has spaces around it: write \"t1\""),
             (|s| s.tracks = vec!["\u{feff}t1".into()], "\"\\u{feff}t1\" has spaces around it: write \"t1\""),
             (|s| s.tracks = vec!["t1\n".into()], "\"t1\\n\" has spaces around it: write \"t1\""),
-            (|s| s.tracks = vec!["  ".into()], "\"  \" is not a track id of 1-64 bytes"),
-            (|s| s.markets = vec!["UK".into()], "\"UK\" is no market of ISO 3166-1 alpha-2: write \"GB\""),
+            (|s| s.tracks = vec!["  ".into()], "\"  \" is not a track id of 1 to 64 bytes"),
+            (|s| s.markets = vec!["UK".into()], "\"UK\" is not an ISO 3166-1 country code: write \"GB\""),
             (
                 |s| s.markets = vec!["EU".into(), "se".into()],
-                "\"EU\" is no market of ISO 3166-1 alpha-2: name countries, like \"SE\"; \
-                 \"se\" is no market of ISO 3166-1 alpha-2: write \"SE\"",
+                "\"EU\" is not an ISO 3166-1 country code: write a code for each country, like \"SE\"; \
+                 \"se\" is not an ISO 3166-1 country code: write \"SE\"",
             ),
         ];
         for (change, expected) in table {
@@ -445,7 +453,7 @@ mod tests {
             assert_eq!(fields(validate_new(&flown, NOW_MS)), expected);
         }
         let errors = validate_new(&Spec { start_ms, end_ms: 1_800_001_000, ..spec() }, NOW_MS).unwrap_err();
-        assert!(errors[0].reason.ends_with("in milliseconds it is 1800001000000"), "{errors:?}");
+        assert!(errors[0].reason.ends_with("In milliseconds it is 1800001000000"), "{errors:?}");
     }
 
     #[test]

@@ -20,15 +20,18 @@ use super::{
     connect::Common,
     failure::{Failure, REFUSED},
     json,
-    look::{in_line, money},
+    look::{counted, in_line, money},
     output::Output,
     spec_args::{Settings, SpecArgs},
     time, typed,
+    wording::Wording,
 };
 use andante_api::v1::{self, BillableKind, Campaign, CampaignPhase, CampaignState};
 
 /// Track ids that are shown of a campaign's up to 500.
 const TRACKS_SHOWN: usize = 5;
+
+const NO_NAME: &str = "the campaign's name is missing. Give it on the command line or in the file";
 
 /// Create, change and watch campaigns.
 #[derive(Debug, clap::Args)]
@@ -41,41 +44,97 @@ pub(super) struct Args {
 #[allow(clippy::large_enum_variant)]
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a campaign from flags, a file, or both.
-    Create(Create),
-    /// Show a campaign with its ledger.
-    Get(Get),
-    /// List campaigns in the order of their names.
-    List(list::Args),
-    /// Change the given settings; the others stay.
+    /// Create a campaign from options, a file, or both.
     ///
-    /// Lists are replaced by --track, --market, --surface and --label; --add-... and --remove-... change single entries,
-    /// and --clear empties them. What has changed is printed.
+    /// A campaign needs a name, an owner, at least one track, an end, a budget and a price. Options override the file.
+    #[command(
+        override_usage = "andante campaign create <NAME> --owner <OWNER> --track <ID,...> --end <TIME> \
+                          --budget <AMOUNT> --price <AMOUNT> [OPTIONS]\n       \
+                          andante campaign create [NAME] --file <FILE> [OPTIONS]",
+        after_help = "Examples:
+  andante campaign create spring-ep --owner northlight --track nl-01,nl-02 --end +30d --budget 500.00 --price 0.02
+  andante campaign create spring-ep-uk --file spring-ep.json --market GB"
+    )]
+    Create(Create),
+    /// Show a campaign's settings and what it has spent.
+    ///
+    /// `settled` is the money that has been billed. `reserved` is held for placements, in blocks called allowances, and
+    /// is freed again if the placements are not billed. `explanation` appears when the campaign is behind its plan.
+    #[command(after_help = "Examples:
+  andante campaign get spring-ep
+  andante campaign get spring-ep --json > spring-ep.json")]
+    Get(Get),
+    /// List campaigns, sorted by name.
+    ///
+    /// `settled` is the money that has been billed, `reserved` is the money held for placements, and `billed` is the
+    /// number of billed streams or impressions.
+    #[command(after_help = "Examples:
+  andante campaign list
+  andante campaign list --owner northlight --state running")]
+    List(list::Args),
+    /// Change the settings of one or more campaigns.
+    ///
+    /// Settings that you do not give stay as they are. --track, --market, --surface and --label replace a whole list.
+    /// The --add-... and --remove-... options change single entries, and --clear empties a list.
+    #[command(after_help = "Examples:
+  andante campaign update spring-ep --budget 650.00 --add-track nl-03
+  andante campaign update --for-owner northlight --end +14d --dry-run")]
     Update(update::Args),
-    /// Pause delivery until resumed. Tokens already issued stay billable.
+    /// Pause campaigns. Placements that were already handed out can still be billed.
+    #[command(after_help = "Examples:
+  andante campaign pause spring-ep
+  andante campaign pause --for-label season=spring --dry-run")]
     Pause(state::Args),
-    /// Resume delivery after a pause.
+    /// Resume paused campaigns.
+    #[command(after_help = "Examples:
+  andante campaign resume spring-ep
+  andante campaign resume --for-owner northlight")]
     Resume(state::Args),
-    /// End a campaign for good. Tokens already issued stay billable.
+    /// End campaigns permanently. Placements that were already handed out can still be billed.
+    #[command(after_help = "Examples:
+  andante campaign end spring-ep
+  andante campaign end --for-file names.txt --dry-run")]
     End(state::Args),
-    /// Delete a campaign as soon as its last allowance has closed.
+    /// Delete campaigns.
+    ///
+    /// A campaign stops at once, and is removed when none of its placements can be billed any more. Afterwards,
+    /// `andante campaign get NAME --deleted` shows what it spent.
+    #[command(after_help = "Examples:
+  andante campaign delete spring-ep
+  andante campaign delete --for-label test --yes")]
     Delete(state::Delete),
-    /// Create many campaigns from a file of a spreadsheet or program, or change them. Safe to repeat.
+    /// Create or update many campaigns from a CSV or JSON file.
+    ///
+    /// It is safe to import the same file again. An import never pauses, resumes or restarts a campaign.
+    #[command(after_help = "Examples:
+  andante campaign import plan.csv --dry-run
+  andante campaign import plan.csv --update")]
     Import(import::Args),
-    /// Write campaigns as a table for spreadsheets, or as JSON; `import` reads either.
+    /// Export campaigns as CSV or JSON. `import` reads both formats.
+    #[command(after_help = "Examples:
+  andante campaign export --owner northlight --output plan.csv
+  andante campaign export --format json")]
     Export(export::Args),
-    /// Follow spend against plan until the campaign ends, or Ctrl-C.
+    /// Compare a campaign's spend with its plan, until the campaign ends or you press Ctrl-C.
+    ///
+    /// `settled` is the money that has been billed, `planned` is what should have been billed by now, and `reserved` is
+    /// held for placements. `threshold` shows how selective the campaign is. At 1 it promotes candidates whose value
+    /// for the price is above average, and at higher values it promotes fewer.
+    #[command(after_help = "Examples:
+  andante campaign watch spring-ep
+  andante campaign watch spring-ep --interval-ms 5s --count 12")]
     Watch(watch::Args),
 }
 
 #[derive(Debug, clap::Args)]
 struct Create {
-    /// Unique name; may be in the file instead. With both, the campaign is a copy of the one in the file.
+    /// A unique name of up to 63 lowercase letters, digits, dots, underscores and hyphens. Required unless the file has
+    /// one. Give a new name together with --file to copy a campaign.
     #[arg(value_parser = typed::text)]
     name: Option<String>,
     #[command(flatten)]
     spec: SpecArgs,
-    /// Id of this request: repeated with the same id, it is applied at most once. Default: a new one.
+    /// An id that makes it safe to repeat the command: the campaign is created at most once. Default: a random id.
     #[arg(long)]
     request_id: Option<String>,
     #[command(flatten)]
@@ -84,10 +143,10 @@ struct Create {
 
 #[derive(Debug, clap::Args)]
 struct Get {
-    /// The campaign.
+    /// The name of the campaign.
     #[arg(value_parser = typed::text)]
     name: String,
-    /// The campaign of this name that was deleted last, with its final ledger.
+    /// Show the most recently deleted campaign of this name, with what it spent.
     #[arg(long)]
     deleted: bool,
     #[command(flatten)]
@@ -111,48 +170,50 @@ impl Args {
     }
 }
 
-/// Runs it.
-pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+/// Runs a subcommand.
+pub(super) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.json());
     match args.command {
-        Command::Create(args) => create(args, output).await?,
+        Command::Create(args) => create(args, wording, output).await?,
         Command::Get(args) => get(args, output).await?,
         Command::List(args) => list::run(args, output).await?,
-        Command::Update(args) => return update::run(args, output).await,
-        Command::Pause(args) => return state::run(Verb::Pause, args, false, output).await,
-        Command::Resume(args) => return state::run(Verb::Resume, args, false, output).await,
-        Command::End(args) => return state::run(Verb::End, args, false, output).await,
-        Command::Delete(args) => return state::delete(args, output).await,
-        Command::Import(args) => return import::run(args, output).await,
+        Command::Update(args) => return update::run(args, wording, output).await,
+        Command::Pause(args) => return state::run(Verb::Pause, args, false, &wording, output).await,
+        Command::Resume(args) => return state::run(Verb::Resume, args, false, &wording, output).await,
+        Command::End(args) => return state::run(Verb::End, args, false, &wording, output).await,
+        Command::Delete(args) => return state::delete(args, &wording, output).await,
+        Command::Import(args) => return import::run(args, wording, output).await,
         Command::Export(args) => export::run(args, output).await?,
         Command::Watch(args) => watch::run(args, output).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn create(args: Create, output: Output) -> anyhow::Result<()> {
-    let Settings { mut spec, state, .. } = args.spec.read()?;
+async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Result<()> {
+    let Settings { mut spec, state, file_names, .. } = args.spec.read()?;
+    let wording = wording.with_file(&file_names);
     match (args.name, state) {
         (Some(name), _) => spec.name = name,
         // Nobody who copies files means to start what was stopped.
         (None, Some(state)) if state != CampaignState::Active => {
             let (name, state) = (&spec.name, json::name(state));
             return Err(Failure::usage(format!(
-                "the file tells {name} as {state}, and a new campaign runs: to create one with its settings, give its \
-                 name on the command line"
+                "campaign {name:?} is {state} in the file, but a new campaign would start running. To create it \
+                 anyway, give its name on the command line"
             ))
             .into());
         }
         (None, _) if spec.name.is_empty() => {
-            return Err(Failure::usage("the name is missing: give it on the command line or in the file").into());
+            return Err(Failure::usage(NO_NAME).into());
         }
         (None, _) => {}
     }
     let request_id = args.request_id.unwrap_or_else(super::connect::new_request_id);
     output.note(format_args!("request id {request_id}"));
     let request = v1::CreateCampaignRequest { request_id, spec: Some(spec) };
-    let created = args.common.client()?.create_campaign(request).await?;
-    warn(output, &created.warnings);
+    let created = args.common.client()?.create_campaign(request).await;
+    let created = created.map_err(|error| Failure::from(error).worded(&wording))?;
+    warn(output, &wording, &created.warnings);
     output.result(&created, |created| created.campaign.as_ref().map_or_else(String::new, describe))
 }
 
@@ -160,26 +221,26 @@ async fn get(Get { name, deleted, common }: Get, output: Output) -> anyhow::Resu
     let client = common.client()?;
     let campaign = if deleted { client.get_deleted_campaign(&name).await? } else { client.get_campaign(&name).await? };
     if deleted && campaign.deleted_ms == 0 {
-        let why = "this cluster runs an older program, which keeps no ledgers of deleted campaigns";
+        let why = "this cluster runs an older version of Andante, which does not keep deleted campaigns";
         return Err(Failure::new(REFUSED, why).into());
     }
     show(output, Some(campaign))
 }
 
-fn warn(output: Output, warnings: &[String]) {
+fn warn(output: Output, wording: &Wording, warnings: &[String]) {
     for warning in warnings {
-        output.note(format_args!("warning: {warning}"));
+        output.note(format_args!("warning: {}", wording.text(warning)));
     }
 }
 
 fn show(output: Output, campaign: Option<Campaign>) -> anyhow::Result<()> {
     // Every answer that is just a campaign looks like this.
     output.result(&v1::GetCampaignResponse { campaign }, |shown| {
-        shown.campaign.as_ref().map_or_else(|| "the campaign is deleted".to_owned(), describe)
+        shown.campaign.as_ref().map_or_else(|| "the campaign was deleted".to_owned(), describe)
     })
 }
 
-/// What people read as a campaign's state. Nodes of older programs tell no phase.
+/// The state that people see: the phase, or the stored state if an older node sends no phase.
 fn standing(phase: CampaignPhase, state: CampaignState) -> String {
     if phase == CampaignPhase::Unspecified { json::name(state) } else { json::name(phase) }
 }
@@ -191,11 +252,25 @@ fn describe(campaign: &Campaign) -> String {
     let labels: Vec<String> = spec.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     let (tracks, more) = spec.track_ids.split_at(spec.track_ids.len().min(TRACKS_SHOWN));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-    let seconds = |ms: u64| format!("{} s", ms as f64 / 1_000.0);
     let cap = match spec.frequency_cap {
         0 => "none".to_owned(),
-        n => format!("{n} per {}", seconds(spec.frequency_window_ms)),
+        n => format!("{} per listener in {}", counted(n.into(), "placement"), time::length(spec.frequency_window_ms)),
     };
+    let reserved = match ledger.open_allowances {
+        0 => money(ledger.open_micros),
+        n => format!(
+            "{} for current and upcoming placements ({})",
+            money(ledger.open_micros),
+            counted(n.into(), "allowance")
+        ),
+    };
+    let outcomes = [
+        counted(ledger.impressions, "impression"),
+        counted(ledger.streams, "stream"),
+        counted(ledger.short_streams, "short stream"),
+        counted(ledger.skips, "skip"),
+        counted(ledger.saves, "save"),
+    ];
     let mut rows = vec![
         ("name", spec.name.clone()),
         ("owner", spec.owner.clone()),
@@ -207,16 +282,10 @@ fn describe(campaign: &Campaign) -> String {
         ("markets", join(&spec.markets, "all")),
         ("budget", money(spec.budget_micros)),
         ("settled", money(ledger.settled_micros)),
-        ("set aside", format!("{} in {} allowances", money(ledger.open_micros), ledger.open_allowances)),
+        ("reserved", reserved),
         ("price", format!("{} per {billed}", money(spec.price_micros))),
-        ("billed", ledger.billed.to_string()),
-        (
-            "outcomes",
-            format!(
-                "{} impressions, {} streams, {} short streams, {} skips, {} saves",
-                ledger.impressions, ledger.streams, ledger.short_streams, ledger.skips, ledger.saves
-            ),
-        ),
+        ("billed", counted(ledger.billed, billed)),
+        ("outcomes", outcomes.join(", ")),
         (
             "unused tokens",
             format!(
@@ -224,10 +293,10 @@ fn describe(campaign: &Campaign) -> String {
                 ledger.released, ledger.expired, ledger.refused_closed
             ),
         ),
-        ("min stream", seconds(spec.min_stream_ms)),
-        ("hold time", seconds(spec.hold_ms)),
+        ("min stream", time::length(spec.min_stream_ms)),
+        ("hold time", time::length(spec.hold_ms)),
         ("frequency cap", cap),
-        ("etag", campaign.etag.clone()),
+        ("etag", format!("{} (the campaign's version, for --etag)", campaign.etag)),
     ];
     if campaign.deleted_ms > 0 {
         rows.push(("deleted", time::show(campaign.deleted_ms)));
@@ -292,15 +361,15 @@ mod tests {
         markets        SE, DE
         budget         50.00
         settled        1.24
-        set aside      0.26 in 2 allowances
+        reserved       0.26 for current and upcoming placements (2 allowances)
         price          0.02 per stream
-        billed         62
+        billed         62 streams
         outcomes       0 impressions, 0 streams, 0 short streams, 0 skips, 0 saves
         unused tokens  0 released, 0 expired, 0 reported too late
-        min stream     30.5 s
-        hold time      300 s
-        frequency cap  2 per 86400 s
-        etag           3
+        min stream     30.5 seconds
+        hold time      5 minutes
+        frequency cap  2 placements per listener in 1 day
+        etag           3 (the campaign's version, for --etag)
         explanation    few requests
         ");
     }

@@ -9,8 +9,10 @@ use super::output::Output;
 
 /// Print a completion script for a shell.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante completions bash > ~/.local/share/bash-completion/completions/andante")]
 pub(super) struct Args {
-    /// The shell.
+    /// The shell that will load the script.
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -25,20 +25,24 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Where a node listens that is not configured otherwise.
 const ADDRESS: &str = "127.0.0.1:7400";
 
+/// The heading of these options in the help.
+const HEADING: &str = "Connection options";
+
 /// Addresses and credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Reach {
-    /// The nodes, as host:port or URL, separated by commas; any of them answers for the cluster.
-    #[arg(long, env = "ANDANTE_ADDR", default_value = ADDRESS, value_name = "ADDR,...")]
+    /// The addresses of one or more nodes, as host:port or URL. Any node can answer for the whole cluster.
+    #[arg(long, env = "ANDANTE_ADDR", default_value = ADDRESS, value_name = "ADDR,...", help_heading = HEADING)]
     addr: Vec<String>,
-    /// Access token; safer in the variable ANDANTE_TOKEN or in a file, where other users can't see it.
-    #[arg(long, value_parser = secret)]
+    /// The access token. Other users of this machine can see command lines, so prefer --token-file or the environment
+    /// variable ANDANTE_TOKEN.
+    #[arg(long, value_parser = secret, help_heading = HEADING)]
     token: Option<Secret>,
-    /// A file with the access token, also in the variable ANDANTE_TOKEN_FILE.
-    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    /// Read the access token from this file. You can also set the environment variable ANDANTE_TOKEN_FILE.
+    #[arg(long, value_name = "FILE", conflicts_with = "token", help_heading = HEADING)]
     token_file: Option<PathBuf>,
-    /// PEM file with the certificate of the nodes' authority (`andante access ca`); with it, host:port means TLS.
-    #[arg(long, env = "ANDANTE_CA", value_name = "FILE", value_parser = typed::path())]
+    /// Connect with TLS and trust the certificate authority in this PEM file. `andante access ca` fetches it.
+    #[arg(long, env = "ANDANTE_CA", value_name = "FILE", value_parser = typed::path(), help_heading = HEADING)]
     ca: Option<PathBuf>,
 }
 
@@ -50,7 +54,10 @@ fn read_pem(file: &Path) -> Result<String, Failure> {
     text::read(file, FILE_BYTES_MAX).map_err(|error| match error {
         FileError::NoText { path, .. } => {
             let path = path.display();
-            Failure::usage(format!("--ca: {path} is no PEM; if it is DER: openssl x509 -inform der -in {path}"))
+            Failure::usage(format!(
+                "--ca: {path} is not a PEM file. If it is in DER format, convert it with `openssl x509 -inform der -in \
+                 {path}`"
+            ))
         }
         error => Failure::other(error.to_string()),
     })
@@ -69,7 +76,7 @@ impl TokenSource {
     fn of_variables(text: Option<OsString>, file: Option<OsString>) -> Result<Self, Failure> {
         let [text, file] = [text, file].map(|variable| variable.filter(|value| !value.is_empty()));
         if text.is_some() && file.is_some() {
-            let both = "ANDANTE_TOKEN and ANDANTE_TOKEN_FILE are both set: unset one, or give --token-file";
+            let both = "ANDANTE_TOKEN and ANDANTE_TOKEN_FILE are both set. Unset one of them, or use --token-file";
             return Err(Failure::usage(both));
         }
         let text = text.map(|text| Secret::from(text.to_string_lossy().into_owned()));
@@ -148,11 +155,12 @@ impl From<ConfigError> for Failure {
 pub(super) struct Common {
     #[command(flatten)]
     reach: Reach,
-    /// Write JSON, for scripts.
+    /// Print JSON instead of text.
     #[arg(long)]
     pub(super) json: bool,
-    /// Timeout of a call, in milliseconds, or like 5s.
+    /// How long to wait for each call to the cluster, in milliseconds or with a unit such as 5s.
     #[arg(long, default_value_t = 10_000, value_parser = typed::milliseconds_within::<1, 600_000>)]
+    #[arg(help_heading = HEADING)]
     timeout_ms: u64,
 }
 

@@ -11,6 +11,8 @@ use andante_api::reason;
 use andante_client::CallError;
 use andante_server::{config::ConfigError, metrics::code_name};
 
+use super::wording::Wording;
+
 pub(super) use super::exit_code::{
     CANCELLED, DEGRADED, FAILED, FATAL, FORGOTTEN, INTERRUPTED, NOBODY_SAYS, NOT_FOUND, OPERATION_FAILED, REFUSED,
     SHARDS_UNAVAILABLE, UNAVAILABLE, UNKNOWN_FATE, USAGE,
@@ -22,12 +24,14 @@ pub(super) struct Failure {
     pub(super) exit: u8,
     message: Box<str>,
     /// Invalid fields, each with the reason.
-    violations: Vec<(String, String)>,
+    violations: Box<[(String, String)]>,
     /// gRPC code and reason, from a server.
     code: Option<&'static str>,
     reason: Option<Box<str>>,
-    metadata: Vec<(String, String)>,
+    metadata: Box<[(String, String)]>,
     retry_after_ms: Option<u64>,
+    /// The text for people, once it has been put into the user's names and units.
+    worded: Option<Box<str>>,
 }
 
 impl Failure {
@@ -35,11 +39,12 @@ impl Failure {
         Self {
             exit,
             message: message.into(),
-            violations: Vec::new(),
+            violations: Box::default(),
             code: None,
             reason: None,
-            metadata: Vec::new(),
+            metadata: Box::default(),
             retry_after_ms: None,
+            worded: None,
         }
     }
 
@@ -53,7 +58,30 @@ impl Failure {
 
     /// Invalid fields, each with the reason, as a server would report them.
     pub(super) fn invalid(violations: Vec<(String, String)>) -> Self {
-        Self { violations, ..Self::new(REFUSED, "the request is invalid") }
+        Self { violations: violations.into(), ..Self::new(REFUSED, "the request is invalid") }
+    }
+
+    /// Puts the text into the user's names and units. The first wording stays, because the caller that is nearest to
+    /// the input knows most about it. The command line's own messages already use the user's words.
+    pub(super) fn worded(self, wording: &Wording) -> Self {
+        let uses_api_names = self.code.is_some() || !self.violations.is_empty();
+        if self.worded.is_some() || !uses_api_names {
+            return self;
+        }
+        Self { worded: Some(self.text(wording).into()), ..self }
+    }
+
+    fn text(&self, wording: &Wording) -> String {
+        let mut lines = vec![wording.text(&self.message)];
+        lines.extend(self.violations.iter().map(|(field, why)| wording.violation(field, why)));
+        lines.extend(self.metadata.iter().filter_map(|(key, value)| match key.as_str() {
+            // The message already says these.
+            "lowest_budget_micros" | "role" => None,
+            "etag" => Some(format!("the current etag is {value}")),
+            key => Some(format!("the {} is {}", key.replace('_', " "), value.trim_start_matches("STATE_"))),
+        }));
+        lines.extend(self.retry_after_ms.map(|after_ms| format!("retry after {after_ms} ms")));
+        lines.join("\n  ")
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -77,21 +105,10 @@ impl std::error::Error for Failure {}
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)?;
-        for (field, why) in &self.violations {
-            write!(f, "\n  {field}: {why}")?;
+        match &self.worded {
+            Some(text) => f.write_str(text),
+            None => f.write_str(&self.text(&Wording::default())),
         }
-        for (key, value) in &self.metadata {
-            // The message may end with it: "needs an access token with the role score".
-            if !self.message.ends_with(&format!("{key} {value}")) {
-                // Programs know states by their whole names.
-                write!(f, "\n  {key} is {}", value.strip_prefix("STATE_").unwrap_or(value))?;
-            }
-        }
-        if let Some(after) = self.retry_after_ms {
-            write!(f, "\n  retry after {after} ms")?;
-        }
-        Ok(())
     }
 }
 
@@ -114,7 +131,7 @@ impl From<Status> for Failure {
             (true, "transport error" | "http2 error" | "operation was canceled") => broken(&status),
             // A node's errors have details: this is another server, such as that of the metrics.
             (true, message) if info.is_none() && status.code() == Code::Unimplemented => {
-                format!("{message}: is this the nodes' port for clients? By default it is 7400")
+                format!("{message}. Check that the address has the node's gRPC port, which is 7400 by default")
             }
             (true, message) => message.to_owned(),
         };
@@ -123,10 +140,11 @@ impl From<Status> for Failure {
         Self {
             exit: exit_code(status.code(), reason.as_deref()),
             message: message.into(),
-            violations,
+            violations: violations.into(),
             code: Some(code_name(status.code())),
             reason,
-            metadata,
+            metadata: metadata.into(),
+            worded: None,
             retry_after_ms: details
                 .retry_info()
                 .and_then(|retry| retry.retry_delay)
@@ -286,15 +304,15 @@ mod tests {
         let role = "this call needs an access token with the role campaign";
         assert_eq!(Failure::from(status(role, "role", "campaign")).to_string(), role);
         let over = Failure::from(status("the campaign is over", "state", "STATE_ENDED")).to_string();
-        assert_eq!(over, "the campaign is over\n  state is ENDED");
+        assert_eq!(over, "the campaign is over\n  the state is ENDED");
         let stale = Failure::from(status("the etag is stale", "etag", "1-2")).to_string();
-        assert_eq!(stale, "the etag is stale\n  etag is 1-2");
+        assert_eq!(stale, "the etag is stale\n  the current etag is 1-2");
     }
 
     #[test]
     fn a_wrong_port_and_a_broken_connection_are_named() {
         let http = Status::unimplemented("grpc-status header missing, mapped from HTTP status code 404");
-        assert!(Failure::from(http).to_string().ends_with("port for clients? By default it is 7400"));
+        assert!(Failure::from(http).to_string().ends_with("gRPC port, which is 7400 by default"));
         let reset = io::Error::from(io::ErrorKind::ConnectionReset);
         let mut broken = Status::unavailable("transport error");
         assert_eq!(Failure::from(broken.clone()).to_string(), "the connection broke");

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use clap::ValueEnum as _;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::time;
+use super::{time, wording::FileNames};
 use andante_api::v1::{self, CampaignSpec, CampaignState};
 use andante_files::json::{Document, Node, Rules, Schema};
 
@@ -53,6 +53,11 @@ pub(super) fn record<T: DeserializeOwned>(message: &str, node: Node<'_>) -> Resu
     SCHEMA.read(&full_name(message), node).map_err(String::from)
 }
 
+/// What a JSON file calls the settings of a campaign: the names of the API.
+pub(super) fn setting_names() -> FileNames {
+    SCHEMA.fields(&full_name("CampaignSpec")).map(|field| (field.to_owned(), field.to_owned())).collect()
+}
+
 fn full_name(message: &str) -> String {
     format!(".andante.v1.{message}")
 }
@@ -75,7 +80,7 @@ pub(super) fn each<T>(
             Err(why) => mistakes.push(why),
         }
         if mistakes.len() == MISTAKES_MAX {
-            mistakes.push("there may be more".to_owned());
+            mistakes.push(format!("checking stopped after {MISTAKES_MAX} errors"));
             break;
         }
     }
@@ -124,7 +129,7 @@ fn add<'a>(
     let (name, deeper) = (around[depth], &around[depth + 1..]);
     // It would be lost: somebody has edited the output of a command in the wrong place.
     if let Some((key, lost)) = members.iter().find(|(key, _)| SCHEMA.has_field(&full_name("CampaignSpec"), key)) {
-        return Err(format!("line {}, {key}: it stands beside `{name}`; write it into `spec`", lost.line()));
+        return Err(format!("line {}, {key}: this setting is next to `{name}`. Move it into `spec`", lost.line()));
     }
     match name {
         "campaigns" => {

@@ -31,23 +31,25 @@ mod spec_args;
 mod status;
 mod time;
 mod typed;
+mod wording;
 
 use std::{ffi::OsString, io, process::ExitCode};
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use self::{failure::Failure, output::Output};
+use self::{failure::Failure, output::Output, wording::Wording};
 
-/// Promotion scores for music personalization, with budgets paced by a replicated actor cluster.
+/// Andante scores promoted tracks for music recommendations and paces the budget of each campaign.
 #[derive(Debug, Parser)]
-#[command(name = "andante", version = VERSION, propagate_version = true, arg_required_else_help = true, after_help = exit_code::help())]
+#[command(name = "andante", version = VERSION, propagate_version = true, arg_required_else_help = true)]
+#[command(after_help = exit_code::help())]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 }
 
 const VERSION: &str = if andante_machine::mutants::BUILT_IN {
-    concat!(env!("CARGO_PKG_VERSION"), " WITH SEEDED BUGS, for tests of tests")
+    concat!(env!("CARGO_PKG_VERSION"), " WITH SEEDED BUGS, only for checking the tests")
 } else {
     env!("CARGO_PKG_VERSION")
 };
@@ -58,59 +60,61 @@ const VERSION: &str = if andante_machine::mutants::BUILT_IN {
 enum Command {
     /// Run a node.
     ///
-    /// Without options its data is in ./andante-data, and it serves gRPC on 127.0.0.1:7400, metrics and probes on
-    /// 127.0.0.1:7401, and other nodes on 127.0.0.1:7402. Flags override environment variables (ANDANTE_GRPC,
-    /// ANDANTE_SETTINGS__TICK_MS, ...), which override the configuration file. SIGTERM and Ctrl-C drain the node; a
-    /// second one stops it at once.
+    /// By default the node keeps its data in ./andante-data. It serves gRPC on 127.0.0.1:7400, metrics and health
+    /// checks on 127.0.0.1:7401, and other nodes on 127.0.0.1:7402. Options override environment variables (such as
+    /// ANDANTE_GRPC or ANDANTE_SETTINGS__TICK_MS), and environment variables override the configuration file. SIGTERM
+    /// or Ctrl-C shuts the node down gracefully. A second signal stops it at once.
     Node(node::Args),
     /// Create, change and watch campaigns.
     Campaign(campaign::Args),
-    /// Request promotion scores.
+    /// Request promotion scores and placements for a listener's candidate tracks.
     Score(score::Args),
-    /// Report the outcomes of placements. Safe to repeat.
+    /// Report what listeners did with placements.
+    ///
+    /// It is safe to report the same outcome again, because a token is billed at most once.
     Outcome(outcome::Args),
-    /// Show the cluster, move its shards, maintain its nodes.
+    /// Show the cluster's status, move shards and maintain nodes.
     Cluster(cluster::Args),
-    /// Back a cluster up to a directory, check a backup, restore one into a new cluster.
+    /// Back up a cluster, verify a backup, or restore a backup into a new cluster.
     Backup(backup::Args),
-    /// Show a node's version, cluster and limits, or confirm its clock.
+    /// Show a node's version and limits, or confirm that its clock is right.
     Server(server::Args),
-    /// Manage access: tokens for clients and nodes, the certificate authority, keys.
+    /// Manage access tokens, join tokens, the certificate authority and signing keys.
     Access(access::Args),
-    /// Run a simulated day on an embedded cluster, with crashes, a verdict and a report.
+    /// Run a simulated day of listening on a built-in cluster and write a report.
     ///
-    /// A compressed day of listening is played through the gRPC API; a campaign's actor and a node crash on the way.
-    /// Exit code 1 if a promise was broken.
+    /// The demo plays a day of traffic at high speed through the gRPC API. Along the way it crashes a campaign's actor
+    /// and a node. It exits with code 1 if one of its checks fails.
     Demo(demo::Args),
-    /// Play a recorded trace against a running node, and verify the billing.
+    /// Play a recorded trace against a running node and verify the billing.
     ///
-    /// What the node acknowledges is recorded, and compared with the ledgers at the end. Exit code 1 if an outcome was
-    /// lost or billed twice, a budget was overspent, or nothing was billed. SIGTERM and Ctrl-C end it early: rows in
-    /// flight are finished, and everything played is verified.
+    /// The command records every outcome that the node acknowledges and compares the totals with the ledgers at the
+    /// end. It exits with code 1 if an outcome was lost or billed twice, a budget was overspent, or nothing was billed.
+    /// After SIGTERM or Ctrl-C it finishes the rows in progress and verifies everything that it has played.
     Replay(replay::Args),
-    /// Measure how many requests a cluster answers, how quickly, and what they cost.
+    /// Measure a cluster's throughput, latency and cost per request.
     ///
-    /// Requests are sent at a constant rate, each when it is due, and their latency counts from then. The benchmark
-    /// creates campaigns of its own and deletes them. Exit code 1 if requests failed.
+    /// The benchmark sends requests at a constant rate and measures latency from the time at which each request was
+    /// due. It creates its own campaigns and deletes them afterwards. It exits with code 1 if any request fails.
     Bench(bench::Args),
-    /// Replay a recorded trace against the pacing code, offline.
+    /// Test the pacing on a recorded trace, without a cluster.
     ///
-    /// It reports the value compared with the best choice in hindsight, spend against plan, and overspend (exit code 1
-    /// if there is any). Rows without times of their own (the column `index`, in seconds) come as listeners do: less by
-    /// night.
+    /// The report compares the delivered value with the best possible choice in hindsight, and the spend with the plan.
+    /// The command exits with code 1 if a budget was overspent. If the trace has no times (the column `index`, in
+    /// seconds), its rows are spread like real listening, with less traffic at night.
     Backtest(backtest::Args),
-    /// Play a market of many campaigns on the pacing code, offline.
+    /// Simulate many competing campaigns, without a cluster.
     ///
-    /// Campaigns of all sizes, some with the same tracks, compete for listeners. It reports what they delivered,
-    /// whether equal ones got equal shares, and spend against traffic by the hour. Exit code 1 if a budget was
-    /// overspent.
+    /// Campaigns of all sizes compete for listeners, and some of them promote the same tracks. The report shows what
+    /// they delivered, whether equal campaigns got equal shares, and how spend followed traffic from hour to hour. The
+    /// command exits with code 1 if a budget was overspent.
     Market(market::Args),
     /// Print a completion script for a shell.
     Completions(completions::Args),
     /// Write the manual pages.
     #[command(hide = true)]
     Man(man::Args),
-    /// Inspect a stopped node.
+    /// Inspect the data of a stopped node.
     #[command(hide = true)]
     Debug(debug::Args),
 }
@@ -120,9 +124,15 @@ pub fn main() -> ExitCode {
     run(std::env::args_os())
 }
 
+fn parse(args: impl IntoIterator<Item = OsString>) -> Result<(Cli, Wording), clap::Error> {
+    let matches = Cli::command().try_get_matches_from(args)?;
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))?;
+    Ok((cli, Wording::of_command(&Cli::command(), &matches)))
+}
+
 fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let cli = match Cli::try_parse_from(args) {
-        Ok(cli) => cli,
+    let (cli, wording) = match parse(args) {
+        Ok(parsed) => parsed,
         Err(error) => {
             // Help and version go to standard output, errors to standard error.
             let _ = error.print();
@@ -134,13 +144,13 @@ fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return output.failure(&Failure::other(format!("the runtime can't be started: {error}"))),
     };
-    let result = runtime.block_on(cli.command.run());
+    let result = runtime.block_on(cli.command.run(&wording));
     // A blocked reader of standard input must not keep the process alive.
     runtime.shutdown_background();
     match result {
         Ok(code) => code,
         Err(error) if is_unread(&error) => ExitCode::SUCCESS,
-        Err(error) => output.failure(&Failure::from(error)),
+        Err(error) => output.failure(&Failure::from(error).worded(&wording)),
     }
 }
 
@@ -151,11 +161,11 @@ fn is_unread(error: &anyhow::Error) -> bool {
 }
 
 impl Command {
-    async fn run(self) -> anyhow::Result<ExitCode> {
+    async fn run(self, wording: &Wording) -> anyhow::Result<ExitCode> {
         // Boxed: the futures of whole commands are large, and there is one.
         match self {
             Command::Node(args) => Box::pin(node::run(args)).await,
-            Command::Campaign(args) => Box::pin(campaign::run(args)).await,
+            Command::Campaign(args) => Box::pin(campaign::run(args, wording.clone())).await,
             Command::Score(args) => Box::pin(score::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
             Command::Cluster(args) => Box::pin(cluster::run(args)).await,
@@ -197,8 +207,6 @@ impl Command {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]

@@ -35,6 +35,23 @@ fn arrangement(width: Option<u16>) -> ContentArrangement {
     }
 }
 
+/// The decimals with which all of these amounts can be shown exactly.
+pub(super) fn decimals(amounts_micros: impl IntoIterator<Item = u64>) -> usize {
+    let of = |micros| money(micros).rsplit('.').next().map_or(0, str::len);
+    amounts_micros.into_iter().map(of).max().unwrap_or(2)
+}
+
+/// An amount for a column in which all amounts have the same number of decimals. Further digits are dropped.
+pub(super) fn money_in_column(micros: u64, decimals: usize) -> String {
+    let fraction = format!("{:06}", micros % 1_000_000);
+    format!("{}.{fraction:.decimals$}", micros / 1_000_000)
+}
+
+/// A number with its noun: `1 stream`, `2 streams`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// Bytes in megabytes.
 pub(super) fn mb(bytes: u64) -> String {
     format!("{:.1}", bytes as f64 / 1e6)
@@ -80,6 +97,14 @@ pub(super) fn bar(json: bool, total: Option<u64>, template: &str) -> ProgressBar
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn amounts_in_a_column_have_the_same_decimals() {
+        let amounts = [100_000, 118_000, 500_000_000];
+        assert_eq!(amounts.map(|micros| money_in_column(micros, decimals(amounts))), ["0.100", "0.118", "500.000"]);
+        assert_eq!((decimals([5_000_000]), money_in_column(44_449, 4)), (2, "0.0444".to_owned()));
+        assert_eq!([0, 1, 2].map(|count| counted(count, "skip")), ["0 skips", "1 skip", "2 skips"]);
+    }
 
     #[test]
     fn a_terminal_without_a_width_gets_whole_lines() {

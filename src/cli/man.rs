@@ -7,8 +7,10 @@ use clap::CommandFactory;
 
 /// Write the manual pages: `andante.1`, and one for each command.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante man --out man1")]
 pub(super) struct Args {
-    /// The folder to write them to; it is created if it does not exist.
+    /// The directory for the pages. It is created if it does not exist.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
 }

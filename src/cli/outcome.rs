@@ -30,17 +30,21 @@ const SHORT_MS: u64 = 1_000;
 
 /// Options of `andante outcome`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante outcome TOKEN --kind stream --stream-ms 3m
+  andante outcome TOKEN --kind not-used
+  andante outcome --file events.csv")]
 pub(super) struct Args {
-    /// Tokens of the placements, as `andante score` prints them.
+    /// The tokens of the placements, as printed by `andante score`. Required unless --file is given.
     #[arg(required_unless_present = "file", value_name = "TOKEN")]
     tokens: Vec<String>,
-    /// What happened.
+    /// What happened to the placements. Required unless --file is given.
     #[arg(long, value_enum, ignore_case = true, required_unless_present = "file")]
     kind: Option<OutcomeKind>,
-    /// Length of a stream, in milliseconds, or like 3m.
+    /// How long the track was played, in milliseconds or with a unit such as 3m. Required with --kind stream.
     #[arg(long, value_parser = typed::milliseconds, required_if_eq("kind", "stream"))]
     stream_ms: Option<u64>,
-    /// Read events from a file instead: JSON or a table, with token, kind and stream_ms; `-` reads standard input.
+    /// Read the outcomes from a JSON or CSV file with the fields token, kind and stream_ms. Use `-` for standard input.
     #[arg(long, short, conflicts_with_all = ["tokens", "kind", "stream_ms"])]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -64,14 +68,17 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let short: Vec<Option<u64>> = events.iter().map(short_ms).collect();
     let reported = args.common.client()?.report(events).await?;
     if reported.is_empty() {
-        output.note("there are no events in the file");
+        output.note("the file contains no outcomes");
     }
     let exit = reported.iter().map(|result| exit_code(result.status)).max().unwrap_or(0);
     let is_recorded = |status: OutcomeStatus| status == OutcomeStatus::Recorded;
     let doubtful = reported.iter().zip(short).find_map(|(result, short)| short.filter(|_| is_recorded(result.status)));
     let results = reported.into_iter().map(|result| Answer { status: result.status, detail: result.detail }).collect();
     output.result(&Reported { results }, |reported| {
-        let line = |r: &Answer| format!("{} {}", json::name(r.status), r.detail).trim_end().to_owned();
+        let line = |r: &Answer| match r.detail.as_str() {
+            "" => json::name(r.status),
+            detail => format!("{}: {detail}", json::name(r.status)),
+        };
         reported.results.iter().map(line).collect::<Vec<_>>().join("\n")
     })?;
     if let Some(ms) = doubtful {
@@ -111,7 +118,7 @@ fn typed_tokens(typed: &[String]) -> Result<Vec<String>, String> {
     let tokens = typed.iter().flat_map(|tokens| value::list(tokens));
     let tokens: Vec<String> = tokens.map(|token| token.trim_matches('"').to_owned()).collect();
     if tokens.iter().all(String::is_empty) {
-        return Err("the token is empty: nothing was reported".to_owned());
+        return Err("the token is empty, so nothing was reported".to_owned());
     }
     Ok(tokens)
 }
@@ -157,7 +164,8 @@ fn read_event(node: Node<'_>) -> Result<OutcomeEvent, String> {
     let (event, given): (OutcomeEvent, _) = json::record("OutcomeEvent", node)?;
     // Without its length it would be a short one, which never bills.
     if event.kind() == OutcomeKind::Stream && !given.iter().any(|field| field == "stream_ms") {
-        return Err(format!("line {}, stream_ms: it is missing; write the stream's length like 187000", node.line()));
+        let line = node.line();
+        return Err(format!("line {line}, stream_ms: the value is missing. Write the stream's length, like 187000"));
     }
     Ok(event)
 }
@@ -235,17 +243,23 @@ mod tests {
     fn a_wrong_event_is_refused_with_line_and_field() {
         let without_length = PLAIN.replace(", \"stream_ms\": 187000", "");
         for (text, expected) in [
-            (format!("{PLAIN}\n{without_length}"), "line 2, stream_ms: it is missing; write the stream's length"),
-            (format!("{TABLE}-_8AAQ,STREAM,\n"), "line 3, stream_ms: it is missing"),
-            (format!("{TABLE}-_8AAQ,BOUGHT,\n"), "line 3, kind: \"BOUGHT\" is unknown; write one of IMPRESSION, "),
+            (
+                format!("{PLAIN}\n{without_length}"),
+                "line 2, stream_ms: the value is missing. Write the stream's length",
+            ),
+            (format!("{TABLE}-_8AAQ,STREAM,\n"), "line 3, stream_ms: the value is missing"),
+            (format!("{TABLE}-_8AAQ,BOUGHT,\n"), "line 3, kind: \"BOUGHT\" is unknown. Write one of IMPRESSION, "),
             (format!("{TABLE}-_8AAQ,SKIP\n"), "line 3: expected 3 fields as in the header, got 2"),
-            (format!("{TABLE},SKIP,\n"), "line 3, token: it is missing"),
+            (format!("{TABLE},SKIP,\n"), "line 3, token: the value is missing"),
             ("token,kind,seconds\nAQID,STREAM,187\n".to_owned(), "line 2: unknown field `seconds`"),
-            (r#"{"token": "AQID"}"#.to_owned(), "line 1, kind: it is missing; write one of"),
-            (r#"{"token": "AQID", "kind": "UNSPECIFIED"}"#.to_owned(), "line 1, kind: it is missing; write one of"),
-            (r#"{"token": "!", "kind": "SKIP"}"#.to_owned(), "line 1: \"!\" is no token"),
-            (PLAIN.replace("187000", "\"3:07\""), "line 1, stream_ms: \"3:07\" is no whole number"),
-            (PLAIN.replace("187000", "187.5"), "line 1, stream_ms: 187.5 is no whole number"),
+            (r#"{"token": "AQID"}"#.to_owned(), "line 1, kind: the value is missing. Write one of"),
+            (
+                r#"{"token": "AQID", "kind": "UNSPECIFIED"}"#.to_owned(),
+                "line 1, kind: the value is missing. Write one of",
+            ),
+            (r#"{"token": "!", "kind": "SKIP"}"#.to_owned(), "line 1: \"!\" is not a token"),
+            (PLAIN.replace("187000", "\"3:07\""), "line 1, stream_ms: \"3:07\" is not a whole number"),
+            (PLAIN.replace("187000", "187.5"), "line 1, stream_ms: 187.5 is not a whole number"),
         ] {
             let error = read(text.as_bytes()).expect_err(&text);
             assert!(error.starts_with(expected), "{text}: {error}");

@@ -12,7 +12,7 @@ use super::{
 };
 use andante_api::{
     json::token_to_text,
-    v1::{Candidate, ScoreRequest, ScoreResponse},
+    v1::{Candidate, MissingReason, ScoreRequest, ScoreResponse},
 };
 use andante_files::{json::Document, value};
 
@@ -23,17 +23,21 @@ const SURFACE: &str = "radio";
 
 /// Options of `andante score`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --slots 1
+  andante score --file request.json --json")]
 pub(super) struct Args {
-    /// The listener's stable pseudonymous id.
+    /// A stable, pseudonymous id of the listener. Required unless --file is given.
     #[arg(long, required_unless_present = "file")]
     listener: Option<String>,
-    /// Where the tracks will appear: radio, autoplay, mix, ... Default: radio.
+    /// Where the tracks will appear, such as radio, autoplay or mix. Default: radio.
     #[arg(long)]
     surface: Option<String>,
-    /// Market of the listener, ISO 3166 alpha-2.
+    /// The listener's country, as a two-letter code such as SE. Required unless --file is given.
     #[arg(long, required_unless_present = "file")]
     market: Option<String>,
-    /// Tracks with their organic relevance, separated by commas; may be repeated.
+    /// The candidate tracks, each with its relevance for this listener, such as t1:0.8,t2:0.3. Required unless --file
+    /// is given.
     #[arg(
         long = "candidate",
         value_name = "TRACK:RELEVANCE,...",
@@ -41,16 +45,18 @@ pub(super) struct Args {
         required_unless_present = "file"
     )]
     candidates: Vec<Candidates>,
-    /// Number of promoted placements that will be used. Default: 0, scores only.
+    /// The most placements that you want. Each placement has a token for `andante outcome`. Default: 0, which returns
+    /// only scores and bills nothing.
     #[arg(long)]
     slots: Option<u32>,
-    /// A shorter hold time for the tokens, in milliseconds, or like 5m. Default: 0, the campaign's.
+    /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. Default: each
+    /// campaign's hold time.
     #[arg(long, value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
-    /// The model or ranker that made the relevances.
+    /// The name of the model that computed the relevances. Default: none.
     #[arg(long)]
     model: Option<String>,
-    /// JSON file with the request, named as in the .proto file; `-` reads standard input. Other options win over it.
+    /// Read a ScoreRequest from this JSON file, or from standard input for `-`. Options override the file.
     #[arg(long, short)]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -70,7 +76,7 @@ fn candidates(text: &str) -> Result<Candidates, String> {
 fn candidate(text: &str) -> Result<Candidate, String> {
     // The last colon: ids like spotify:track:x contain colons.
     let (track_id, relevance) =
-        text.rsplit_once(':').ok_or_else(|| format!("{text:?} is no TRACK:RELEVANCE like t1:0.8"))?;
+        text.rsplit_once(':').ok_or_else(|| format!("{text:?} is not in the form TRACK:RELEVANCE, like t1:0.8"))?;
     Ok(Candidate { track_id: value::clean(track_id), relevance: value::decimal(relevance)? })
 }
 
@@ -122,8 +128,10 @@ fn read_request(text: &str) -> Result<ScoreRequest, String> {
     let requests = document.values()?;
     match requests[..] {
         [request] => json::record("ScoreRequest", request).map(|(request, _)| request),
-        [] => Err("there is no request in it".to_owned()),
-        [_, second, ..] => Err(format!("line {}: a second request; one is scored at a time", second.line())),
+        [] => Err("the file contains no request".to_owned()),
+        [_, second, ..] => {
+            Err(format!("line {}: a second request starts here, but the file may have only one", second.line()))
+        }
     }
 }
 
@@ -135,7 +143,7 @@ fn describe(response: &ScoreResponse) -> String {
     let mut lines = vec![table.to_string()];
     for p in &response.placements {
         lines.push(format!(
-            "placement {} by {} until {}\n  token {}",
+            "placement of {} for campaign {}, billable until {}\n  token {}",
             p.track_id,
             p.campaign,
             time::show(p.expires_ms),
@@ -144,8 +152,19 @@ fn describe(response: &ScoreResponse) -> String {
     }
     let coverage = response.coverage.clone().unwrap_or_default();
     lines.push(format!("{} of {} shards answered", coverage.shards_answered, coverage.shards_asked));
-    lines.extend(coverage.missing.iter().map(|m| format!("  shard {}: {}", m.shard, json::name(m.reason()))));
+    lines.extend(coverage.missing.iter().map(|m| format!("  shard {}: {}", m.shard, why_missing(m.reason()))));
     lines.join("\n")
+}
+
+fn why_missing(reason: MissingReason) -> &'static str {
+    match reason {
+        MissingReason::Deadline => "no answer before the deadline",
+        MissingReason::NoLeader => "no leader is known",
+        MissingReason::Catalog => "this node has not caught up with the shard's campaigns yet",
+        MissingReason::Unreachable => "the leader can't be reached",
+        MissingReason::Overloaded => "the leader is overloaded",
+        MissingReason::Unspecified => "the reason is unknown",
+    }
 }
 
 #[cfg(test)]
@@ -211,12 +230,12 @@ mod tests {
     fn a_wrong_request_is_refused_with_line_and_field() {
         let cases = [
             (with("\"relevance\": 4", "\"score\": 4"), "line 1, candidates[1]: unknown field `score`"),
-            (with(", \"relevance\": 4", ""), "line 1, candidates[1].relevance: it is missing; write a number"),
-            (with("0.9", "\"high\""), "line 1, candidates[0].relevance: \"high\" is no number like 0.5"),
+            (with(", \"relevance\": 4", ""), "line 1, candidates[1].relevance: the value is missing. Write a number"),
+            (with("0.9", "\"high\""), "line 1, candidates[0].relevance: \"high\" is not a number like 0.5"),
             (with("60000", "-1"), "line 1, hold_ms: -1 is below 0"),
             (format!("{PLAIN}\n{PLAIN}").into_bytes(), "line 2: a second request"),
-            (b"\n".to_vec(), "there is no request"),
-            (b"track_id,relevance\n".to_vec(), "line 1: this is no JSON"),
+            (b"\n".to_vec(), "the file contains no request"),
+            (b"track_id,relevance\n".to_vec(), "line 1: this is not valid JSON"),
         ];
         for (bytes, expected) in cases {
             let text = String::from_utf8(bytes).expect("is text");
@@ -276,10 +295,10 @@ mod tests {
             assert_eq!(candidates(text), Ok(Candidates(expected)), "{text}");
         }
         for (text, cause) in [
-            ("t1", "\"t1\" is no TRACK:RELEVANCE like t1:0.8"),
-            ("t1:high", "\"high\" is no number"),
-            ("t1:0,9", "\"9\" is no TRACK:RELEVANCE"),
-            ("t1:NaN", "\"NaN\" is no number"),
+            ("t1", "\"t1\" is not in the form TRACK:RELEVANCE, like t1:0.8"),
+            ("t1:high", "\"high\" is not a number"),
+            ("t1:0,9", "\"9\" is not in the form TRACK:RELEVANCE"),
+            ("t1:NaN", "\"NaN\" is not a number"),
             (",", "expected TRACK:RELEVANCE"),
         ] {
             let error = candidates(text).expect_err(text);
@@ -301,7 +320,7 @@ mod tests {
             coverage: Some(v1::Coverage {
                 shards_asked: 2,
                 shards_answered: 1,
-                missing: vec![v1::MissingShard { shard: 4, reason: v1::MissingReason::Deadline as i32 }],
+                missing: vec![v1::MissingShard { shard: 4, reason: MissingReason::Deadline as i32 }],
             }),
         };
         insta::assert_snapshot!(describe(&answer), @"
@@ -310,10 +329,10 @@ mod tests {
         ╞═══════════════════════════╡
         │ t1      0.2500   c        │
         └───────────────────────────┘
-        placement t1 by c until 1970-01-01T00:00:00Z
+        placement of t1 for campaign c, billable until 1970-01-01T00:00:00Z
           token AQID
         1 of 2 shards answered
-          shard 4: DEADLINE
+          shard 4: no answer before the deadline
         ");
     }
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use andante_files::{FileError, text, value};
 
-use super::{campaign::file, failure::Failure, time, typed};
+use super::{campaign::file, failure::Failure, time, typed, wording::FileNames};
 use andante_api::v1::{BillableKind, CampaignSpec, CampaignState};
 
 /// Largest file of one campaign's settings: 500 tracks need some 40 KB.
@@ -13,67 +13,70 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Settings. Without a flag, the file's value counts, then the default (create) or the current value (update).
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct SpecArgs {
-    /// JSON or CSV file with settings, like those of `campaign get --json` and `campaign export`; `-` reads standard
-    /// input. Flags win over it.
+    /// Read the settings from a JSON or CSV file, as written by `campaign get --json` or `campaign export`. Use `-` for
+    /// standard input.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Who pays.
+    /// Who pays for the campaign, such as a record label. Required for a new campaign.
     #[arg(long, value_parser = typed::text)]
     owner: Option<String>,
-    /// Labels to filter by, like genre=folk,lang=sv; may be repeated; `none`: no labels.
+    /// Labels for finding and grouping campaigns, such as genre=folk,lang=sv. Default for a new campaign: none.
     #[arg(long = "label", value_name = "KEY=VALUE,...")]
     pub(super) labels: Vec<String>,
-    /// Opted-in tracks, separated by commas; may be repeated.
+    /// The ids of the tracks to promote, at most 500. Required for a new campaign.
     #[arg(long = "track", value_name = "ID,...")]
     tracks: Vec<String>,
-    /// Surfaces to promote on (radio, autoplay, mix, ...), separated by commas; may be repeated; `all`, or without any:
-    /// all.
+    /// The surfaces to promote on, such as radio,autoplay,mix. Default for a new campaign: all.
     #[arg(long = "surface", value_name = "SURFACE,...")]
     pub(super) surfaces: Vec<String>,
-    /// Markets to promote in (ISO 3166 alpha-2), separated by commas; may be repeated; `all`, or without any: all.
+    /// The countries to promote in, as two-letter codes such as SE,GB. Default for a new campaign: all.
     #[arg(long = "market", value_name = "MARKET,...")]
     pub(super) markets: Vec<String>,
-    /// Start of the flight: RFC 3339, a local time like 2027-03-01T00:00[Europe/Stockholm], milliseconds, `now` or an
-    /// offset like +2h or -1h.
+    /// When the campaign starts. Write a time such as 2027-03-01T08:00:00Z or 2027-03-01T08:00[Europe/Stockholm], an
+    /// offset from now such as +2h, or milliseconds since 1970. Default for a new campaign: now.
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     start: Option<u64>,
-    /// End of the flight, exclusive; same format as the start.
+    /// When the campaign stops, in the same format as --start and at most 366 days later. Required for a new campaign.
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     end: Option<u64>,
-    /// Budget in the cluster's currency, like 5.00.
+    /// The total budget, such as 500.00. Required for a new campaign.
     #[arg(long, value_name = "AMOUNT", value_parser = typed::money, conflicts_with = "budget_micros")]
     budget: Option<u64>,
-    /// Budget in micros of the currency: 5000000 is 5.00.
+    /// The budget in millionths of the currency, instead of --budget. For example, 5000000 means 5.00.
     #[arg(long, value_name = "MICROS", value_parser = typed::budget_micros)]
     budget_micros: Option<u64>,
-    /// Price of one delivery in the currency, like 0.02.
+    /// The price of one billed stream or impression, such as 0.02. Required for a new campaign.
     #[arg(long, value_name = "AMOUNT", value_parser = typed::money, conflicts_with = "price_micros")]
     price: Option<u64>,
-    /// Price of one delivery in micros of the currency.
+    /// The price in millionths of the currency, instead of --price. For example, 20000 means 0.02.
     #[arg(long, value_name = "MICROS", value_parser = typed::price_micros)]
     price_micros: Option<u64>,
-    /// What bills; fixed at creation.
+    /// What the owner pays for. This cannot be changed later. Default for a new campaign: stream.
     #[arg(long, value_enum, ignore_case = true)]
     billable: Option<BillableKind>,
-    /// Shortest stream that counts, in milliseconds, or like 30s.
+    /// How long a play must last to count as a stream, in milliseconds or with a unit. Default for a new campaign: 30s.
     #[arg(long, value_name = "MS", value_parser = typed::milliseconds)]
     min_stream_ms: Option<u64>,
-    /// How long a token stays billable, in milliseconds, or like 45m.
+    /// How long a placement can be billed after it is handed out, from 10s to 1h, in milliseconds or with a unit.
+    /// Default for a new campaign: 45m.
     #[arg(long, value_name = "MS", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
-    /// Candidates with a lower organic relevance are not promoted.
+    /// Do not promote a candidate whose relevance is below this number. Default for a new campaign: 0.
     #[arg(long, value_name = "NUMBER", value_parser = value::decimal)]
     relevance_floor: Option<f64>,
-    /// Highest promotion score.
+    /// The highest promotion score that the campaign may give a track, at most 10. Default for a new campaign: 1.
     #[arg(long, value_name = "NUMBER", value_parser = value::decimal)]
     boost_cap: Option<f64>,
-    /// At most this many placements per listener and window; 0: no cap.
+    /// The most placements that one listener gets within the frequency window. Default for a new campaign: 0, which
+    /// means no limit.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     frequency_cap: Option<u32>,
-    /// Length of the frequency window in milliseconds, or like 1d.
+    /// The period that --frequency-cap applies to, from 1m to 7d, in milliseconds or with a unit. Default for a new
+    /// campaign: 1d.
     #[arg(long, value_name = "MS", value_parser = typed::milliseconds)]
     frequency_window_ms: Option<u64>,
-    /// Expected share of placements that become billable.
+    /// The share of placements that you expect to be billed, above 0 and at most 1. Pacing uses it until it has
+    /// measured the real share. Default for a new campaign: 0.5.
     #[arg(long, value_name = "SHARE", value_parser = value::decimal)]
     expected_billable_share: Option<f64>,
 }
@@ -85,14 +88,16 @@ pub(super) struct Settings {
     pub(super) spec: CampaignSpec,
     /// The settings that are given, sorted; never the name.
     pub(super) fields: Vec<String>,
-    /// The state that the file tells.
+    /// The state that the file gives.
     pub(super) state: Option<CampaignState>,
+    /// What the file calls the settings that it gives.
+    pub(super) file_names: FileNames,
 }
 
 impl SpecArgs {
     /// The settings.
     pub(super) fn read(self) -> anyhow::Result<Settings> {
-        let Settings { mut spec, mut fields, state } = match &self.file {
+        let Settings { mut spec, mut fields, state, file_names } = match &self.file {
             Some(path) => read_file(path)?,
             None => Settings::default(),
         };
@@ -127,7 +132,7 @@ impl SpecArgs {
         fields.retain(|field| field != "name");
         fields.sort();
         fields.dedup();
-        Ok(Settings { spec, fields, state })
+        Ok(Settings { spec, fields, state, file_names })
     }
 }
 
@@ -144,7 +149,7 @@ pub(super) fn tidy(spec: &mut CampaignSpec) -> Result<(), String> {
         }
         if let Some(other) = list.iter().find(|entry| !entry.eq_ignore_ascii_case("all")) {
             return Err(format!(
-                "{field}: `all` and {other:?} contradict each other: write `all`, or only the {field}"
+                "{field}: `all` and {other:?} contradict each other. Write either `all` or a list of {field}"
             ));
         }
         list.clear();
@@ -153,12 +158,15 @@ pub(super) fn tidy(spec: &mut CampaignSpec) -> Result<(), String> {
 }
 
 fn read_file(path: &Path) -> anyhow::Result<Settings> {
-    let mut campaigns = file::read(path, FILE_BYTES_MAX)?;
+    let (mut campaigns, mut file_names) = file::read(path, FILE_BYTES_MAX)?;
     let count = campaigns.len();
     match campaigns.pop().filter(|_| count == 1) {
-        Some(given) => Ok(Settings { spec: given.spec, fields: given.fields, state: given.state }),
+        Some(given) => {
+            file_names.retain(|(field, _)| given.fields.contains(field));
+            Ok(Settings { spec: given.spec, fields: given.fields, state: given.state, file_names })
+        }
         None => Err(Failure::usage(format!(
-            "{} has {count} campaigns, not one; `andante campaign import` takes many",
+            "{} has {count} campaigns, but --file needs exactly one. Use `andante campaign import` for several",
             path.display()
         ))
         .into()),
@@ -241,9 +249,9 @@ mod tests {
     #[test]
     fn what_is_not_clear_is_refused_with_what_to_write() {
         let table: &[(&[&str], &str)] = &[
-            (&["--budget-micros", "5.00"], "in micros it is 5000000; or write --budget 5.00"),
-            (&["--price-micros", "0,02"], "in micros it is 20000; or write --price 0,02"),
-            (&["--budget", "5,000"], "may be 5 or 5000"),
+            (&["--budget-micros", "5.00"], "In micros it is 5000000. You can also write --budget 5.00"),
+            (&["--price-micros", "0,02"], "In micros it is 20000. You can also write --price 0,02"),
+            (&["--budget", "5,000"], "could mean 5 or 5000"),
             (&["--budget", "5", "--budget-micros", "5000000"], "cannot be used with"),
             (&["--price", "1", "--price-micros", "1000000"], "cannot be used with"),
             (&["--label", "note=this, that"], "\"that\" has no value"),
@@ -251,11 +259,11 @@ mod tests {
             (&["--label", "genre:folk"], "write genre=folk"),
             (&["--market", "all,US"], "`all` and \"US\" contradict each other"),
             (&["--surface", "radio", "--surface", "All"], "`all` and \"radio\" contradict each other"),
-            (&["--budget", "+50"], "write the whole amount without a sign"),
-            (&["--price-micros", "+50"], "write the whole amount without a sign"),
-            (&["--track", ","], "--track has no entry"),
-            (&["--market", ""], "--market has no entry"),
-            (&["--end", "1803859200"], "in milliseconds it is 1803859200000"),
+            (&["--budget", "+50"], "Write the new total without a sign"),
+            (&["--price-micros", "+50"], "Write the new total without a sign"),
+            (&["--track", ","], "--track is empty"),
+            (&["--market", ""], "--market is empty"),
+            (&["--end", "1803859200"], "In milliseconds it is 1803859200000"),
             (&["--end", "2026-05-01 08:00"], "has no time zone"),
             (&["--end", "tomorrow"], "is not a time like"),
             (&["--hold-ms", "long"], "long"),

@@ -35,7 +35,7 @@ fn parse_at(text: &str, now_ms: u64) -> Result<u64, String> {
     let no_offset = |why| format!("{text:?} is not an offset like +2h or -90m: {why}");
     let offset = |length: &str| duration(length).map_err(no_offset);
     if let Some(length) = text.strip_prefix('+') {
-        return now_ms.checked_add(offset(length)?).ok_or_else(|| format!("{text:?} is too far away"));
+        return now_ms.checked_add(offset(length)?).ok_or_else(|| format!("{text:?} is too far in the future"));
     }
     // Word processors make a minus of a hyphen.
     if let Some(length) = text.strip_prefix(['-', '\u{2212}']) {
@@ -47,7 +47,7 @@ fn parse_at(text: &str, now_ms: u64) -> Result<u64, String> {
     let joined = with_zone(text);
     let moment = match moment(joined.as_deref().unwrap_or(text)) {
         Err(_) if duration(text).is_ok() => {
-            return Err(format!("{text:?} is a length of time: from now it is +{text}"));
+            return Err(format!("{text:?} is a duration, not a time. To count from now, write +{text}"));
         }
         moment => moment?,
     };
@@ -60,16 +60,17 @@ fn milliseconds(text: &str) -> Result<u64, String> {
     let seconds = SECONDS_BELOW / 1_000..SECONDS_BELOW;
     match number {
         0 | SECONDS_BELOW..=LATEST_MS => Ok(number),
-        _ if seconds.contains(&number) => Err(format!("{text:?} looks like seconds: in milliseconds it is {text}000")),
+        _ if seconds.contains(&number) => Err(format!("{text:?} looks like seconds. In milliseconds it is {text}000")),
         1..SECONDS_BELOW => Err(format!(
-            "{text:?} would be milliseconds, and lie in January 1970: write a time like 2026-05-01T08:00:00Z"
+            "{text:?} would be read as milliseconds since 1970, which is a time in January 1970. Write a time like \
+             2026-05-01T08:00:00Z"
         )),
-        _ => Err(format!("{text:?} looks like microseconds or nanoseconds: write milliseconds, 13 digits")),
+        _ => Err(format!("{text:?} looks like microseconds or nanoseconds. Write milliseconds, which have 13 digits")),
     }
 }
 
-/// RFC 3339 and RFC 9557 for a local time with its zone as a word behind it: `2026-01-05 08:00 UTC`, as exports have it,
-/// `… +0100` or `… Europe/Stockholm`.
+/// RFC 3339 and RFC 9557 for a local time with its zone as a word behind it: `2026-01-05 08:00 UTC`, as exports have
+/// it, `… +0100` or `… Europe/Stockholm`.
 fn with_zone(text: &str) -> Option<String> {
     let (local, zone) = text.rsplit_once(' ')?;
     let local = local.trim_end();
@@ -85,17 +86,24 @@ fn with_zone(text: &str) -> Option<String> {
 
 fn moment(text: &str) -> Result<Timestamp, String> {
     let wrong = |why: &str| format!("{text:?} {why}");
-    let no_time = |_| wrong("is not a time like 2026-05-01T08:00:00Z, +2h, now or milliseconds");
+    let no_time = |_| wrong("is not a time like 2026-05-01T08:00:00Z, +2h or now");
     let parts = TIMES.parse_pieces(text).map_err(no_time)?;
     if parts.time().is_none() {
-        return Err(wrong(&format!("has no time of day: write {}T00:00:00Z for midnight UTC", parts.date())));
+        let (day, next) = (parts.date(), parts.date().tomorrow().unwrap_or(parts.date()));
+        return Err(wrong(&format!(
+            "has no time of day. Write {day}T00:00:00Z for the start of that day in UTC, or {next}T00:00:00Z for its \
+             end"
+        )));
     }
     match parts.to_time_zone() {
-        Err(_) => Err(wrong("names an unknown time zone; they are called like Europe/Stockholm")),
+        Err(_) => Err(wrong("names an unknown time zone. Write a zone like Europe/Stockholm")),
         Ok(Some(_)) => TIMES.parse_zoned_datetime(text).map(|time| time.timestamp()).map_err(|_| {
             wrong(match parts.offset() {
-                Some(_) => "contradicts itself: its zone has another offset at that time",
-                None => "comes twice or never, as clocks change there: add the offset, like -05:00, before the zone",
+                Some(_) => "has an offset that does not match its time zone on that date",
+                None => {
+                    "occurs twice or not at all, because the clocks change then. Add the offset, like -05:00, \
+                         before the zone"
+                }
             })
         }),
         Ok(None) if parts.offset().is_none() => {
@@ -110,15 +118,25 @@ pub(super) fn duration(text: &str) -> Result<u64, String> {
     let length: Span = text.trim().parse().map_err(|_| "not a duration like 90s or 1h 30m".to_owned())?;
     let length = length
         .to_duration(SpanRelativeTo::days_are_24_hours())
-        .map_err(|_| "months and years differ in length: write days, like 30d".to_owned())?;
-    u64::try_from(length.as_millis()).map_err(|_| "it is negative".to_owned())
+        .map_err(|_| "months and years vary in length, so write days, like 30d".to_owned())?;
+    u64::try_from(length.as_millis()).map_err(|_| "the duration is negative".to_owned())
 }
 
 /// The same, longer than zero: to a server zero means its default, such as a token that never expires.
 pub(super) fn life(text: &str) -> Result<u64, String> {
     match duration(text)? {
-        0 => Err("it must be longer than 0".to_owned()),
+        0 => Err("the duration must be longer than 0".to_owned()),
         length_ms => Ok(length_ms),
+    }
+}
+
+/// A length of time for people, in the largest unit that shows it exactly. [`duration`] reads it back.
+pub(super) fn length(ms: u64) -> String {
+    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
+    match units.into_iter().find(|(unit_ms, _)| ms.is_multiple_of(*unit_ms)) {
+        _ if ms < 1_000 => format!("{ms} ms"),
+        Some((unit_ms, unit)) => super::look::counted(ms / unit_ms, unit),
+        None => format!("{} seconds", ms as f64 / 1_000.0),
     }
 }
 
@@ -176,28 +194,28 @@ mod tests {
         let table = [
             ("", "is not a time like"),
             ("tomorrow", "is not a time like"),
-            ("2h", "from now it is +2h"),
-            ("30 days", "from now it is +30 days"),
+            ("2h", "To count from now, write +2h"),
+            ("30 days", "To count from now, write +30 days"),
             ("+", "is not an offset"),
             ("+x", "is not an offset"),
-            ("+-2h", "it is negative"),
+            ("+-2h", "the duration is negative"),
             ("+1mo", "write days"),
             ("+999999999999999999d", "is not an offset"),
             ("-60000d", "before 1970"),
             ("1969-01-01T00:00:00Z", "before 1970"),
             ("99999999999999999999", "too large"),
-            ("1803859200", "looks like seconds: in milliseconds it is 1803859200000"),
+            ("1803859200", "looks like seconds. In milliseconds it is 1803859200000"),
             ("1803859200000000", "looks like microseconds"),
             ("2026", "January 1970"),
             ("20260501", "January 1970"),
-            ("2026-05-01", "has no time of day: write 2026-05-01T00:00:00Z"),
+            ("2026-05-01", "Write 2026-05-01T00:00:00Z for the start of that day in UTC, or 2026-05-02T00:00:00Z"),
             ("2026-05-01 08:00 CEST", "is not a time like"),
-            ("2027-11-07 01:30 America/New_York", "comes twice or never"),
+            ("2027-11-07 01:30 America/New_York", "occurs twice or not at all"),
             ("2026-05-01 08:00", "has no time zone: write 2026-05-01 08:00Z"),
-            ("2026-01-01T00:00:00+01:00[America/New_York]", "contradicts itself"),
+            ("2026-01-01T00:00:00+01:00[America/New_York]", "does not match its time zone"),
             ("2026-01-01T00:00:00[America/New_Amsterdam]", "unknown time zone"),
-            ("2027-11-07T01:30:00[America/New_York]", "comes twice or never"),
-            ("2027-03-14T02:30:00[America/New_York]", "comes twice or never"),
+            ("2027-11-07T01:30:00[America/New_York]", "occurs twice or not at all"),
+            ("2027-03-14T02:30:00[America/New_York]", "occurs twice or not at all"),
         ];
         for (text, expected) in table {
             let error = parse_at(text, NOW_MS).unwrap_err();
@@ -218,7 +236,14 @@ mod tests {
     fn no_life_is_not_for_ever() {
         assert_eq!(life("90d"), Ok(7_776_000_000));
         for text in ["0d", "0s", "0h 0m", "1ns"] {
-            assert_eq!(life(text), Err("it must be longer than 0".to_owned()), "{text}");
+            assert_eq!(life(text), Err("the duration must be longer than 0".to_owned()), "{text}");
+        }
+    }
+
+    #[test]
+    fn lengths_are_shown_exactly_and_can_be_typed_again() {
+        for (ms, text) in [(0, "0 ms"), (30_500, "30.5 seconds"), (2_700_000, "45 minutes"), (86_400_000, "1 day")] {
+            assert_eq!((length(ms).as_str(), duration(text)), (text, Ok(ms)));
         }
     }
 

@@ -32,8 +32,8 @@ pub(super) fn directory() -> impl TypedValueParser<Value = PathBuf> {
 fn on_this_machine(typed: PathBuf) -> Result<PathBuf, &'static str> {
     if typed.as_os_str().as_encoded_bytes().starts_with(b"s3://") {
         return Err(
-            "a directory is needed here: `andante backup run` makes backups in S3-compatible storage, `andante \
-                    backup fetch` copies one from there",
+            "a local directory is needed here. For S3-compatible storage, use `andante backup run` to make backups and \
+             `andante backup fetch` to download one",
         );
     }
     Ok(typed)
@@ -53,7 +53,7 @@ pub(super) fn price_micros(typed: &str) -> Result<u64, String> {
 fn micros(typed: &str, option: &str) -> Result<u64, String> {
     without_sign(typed)?;
     value::micros(typed).map_err(|why| match value::money(typed) {
-        Ok(_) => format!("{why}; or write {option} {typed}"),
+        Ok(_) => format!("{why}. You can also write {option} {typed}"),
         Err(_) => why,
     })
 }
@@ -61,7 +61,7 @@ fn micros(typed: &str, option: &str) -> Result<u64, String> {
 /// Times may be offsets like `+2h`: an amount like `+50` is probably meant to be added.
 fn without_sign(typed: &str) -> Result<(), String> {
     match value::clean(typed).strip_prefix('+') {
-        Some(_) => Err(format!("{typed:?} adds nothing to what is there: write the whole amount without a sign")),
+        Some(_) => Err(format!("{typed:?} can't be added to the current amount. Write the new total without a sign")),
         None => Ok(()),
     }
 }
@@ -75,13 +75,13 @@ pub(super) fn milliseconds(typed: &str) -> Result<u64, String> {
 pub(super) fn milliseconds_within<const MIN: u64, const MAX: u64>(typed: &str) -> Result<u64, String> {
     match milliseconds(typed)? {
         length_ms if (MIN..=MAX).contains(&length_ms) => Ok(length_ms),
-        length_ms => Err(format!("{length_ms} ms is not from {MIN} to {MAX} ms")),
+        length_ms => Err(format!("must be from {MIN} to {MAX} ms, but is {length_ms} ms")),
     }
 }
 
 /// The number of a node or a shard.
 pub(super) fn id<T: FromStr>(typed: &str) -> Result<T, String> {
-    let no_number = |_| format!("{typed:?} is no number: `andante cluster status` shows those of nodes and shards");
+    let no_number = |_| format!("{typed:?} is not a number. `andante cluster status` lists the nodes and shards");
     typed.trim().parse().map_err(no_number)
 }
 
@@ -103,7 +103,7 @@ pub(super) fn list(option: &str, typed: &[String]) -> Result<Option<Vec<String>>
         }
     }
     if entries.is_empty() {
-        return Err(Failure::usage(format!("{option} has no entry: expected some like a,b")));
+        return Err(Failure::usage(format!("{option} is empty. Give one or more values, like a,b")));
     }
     Ok(Some(entries))
 }
@@ -132,7 +132,7 @@ pub(super) fn pairs(entries: &[String]) -> Result<BTreeMap<String, String>, Stri
         // `note=this, that`: nobody means a label `that` without a value.
         if !entry.contains('=') && entries.iter().any(|other| other.contains('=')) {
             return Err(format!(
-                "{entry:?} has no value: expected KEY=VALUE,...; a value with a comma can only be given in a JSON file"
+                "{entry:?} has no value. Write each label as KEY=VALUE. If a value contains a comma, use a JSON file"
             ));
         }
         if let Some((key, value)) = entry.split_once(':').filter(|_| !entry.contains('=')) {
@@ -163,7 +163,7 @@ pub(super) fn label_filter(typed: &str) -> Result<String, String> {
     if let Some((first, others)) = typed.split_once([',', ';'])
         && (!first.contains('=') || others.contains('='))
     {
-        return Err(format!("{typed:?} are several labels: write one, like {}", value::clean(first)));
+        return Err(format!("{typed:?} contains several labels. Give only one, like {}", value::clean(first)));
     }
     if typed.trim().is_empty() {
         return Ok(String::new());
@@ -204,7 +204,7 @@ mod tests {
         }
         assert_eq!(list("--track", &[]).unwrap(), None);
         let error = list("--track", &[" ,".to_owned()]).unwrap_err().to_string();
-        assert_eq!(error, "--track has no entry: expected some like a,b");
+        assert_eq!(error, "--track is empty. Give one or more values, like a,b");
     }
 
     #[test]
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(label_filter("note=this, that"), Ok("note=this, that".to_owned()));
         for typed in ["genre=folk,lang=sv", "genre; lang"] {
             let error = label_filter(typed).unwrap_err();
-            assert!(error.contains("are several labels: write one, like genre"), "{error}");
+            assert!(error.contains("contains several labels. Give only one, like genre"), "{error}");
         }
     }
 
@@ -255,8 +255,11 @@ mod tests {
     fn micros_are_told_from_amounts() {
         assert_eq!((budget_micros("5000000"), budget_micros("5000000.0")), (Ok(5_000_000), Ok(5_000_000)));
         let error = budget_micros("5.00").unwrap_err();
-        assert_eq!(error, "5.00 looks like money: in micros it is 5000000; or write --budget 5.00");
-        assert!(price_micros("0,02").unwrap_err().ends_with("it is 20000; or write --price 0,02"));
+        assert_eq!(
+            error,
+            "5.00 looks like an amount of money. In micros it is 5000000. You can also write --budget 5.00"
+        );
+        assert!(price_micros("0,02").unwrap_err().ends_with("it is 20000. You can also write --price 0,02"));
     }
 
     #[test]
@@ -266,14 +269,17 @@ mod tests {
         }
         assert!(milliseconds("soon").is_err() && milliseconds("-5").is_err());
         assert_eq!(milliseconds_within::<100, 60_000>("1s"), Ok(1_000));
-        assert_eq!(milliseconds_within::<100, 60_000>("2m").unwrap_err(), "120000 ms is not from 100 to 60000 ms");
+        assert_eq!(
+            milliseconds_within::<100, 60_000>("2m").unwrap_err(),
+            "must be from 100 to 60000 ms, but is 120000 ms"
+        );
     }
 
     #[test]
     fn nodes_and_shards_have_numbers() {
         assert_eq!((id::<u64>(" 3 "), id::<u32>("0")), (Ok(3), Ok(0)));
         for typed in ["directory", "127.0.0.1:7402", "-1", ""] {
-            assert!(id::<u32>(typed).unwrap_err().contains("is no number: `andante cluster status`"), "{typed}");
+            assert!(id::<u32>(typed).unwrap_err().contains("is not a number. `andante cluster status`"), "{typed}");
         }
     }
 }

@@ -50,7 +50,7 @@ impl Authority {
     pub async fn presented(address: &str) -> io::Result<Self> {
         let address = Address::parse(address.trim(), true).map_err(io::Error::other)?;
         if !address.tls {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the address is one without TLS"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the address does not use TLS"));
         }
         let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
         let onlooker = Arc::new(Onlooker::default());
@@ -64,7 +64,9 @@ impl Authority {
         };
         let ended = timeout(CONNECT_TIMEOUT, shaken).await?;
         let authority = onlooker.0.lock().take();
-        authority.map(Self).ok_or_else(|| ended.err().unwrap_or_else(|| io::Error::other("there is no certificate")))
+        authority
+            .map(Self)
+            .ok_or_else(|| ended.err().unwrap_or_else(|| io::Error::other("the node sent no certificate")))
     }
 
     /// The SHA-256 of the certificate, as ssh writes fingerprints and nodes log them at their start.
@@ -102,7 +104,7 @@ impl Authority {
 struct Onlooker(Mutex<Option<CertificateDer<'static>>>);
 
 fn refused() -> Error {
-    Error::General("the certificate was only looked at".to_owned())
+    Error::General("the handshake was stopped after the certificate was read".to_owned())
 }
 
 impl ServerCertVerifier for Onlooker {

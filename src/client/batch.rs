@@ -81,7 +81,7 @@ impl Future for Receipt {
         Pin::new(&mut self.0).poll(cx).map(|result| {
             // The runtime shut down before the event had a result.
             result.unwrap_or_else(|_| {
-                let detail = "the batcher's task ended".to_owned();
+                let detail = "the batcher stopped before it had an answer".to_owned();
                 Ok(Reported { status: OutcomeStatus::Unknown, detail, maybe_applied: true, tries: 0 })
             })
         })
@@ -101,11 +101,11 @@ enum Message {
     Flush(oneshot::Sender<()>),
 }
 
-/// Reports outcomes in batches and resolves a [`Receipt`] for each. It never drops an event silently: an accepted event is
-/// reported until its result is final or its deadline has passed.
+/// Reports outcomes in batches and resolves a [`Receipt`] for each. It never drops an event silently: an accepted event
+/// is reported until its result is final or its deadline has passed.
 ///
-/// Share it by reference or in an `Arc`. If it is dropped without [`OutcomeBatcher::close`], it still reports the pending
-/// events as long as the runtime lives.
+/// Share it by reference or in an `Arc`. If it is dropped without [`OutcomeBatcher::close`], it still reports the
+/// pending events as long as the runtime lives.
 pub struct OutcomeBatcher {
     queue: mpsc::UnboundedSender<Message>,
     events: Arc<Semaphore>,

@@ -100,7 +100,8 @@ pub(super) fn explain(error: io::Error) -> io::Error {
     let text = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
         Some(Error::InvalidMessage(_)) => "the node does not use TLS: write http:// before its address",
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-            "another authority signed the node's certificate; `andante access ca` fetches that of the right one"
+            "another authority signed the node's certificate. `andante access ca` fetches the right authority's \
+             certificate"
         }
         None if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
             "the node closed the connection during the TLS handshake; does it use TLS?"

@@ -14,8 +14,8 @@ pub const ADDRESSES_MAX: usize = 64;
 /// The configuration of a [`Client`](super::Client).
 #[derive(Clone, Default)]
 pub struct ClientConfig {
-    /// The nodes' addresses: `host:port` (with TLS if `ca_pem` is set) or a URL with `http` or `https`. 1 to 64; any node
-    /// answers any call, so a few nodes are enough.
+    /// The nodes' addresses: `host:port` (with TLS if `ca_pem` is set) or a URL with `http` or `https`. 1 to 64; any
+    /// node answers any call, so a few nodes are enough.
     pub addresses: Vec<String>,
     /// The access token, sent with every call. Requires TLS, except to this machine.
     pub token: Option<String>,
@@ -84,17 +84,17 @@ impl Deadlines {
     }
 }
 
-/// When a score is retried although a server may have handed out tokens for it. (A score that no server received, or that
-/// was rejected before any work, is always retried until the deadline.)
+/// When a score is retried although a server may have handed out tokens for it. (A score that no server received, or
+/// that was rejected before any work, is always retried until the deadline.)
 ///
 /// A retry hands out new tokens. Unused tokens cost nothing, but until they are released or expire their money stays
-/// set aside, and a listener's frequency caps count them.
+/// reserved, and a listener's frequency caps count them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScoreRetries {
     /// Handling of replies whose coverage lacks shards.
     pub incomplete: Incomplete,
-    /// Retry after a connection broke before the answer, although the server may have handed out tokens. The client can't
-    /// release tokens that it never received: the money of up to `slots` tokens stays set aside until they expire.
+    /// Retry after a connection broke before the answer, although the server may have handed out tokens. The client
+    /// can't release tokens that it never received: the money of up to `slots` tokens stays reserved until they expire.
     pub lost_placements: bool,
 }
 
@@ -111,8 +111,8 @@ pub enum Incomplete {
     Accept,
     /// Retry if the reply has no placements.
     RetryUnplaced,
-    /// Retry always. The caller gets the most complete reply, which is the first one if no better one arrives in time. The
-    /// client releases the placements of the others (NOT_USED) in the background.
+    /// Retry always. The caller gets the most complete reply, which is the first one if no better one arrives in time.
+    /// The client releases the placements of the others (NOT_USED) in the background.
     RetryAndRelease,
 }
 
@@ -123,7 +123,7 @@ pub enum ConfigError {
     #[error("1 to {ADDRESSES_MAX} addresses are required, not {0}")]
     AddressCount(usize),
     /// An address is malformed.
-    #[error("invalid address {address:?}: {why}; examples: 127.0.0.1:7400, https://node-1.example:7400")]
+    #[error("invalid address {address:?}: {why}. Write it like 127.0.0.1:7400 or https://node-1.example:7400")]
     Address {
         /// The address as configured.
         address: String,
@@ -131,7 +131,7 @@ pub enum ConfigError {
         why: &'static str,
     },
     /// TLS without an authority.
-    #[error("{0} uses TLS: the certificate of the nodes' authority is required; `andante access ca` fetches it")]
+    #[error("{0} uses TLS, so the certificate of the cluster's authority is required. `andante access ca` fetches it")]
     NoCa(String),
     /// The PEM has no valid certificate.
     #[error("the authority's certificate is invalid: {0}")]
@@ -141,8 +141,8 @@ pub enum ConfigError {
     Token,
     /// The token would cross the network unencrypted.
     #[error(
-        "an access token requires TLS, but {0} has none: use https and the certificate of the nodes' authority, which \
-         `andante access ca` fetches"
+        "an access token requires TLS, but {0} has none. Use https with the certificate of the cluster's authority, \
+         which `andante access ca` fetches"
     )]
     TokenInClear(String),
     /// A deadline is zero.
@@ -262,7 +262,7 @@ fn tls(pem: &[u8]) -> Result<Arc<rustls::ClientConfig>, ConfigError> {
         roots.add(certificate).map_err(|e| invalid(&e))?;
     }
     if roots.is_empty() {
-        return Err(ConfigError::Ca("the PEM has no certificate".into()));
+        return Err(ConfigError::Ca("the PEM data contains no certificate".into()));
     }
     let builder = tls_builder().map_err(|e| invalid(&e))?;
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();

@@ -32,7 +32,7 @@ pub enum CallError {
     Refused(Status),
     /// Not applied before the deadline, or no address can be used because only one side has TLS or the client does not
     /// trust the nodes' certificates. Try again later.
-    #[error("not done within {deadline:?}; the last error was: {status}")]
+    #[error("the call was not applied within {deadline:?}. The last error was: {status}")]
     NotDone {
         /// The call's deadline.
         deadline: Duration,
@@ -44,7 +44,9 @@ pub enum CallError {
     Unreachable(Unreached),
     /// Applied or not: there was no conclusive answer. Repeating a write with the same request id, or an event with its
     /// token, is safe; repeating a score hands out new tokens.
-    #[error("no answer within {deadline:?}, it may or may not have been done; the last error was: {status}")]
+    #[error(
+        "no answer came within {deadline:?}, so the call may or may not have been applied. The last error was: {status}"
+    )]
     Unknown {
         /// The call's deadline.
         deadline: Duration,

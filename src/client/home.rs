@@ -16,7 +16,7 @@ const DIGITS: usize = 16;
 
 /// Why a node can't be used.
 #[derive(Debug, thiserror::Error)]
-#[error("it belongs to another cluster than before; if that is meant, restart this client")]
+#[error("it belongs to another cluster than before. If that is intended, restart this client")]
 pub(super) struct OtherCluster;
 
 /// The client's cluster: the first one that it meets. If more addresses began in another one, it is that: the node that

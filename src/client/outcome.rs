@@ -40,13 +40,14 @@ impl Reported {
 }
 
 impl Client {
-    /// Reports events; one result for each, in order. Safe to repeat: an event counts once per token and kind. The client
-    /// sends events without a final result again until the deadline; after that UNKNOWN means that the event may count, and
-    /// UNAVAILABLE that it does not. More than 1,000 events are split into consecutive calls, each with the full deadline.
+    /// Reports events; one result for each, in order. Safe to repeat: an event counts once per token and kind. The
+    /// client sends events without a final result again until the deadline; after that UNKNOWN means that the event may
+    /// count, and UNAVAILABLE that it does not. More than 1,000 events are split into consecutive calls, each with the
+    /// full deadline.
     ///
     /// # Errors
-    /// Only [`CallError::Refused`]: the server does not accept the report from this caller. If no node can be reached, the
-    /// events' results say so.
+    /// Only [`CallError::Refused`]: the server does not accept the report from this caller. If no node can be reached,
+    /// the events' results say so.
     #[boxed]
     pub async fn report(&self, events: Vec<OutcomeEvent>) -> Result<Vec<Reported>, CallError> {
         let mut results = Vec::with_capacity(events.len());
@@ -74,7 +75,8 @@ impl Client {
                     }
                 }
                 Ok(response) => {
-                    let text = format!("{} results for {} events", response.results.len(), open.len());
+                    let text =
+                        format!("the node returned {} results for {} events", response.results.len(), open.len());
                     return Err(CallError::Refused(tonic::Status::internal(text)));
                 }
                 Err((failure, status)) => {

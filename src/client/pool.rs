@@ -1,8 +1,9 @@
 //! The nodes' addresses and their health: which node gets the next call.
 //!
-//! Health comes from the calls themselves and, with several addresses, from the nodes' health service. A draining node gets
-//! no new calls. A failing node is ejected, with backoff, until it answers again. Of the healthy nodes two are drawn at
-//! random, and the less loaded one is used (power of two choices; load is the recent latency times the calls in flight).
+//! Health comes from the calls themselves and, with several addresses, from the nodes' health service. A draining node
+//! gets no new calls. A failing node is ejected, with backoff, until it answers again. Of the healthy nodes two are
+//! drawn at random, and the less loaded one is used (power of two choices; load is the recent latency times the calls
+//! in flight).
 
 use std::{
     sync::{
@@ -111,13 +112,13 @@ impl Endpoint {
         let was_strange = self.is_strange();
         if self.home.has(self.place, answer) != Some(false) {
             if was_strange && !self.is_strange() {
-                tracing::info!(address = %self.url, "the node is back in its cluster: it gets calls again");
+                tracing::info!(address = %self.url, "the node is back in its cluster and receives calls again");
             }
             return Ok(());
         }
         if !was_strange {
-            let why = "it belongs to another cluster than before; is its volume not mounted?";
-            tracing::warn!(address = %self.url, why, "a node gets no more calls");
+            let why = "it belongs to another cluster than before. Check that its data volume is mounted";
+            tracing::warn!(address = %self.url, why, "the client stops calling a node");
         }
         let mut status = Status::unavailable(OtherCluster.to_string());
         status.set_source(Arc::new(OtherCluster));

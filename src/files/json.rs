@@ -9,7 +9,7 @@ mod schema;
 pub use document::{Document, Node};
 pub use schema::{Rules, Schema};
 
-/// What is wrong in a text, and where: `line 3, budget_micros: "abc" is no whole number like 5000000`.
+/// What is wrong in a text, and where: `line 3, budget_micros: "abc" is not a whole number like 5000000`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonError {
     line: u64,

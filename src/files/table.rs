@@ -61,7 +61,7 @@ impl Table {
         let mut table = Table { input, separator: ',', header: Vec::new(), line: 0, has_failed: false };
         let first = loop {
             let Some(line) = table.next_line()? else {
-                return Err(table.error("the table is empty; its first row must name the columns".into()));
+                return Err(table.error("the table is empty. Its first row must name the columns".into()));
             };
             let text = line.trim_matches(|c: char| c.is_whitespace() || ",;\"".contains(c)).to_lowercase();
             // Some spreadsheets begin with a line that tells the separator: the header shows it, too.
@@ -71,7 +71,7 @@ impl Table {
         };
         let start = first.trim();
         if matches!(start, "{" | "[") || ["{\"", "[{"].iter().any(|json| start.starts_with(json)) {
-            return Err(table.error("this is JSON, no table; the first row of a table names its columns".into()));
+            return Err(table.error("this is JSON, but a table with column names in its first row is needed".into()));
         }
         table.separator = separator(&first);
         let names = table.row(&first)?.fields;
@@ -140,7 +140,7 @@ impl Table {
             }
             if row.fields.len() != columns {
                 let hint = match self.separator {
-                    ',' if fields > columns => "; a comma inside a number or a text needs quotes around it: \"0,5\"",
+                    ',' if fields > columns => ". If a value contains a comma, put it in quotes, like \"0,5\"",
                     _ => "",
                 };
                 let detail = format!("expected {columns} fields as in the header, got {fields}{hint}");
@@ -225,7 +225,7 @@ mod tests {
             ("", "line 1: the table is empty"),
             ("\n ,,\n", "line 2: the table is empty"),
             ("a,b,A\n", "line 1: the header names `a` twice"),
-            ("a,b\n1,2\n0,5,1\n", "line 3: expected 2 fields as in the header, got 3; a comma inside a number"),
+            ("a,b\n1,2\n0,5,1\n", "line 3: expected 2 fields as in the header, got 3. If a value contains a comma"),
             ("a,b\n\n1\n", "line 3: expected 2 fields as in the header, got 1"),
             ("a,b\n1,\"x\n2,3\n", "line 2: a quote is opened and never closed"),
             ("a,b\n1,\"x\n2,\"y\"\n", "line 2: a quote inside a quoted field must be doubled"),

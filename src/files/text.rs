@@ -17,7 +17,7 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 const ZIP: [u8; 4] = *b"PK\x03\x04";
 /// Compressions that are not read, by the first bytes of their files.
 const COMPRESSED: [(&[u8], &str); 3] = [(b"BZh", "bzip2"), (b"\xfd7zX", "xz"), (b"\x28\xb5\x2f\xfd", "Zstandard")];
-const NO_TEXT: &str = "it is neither UTF-8 nor UTF-16; save the file as \"UTF-8\"";
+const NO_TEXT: &str = "the text is neither UTF-8 nor UTF-16. Save the file as \"UTF-8\"";
 
 /// Why a file gives no text.
 #[derive(Debug, thiserror::Error)]
@@ -98,7 +98,7 @@ pub fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
         line.pop();
     }
     if line.len() > LINE_BYTES_MAX {
-        return Err(no_text(&format!("it is longer than {LINE_BYTES_MAX} bytes")));
+        return Err(no_text(&format!("the line is longer than {LINE_BYTES_MAX} bytes")));
     }
     String::from_utf8(line).map(Some).map_err(|_| no_text(NO_TEXT))
 }
@@ -113,10 +113,10 @@ fn no_text(why: &str) -> io::Error {
 fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
     let (head, mut input) = peek(input)?;
     if head.starts_with(&ZIP) {
-        return Err(no_text("it is a workbook or an archive, no text; save the sheet as \"CSV UTF-8\""));
+        return Err(no_text("it is a workbook or an archive, not a text file. Save the sheet as \"CSV UTF-8\""));
     }
     if let Some((_, name)) = COMPRESSED.iter().find(|(start, _)| head.starts_with(start)) {
-        return Err(no_text(&format!("it is compressed with {name}; decompress it, or use gzip")));
+        return Err(no_text(&format!("it is compressed with {name}. Decompress it, or use gzip")));
     }
     if head.starts_with(&GZIP) {
         input = Box::new(MultiGzDecoder::new(input));
@@ -144,7 +144,7 @@ fn text(bytes: Vec<u8>) -> Result<String, String> {
     let text = String::from_utf8(bytes)
         .map_err(|error| format!("line {}: {NO_TEXT}", line(&error.as_bytes()[..error.utf8_error().valid_up_to()])))?;
     if let Some(at) = text.find('\0') {
-        return Err(format!("line {}: it is no text but some program's own format", line(&text.as_bytes()[..at])));
+        return Err(format!("line {}: the file contains binary data, not text", line(&text.as_bytes()[..at])));
     }
     // Marks stay in the middle when files are joined.
     Ok(if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n") } else { text })
@@ -237,9 +237,9 @@ mod tests {
         let cases: [(&[u8], &str); 6] = [
             (b"BZh91AY&SY", "compressed with bzip2"),
             (b"\x28\xb5\x2f\xfd\x04", "compressed with Zstandard"),
-            (b"name\nCaf\xe9 Records", "line 2: it is neither UTF-8 nor UTF-16"),
-            (b"PK\x03\x04\x14\x00", "save the sheet as \"CSV UTF-8\""),
-            (b"\x7fELF\x00\x00", "some program's own format"),
+            (b"name\nCaf\xe9 Records", "line 2: the text is neither UTF-8 nor UTF-16"),
+            (b"PK\x03\x04\x14\x00", "Save the sheet as \"CSV UTF-8\""),
+            (b"\x7fELF\x00\x00", "binary data, not text"),
             (b"\x1f\x8b\x08\x00rubbish, not gzipped", ""),
         ];
         for (bytes, cause) in cases {

@@ -22,13 +22,13 @@ pub fn whole(text: &str) -> Result<u64, String> {
     if let Ok(number) = text.parse() {
         return Ok(number);
     }
-    let number = Number::read(text).ok_or_else(|| format!("{text:?} is no whole number like 5000000"))?;
+    let number = Number::read(text).ok_or_else(|| format!("{text:?} is not a whole number like 5000000"))?;
     if number.point > SPREADSHEET_DIGITS && text.contains("E+") {
-        return Err(format!("{text:?} has lost digits in a spreadsheet: format its cell as a number without decimals"));
+        return Err(format!("{text:?} has lost digits in a spreadsheet. Format its cell as a number without decimals"));
     }
     if number.doubt.is_some() {
         let (small, large) = number.readings();
-        return Err(format!("{text:?} may be {small} or {large}: write it without separators"));
+        return Err(format!("{text:?} could mean {small} or {large}: write it without separators"));
     }
     fitting(text, &number, 0)
 }
@@ -41,7 +41,7 @@ pub fn micros(text: &str) -> Result<u64, String> {
     let has_cents = text.trim().rsplit_once(['.', ',']).is_some_and(|(_, decimals)| decimals.len() == 2);
     match money(text) {
         Ok(micros) if has_cents && micros < WITH_CENTS_MAX_MICROS => {
-            Err(format!("{text} looks like money: in micros it is {micros}"))
+            Err(format!("{text} looks like an amount of money. In micros it is {micros}"))
         }
         _ => whole(text),
     }
@@ -49,7 +49,7 @@ pub fn micros(text: &str) -> Result<u64, String> {
 
 /// A whole number as programs write it in JSON, where a point is always a decimal one.
 pub(crate) fn whole_literal(text: &str) -> Result<u64, String> {
-    let number = Number::read(text).ok_or_else(|| format!("{text} is no whole number like 5000000"))?;
+    let number = Number::read(text).ok_or_else(|| format!("{text} is not a whole number like 5000000"))?;
     fitting(text, &number, 0)
 }
 
@@ -63,11 +63,11 @@ pub fn decimal(text: &str) -> Result<f64, String> {
     {
         return Ok(number);
     }
-    let none = || format!("{text:?} is no number like 0.5");
+    let none = || format!("{text:?} is not a number like 0.5");
     let number = Number::read(text).ok_or_else(none)?;
     if number.doubt == Some(',') {
         let (small, large) = number.readings();
-        return Err(format!("{text:?} may be {small} or {large}: write {large} or {small}"));
+        return Err(format!("{text:?} could mean {small} or {large}: write {large} or {small}"));
     }
     number.to_f64().ok_or_else(none)
 }
@@ -77,11 +77,12 @@ pub fn decimal(text: &str) -> Result<f64, String> {
 /// # Errors
 /// It is no amount, has more than 6 decimals, or may be two amounts: `5,000` and `5.000`.
 pub fn money(text: &str) -> Result<u64, String> {
-    let number = Number::read(text).ok_or_else(|| format!("{text:?} is no amount like 5.00 (without its currency)"))?;
+    let number = Number::read(text)
+        .ok_or_else(|| format!("{text:?} is not an amount. Write a number like 5.00, without its currency"))?;
     let micros = fitting(text, &number, MONEY_DECIMALS)?;
     if number.doubt.is_some() {
         let (small, large) = number.readings();
-        return Err(format!("{text:?} may be {small} or {large}: write {large} or {}", money_text(micros)));
+        return Err(format!("{text:?} could mean {small} or {large}: write {large} or {}", money_text(micros)));
     }
     Ok(micros)
 }
@@ -124,7 +125,7 @@ fn is_mark(c: char) -> bool {
 fn fitting(text: &str, number: &Number, places: i64) -> Result<u64, String> {
     number.shifted(places).map_err(|misfit| match misfit {
         Misfit::Negative => format!("{text} is below 0"),
-        Misfit::Decimals if places == 0 => format!("{text} is no whole number like 5000000"),
+        Misfit::Decimals if places == 0 => format!("{text} is not a whole number like 5000000"),
         Misfit::Decimals => format!("{text} has more than {places} decimals"),
         Misfit::TooLarge => format!("{text} is too large"),
     })
@@ -141,15 +142,15 @@ mod tests {
             assert_eq!(whole(text), Ok(5_000_000), "{text}");
         }
         for (text, cause) in [
-            ("5,000", "may be 5 or 5000"),
-            ("5.000", "may be 5 or 5000"),
-            ("1.5", "no whole number"),
+            ("5,000", "could mean 5 or 5000"),
+            ("5.000", "could mean 5 or 5000"),
+            ("1.5", "not a whole number"),
             ("-5", "below 0"),
             ("1.80386E+12", "lost digits in a spreadsheet"),
             ("99999999999999999999", "too large"),
-            ("", "no whole number like"),
-            ("2h", "no whole number like"),
-            ("NaN", "no whole number like"),
+            ("", "not a whole number like"),
+            ("2h", "not a whole number like"),
+            ("NaN", "not a whole number like"),
         ] {
             let error = whole(text).expect_err(text);
             assert!(error.contains(cause), "{text}: {error}");
@@ -174,7 +175,7 @@ mod tests {
         ] {
             assert_eq!(decimal(text), Ok(number), "{text}");
         }
-        assert_eq!(decimal("1,234"), Err("\"1,234\" may be 1.234 or 1234: write 1234 or 1.234".into()));
+        assert_eq!(decimal("1,234"), Err("\"1,234\" could mean 1.234 or 1234: write 1234 or 1.234".into()));
         for text in ["", "high", "NaN", "inf", "1e999", "0.5 %"] {
             assert!(decimal(text).is_err(), "{text}");
         }
@@ -196,8 +197,8 @@ mod tests {
         ] {
             assert_eq!(money(text), Ok(micros), "{text}");
         }
-        assert_eq!(money("5,000"), Err("\"5,000\" may be 5 or 5000: write 5000 or 5.00".into()));
-        assert_eq!(money("1.234"), Err("\"1.234\" may be 1.234 or 1234: write 1234 or 1.2340".into()));
+        assert_eq!(money("5,000"), Err("\"5,000\" could mean 5 or 5000: write 5000 or 5.00".into()));
+        assert_eq!(money("1.234"), Err("\"1.234\" could mean 1.234 or 1234: write 1234 or 1.2340".into()));
         for (text, cause) in [
             ("$5", "without its currency"),
             ("5 EUR", "without its currency"),
@@ -216,10 +217,10 @@ mod tests {
             assert_eq!(micros(text), Ok(number), "{text}");
         }
         for text in ["5.00", "5,00", " 5.00"] {
-            assert_eq!(micros(text), Err(format!("{text} looks like money: in micros it is 5000000")));
+            assert_eq!(micros(text), Err(format!("{text} looks like an amount of money. In micros it is 5000000")));
         }
         assert!(micros("0.02").expect_err("is money").ends_with("it is 20000"));
-        assert!(micros("0.0215").expect_err("is no whole number").contains("no whole number"));
+        assert!(micros("0.0215").expect_err("is not a whole number").contains("not a whole number"));
     }
 
     #[test]

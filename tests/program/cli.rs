@@ -129,11 +129,11 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
     assert_eq!((code, &updated["campaign"]["spec"]["budget_micros"]), (0, &Value::from(6_000_000)));
     let (code, _, error) = node.andante(&["campaign", "update", "c1", "--etag", "1-1", "--hold-ms", "400000"]);
     assert_eq!(code, 4);
-    assert!(error.contains("etag is 1-2"), "{error}");
+    assert!(error.contains("the current etag is 1-2"), "{error}");
     let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold-ms", "20000"]);
-    assert!(code == 0 && error.contains("a hold_ms of 35000 or more works"), "{code}: {error}");
+    assert!(code == 0 && error.contains("a hold time of at least 35000 ms"), "{code}: {error}");
     let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold-ms", "60000"]);
-    assert!(code == 0 && error.starts_with("warning: hold_ms is 60000"), "{code}: {error}");
+    assert!(code == 0 && error.starts_with("warning: --hold-ms is 60000 ms"), "{code}: {error}");
     let (code, paused, _) = node.andante(&["campaign", "pause", "c1", "--json"]);
     assert_eq!((code, &paused["campaign"]["state"]), (0, &Value::from("PAUSED")));
 
@@ -154,6 +154,14 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
     let (code, listed, _) = node.andante(&["campaign", "list", "--phase", "paused", "--limit", "1", "--json"]);
     assert_eq!((code, &listed["campaigns"][0]["spec"]["name"]), (0, &Value::from("c1")));
     assert_eq!(listed["more"], false, "the other campaign is not paused");
+    for (state, expected) in
+        [("running", vec!["c3"]), ("ACTIVE", vec!["c3"]), ("paused", vec!["c1"]), ("scheduled", vec![])]
+    {
+        let (code, listed, error) = node.andante(&["campaign", "list", "--state", state, "--json"]);
+        let campaigns = listed["campaigns"].as_array().expect(&error);
+        let names: Vec<&str> = campaigns.iter().filter_map(|c| c["spec"]["name"].as_str()).collect();
+        assert_eq!((code, names), (0, expected), "{state}");
+    }
     let (code, _, error) = node.andante(&["campaign", "get", "nobody"]);
     assert_eq!((code, error.trim()), (3, "error: there is no campaign \"nobody\""));
 
@@ -187,6 +195,76 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
     assert!(error.starts_with("error: no node answers at http://127.0.0.1:"), "{error}");
 }
 
+#[test]
+fn errors_and_warnings_use_the_names_and_units_that_were_typed() {
+    let node = Node::start();
+    node.create("c", &["--track", "t"]);
+    node.write("amounts.csv", "name,owner,tracks,end,budget,price\nd,o,t,+1d,5.00,0\n");
+    node.write("micros.csv", "name,owner,tracks,end,budget_micros,price_micros\nd,o,t,+1d,10,20\n");
+    node.write("no-end.csv", "name,owner,tracks,budget,price\nd,o,t,5.00,0.02\n");
+    node.write("d.json", r#"{"name": "d", "owner": "o", "track_ids": ["t"], "budget_micros": 5, "price_micros": 0}"#);
+    for (command, exit, expected) in [
+        ("campaign update c --price 0", 4, "--price: is required and must be at least 0.000001"),
+        ("campaign update c --price-micros 0", 4, "--price-micros: is required and must be at least 1 micro"),
+        ("campaign update c --price 6", 4, "--budget: must be at least as high as the price, which is 6.00"),
+        ("campaign update c --price 0 --dry-run", 4, "failed: --price: is required and must be at least 0.000001"),
+        ("campaign update --for-owner label --end -1h", 4, "--end: must be in the future"),
+        ("campaign update c --hold-ms 2h", 4, "--hold-ms: must be from 10 seconds to 1 hour"),
+        ("campaign update c --hold-ms 5", 4, "--hold-ms: must be from 10000 ms to 3600000 ms"),
+        ("campaign update c --market UK", 4, "--market: \"UK\" is not an ISO 3166-1 country code"),
+        ("campaign update c --hold-ms 1m", 0, "warning: --hold-ms is 1 minute, which is shorter"),
+        (
+            "campaign update c --price 2",
+            0,
+            "because --price is 2.00. If that is the price of a thousand deliveries, use 0.002",
+        ),
+        ("campaign create d", 4, "--track: at least one track is required"),
+        (
+            "campaign create --file d.json",
+            4,
+            "\n  price_micros: is required and must be at least 1 micro\n  --end: is required",
+        ),
+        ("campaign import amounts.csv", 4, "line 2, d: price: is required and must be at least 0.000001"),
+        (
+            "campaign import micros.csv",
+            4,
+            "d: budget_micros: must be at least as high as the price, which is 20 micros",
+        ),
+        ("campaign import no-end.csv", 4, "line 2, d: end: is required"),
+        ("score --listener l --market SE --candidate t:-1", 4, "--candidate, relevance of entry 1: must be a number"),
+    ] {
+        let (code, text) = node.shown(&command.split(' ').collect::<Vec<_>>());
+        assert!(code == exit && text.contains(expected) && !text.contains("spec."), "{command}: {code}: {text}");
+    }
+}
+
+#[test]
+fn the_help_gives_the_defaults_that_a_new_campaign_gets() {
+    let node = Node::start();
+    let (_, help) = node.shown(&["campaign", "create", "--help"]);
+    let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut typed = vec!["--track", "t", "--frequency-cap", "1"];
+    let plain = node.create("plain", &typed);
+    let fields = [
+        ("--billable", "billable"),
+        ("--min-stream-ms", "min_stream_ms"),
+        ("--hold-ms", "hold_ms"),
+        ("--relevance-floor", "relevance_floor"),
+        ("--boost-cap", "boost_cap"),
+        ("--frequency-window-ms", "frequency_window_ms"),
+        ("--expected-billable-share", "expected_billable_share"),
+    ];
+    for (option, _) in fields {
+        let (_, text) = help.split_once(&format!("{option} <")).expect("the help has the option");
+        let (_, default) = text.split_once("Default for a new campaign: ").expect("the help gives a default");
+        typed.extend([option, default.split(' ').next().expect("a word").trim_end_matches('.')]);
+    }
+    let spelled_out = node.create("spelled-out", &typed);
+    for (option, field) in fields {
+        assert_eq!(spelled_out[field], plain[field], "{option}");
+    }
+}
+
 /// A table as a spreadsheet of another country saves it: other separators, columns in another order, every cell quoted.
 fn saved_again(table: &str) -> String {
     let rows = table.trim_start_matches('\u{feff}').lines().map(|line| {
@@ -216,18 +294,19 @@ fn campaigns_go_to_a_spreadsheet_and_back() {
     node.write("plain.csv", &exported);
     node.write("saved.csv", saved_again(&exported));
     let (code, noted) = node.shown(&["campaign", "export", "--format", "json", "--output", "campaigns.json"]);
-    assert!(code == 0 && noted.contains("campaigns in campaigns.json: 4"), "{noted}");
+    assert!(code == 0 && noted.contains("exported 4 campaigns to campaigns.json"), "{noted}");
     for file in ["plain.csv", "saved.csv", "campaigns.json"] {
         let (code, text) = node.shown(&["campaign", "import", file]);
         assert!(code == 0 && text.starts_with("0 created, 3 unchanged, 0 failed, 1 skipped\n"), "{file}: {text}");
-        assert!(text.contains("over: the file tells it as ENDED"), "{text}");
+        assert!(text.contains("over: the campaign is ENDED in the file"), "{text}");
     }
 
     // Somebody edits a cell.
     let edited = exported.replacen(",5.00,", ",6.50,", 1);
     node.write("edited.csv", saved_again(&edited));
     let (code, refused) = node.shown(&["campaign", "import", "edited.csv"]);
-    let difference = "line 2, 2026-01: budget_micros is 5000000 there, 6500000 here";
+    let difference = "line 2, 2026-01: the campaign exists, but its settings differ: budget is 5.00 in the cluster but \
+                      6.50 in the import";
     assert!(code == 4 && refused.contains(difference) && refused.contains("--update"), "{refused}");
     let update = ["campaign", "import", "edited.csv", "--update"];
     let (code, trial) = node.shown(&[&update[..], &["--dry-run"]].concat());
@@ -320,7 +399,7 @@ fn a_file_that_takes_several_calls_is_told_as_one() {
     rows[298] = "wrong,o,t,+2h,5.00,6.00".to_owned();
     rows[299] = rows[0].clone();
     node.write("large.csv", format!("name,owner,tracks,end,budget,price\n{}\n", rows.join("\n")));
-    for (flags, before) in [(&["--dry-run"][..], "would be: "), (&[], "")] {
+    for (flags, before) in [(&["--dry-run"][..], "dry run: "), (&[], "")] {
         let (code, text) = node.shown(&[&["campaign", "import", "large.csv"][..], flags].concat());
         assert!(text.starts_with(&format!("{before}298 created, 1 unchanged, 1 failed")), "{text}");
         assert!(code == 4 && text.contains("line 300, wrong: "), "{code}: {text}");
@@ -333,13 +412,13 @@ fn money_is_not_deleted_without_a_word() {
     node.create("spent", &["--track", "t"]);
     node.create("unused", &["--track", "u"]);
     let score = ["score", "--listener", "l", "--market", "SE", "--candidate", "t:0.9", "--slots", "1"];
-    until("money to be set aside", || {
+    until("money to be reserved", || {
         node.andante(&score);
         let (_, got, _) = node.andante(&["campaign", "get", "spent", "--json"]);
         got["campaign"]["ledger"]["open_micros"].as_u64().filter(|open| *open > 0)
     });
     let (code, refused) = node.shown(&["campaign", "delete", "spent"]);
-    assert!(code == 4 && refused.contains("set aside") && refused.contains("delete spent --yes"), "{refused}");
+    assert!(code == 4 && refused.contains("reserved") && refused.contains("delete spent --yes"), "{refused}");
     let (_, got, _) = node.andante(&["campaign", "get", "spent", "--json"]);
     assert_eq!(got["campaign"]["state"], "ACTIVE");
     assert_eq!(node.andante(&["campaign", "delete", "spent", "--yes"]).0, 0);

@@ -98,12 +98,12 @@ fn a_table_that_may_mean_something_else_is_refused() {
     let header = "price_micros,pctr\n";
     let milliseconds = with_column("index", ["1767225600000", "1767225601000", "1767225602000"]);
     let cases: Vec<(Vec<u8>, &str)> = vec![
-        (format!("{header}700,0,002114\n").into(), "t, line 2: expected 2 fields as in the header, got 3; a comma "),
+        (format!("{header}700,0,002114\n").into(), "t, line 2: expected 2 fields as in the header, got 3. If a value "),
         (format!("{header}700,0.1\n700\n").into(), "t, line 3: expected 2 fields as in the header, got 1"),
-        (format!("{header}\"3,000\",0.1\n").into(), "t, line 2, column price_micros: \"3,000\" may be 3 or 3000"),
-        (format!("{header}0.003,0.1\n").into(), "t, line 2, column price_micros: 0.003 is no whole number"),
-        (format!("{header}3000,\"1,234\"\n").into(), "t, line 2, column pctr: \"1,234\" may be 1.234 or 1234"),
-        (format!("{header}3000,high\n").into(), "t, line 2, column pctr: \"high\" is no number"),
+        (format!("{header}\"3,000\",0.1\n").into(), "t, line 2, column price_micros: \"3,000\" could mean 3 or 3000"),
+        (format!("{header}0.003,0.1\n").into(), "t, line 2, column price_micros: 0.003 is not a whole number"),
+        (format!("{header}3000,\"1,234\"\n").into(), "t, line 2, column pctr: \"1,234\" could mean 1.234 or 1234"),
+        (format!("{header}3000,high\n").into(), "t, line 2, column pctr: \"high\" is not a number"),
         (format!("{header}3000,\n").into(), "t, line 2, column pctr: missing"),
         (format!("{header}3000,\"0.1\n2000,0.2\n").into(), "t, line 2: a quote is opened and never closed"),
         (milliseconds.into(), "t, line 2, column index: 1767225600000 looks like milliseconds"),
@@ -113,7 +113,7 @@ fn a_table_that_may_mean_something_else_is_refused() {
         (TABLE.replace("pctr", "ctr").into(), "t, the header lacks `pctr`; it names price_micros, ctr, click, hour"),
         (LOG.into(), "t, line 1 names no columns: `0 70 0.002114 14`; a log of iPinYou is read with --format"),
         (LOG.replace('\t', " ").into(), "t, line 1 names no columns: `0 70 0.002114 14`"),
-        (b"title,price_micros,pctr\nCaf\xe9,1,1\n".to_vec(), "t, line 2: it is neither UTF-8 nor UTF-16"),
+        (b"title,price_micros,pctr\nCaf\xe9,1,1\n".to_vec(), "t, line 2: the text is neither UTF-8 nor UTF-16"),
         (b"PK\x03\x04\x14\0\x06\0".to_vec(), "cannot read t: it is a workbook or an archive"),
     ];
     for (bytes, expected) in cases {
@@ -154,7 +154,7 @@ fn an_auction_log_with_a_shifted_column_is_refused() {
         (format!("{LOG}\t50\t0.1\t14\n"), "t, line 4, column click: missing"),
         (format!("{LOG}0 50  14\n"), "t, line 4: expected 4 fields as in the first row, got 3"),
         (format!("{LOG}0\t50\n"), "t, line 4: expected 4 fields as in the first row, got 2"),
-        (format!("{LOG}0\t1,234\t0.1\t14\n"), "t, line 4, column price: \"1,234\" may be 1.234 or 1234"),
+        (format!("{LOG}0\t1,234\t0.1\t14\n"), "t, line 4, column price: \"1,234\" could mean 1.234 or 1234"),
         (format!("{LOG}2\t50\t0.1\t14\n"), "t, line 4, column click: `2` is neither 0 nor 1"),
         (format!("{LOG}0\t50\t0.1\t24\n"), "t, line 4, column hour: `24` is no whole number from 0 to 23"),
     ] {

@@ -11,9 +11,10 @@ use super::{
 };
 use crate::{
     failure::{Failure, NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
-    look::{bar, in_line},
+    look::{bar, counted, in_line},
     output::Output,
     typed,
+    wording::Wording,
 };
 use andante_api::v1::CampaignState;
 use andante_client::Client;
@@ -25,34 +26,55 @@ const AT_ONCE: usize = 32;
 const PAGE_SIZE: usize = 500;
 
 /// The result for a campaign that has the wanted settings already.
-pub(super) const AS_IT_WAS: &str = "as it was";
+pub(super) const UNCHANGED: &str = "unchanged";
 
-/// Many campaigns instead of one.
+/// The options that select campaigns without naming them.
+pub(super) const SELECTORS: [&str; 3] = ["for_owner", "for_label", "for_file"];
+
+/// The options of every command that changes campaigns: which campaigns, and under what conditions.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct Many {
-    /// Instead of a name: all campaigns of this owner that can change so.
+pub(super) struct Targets {
+    /// The names of one or more campaigns. Required unless an option selects the campaigns.
+    #[arg(value_name = "NAME", conflicts_with_all = SELECTORS)]
+    names: Vec<String>,
+    /// Select all campaigns of this owner. Campaigns whose state does not allow the change are left out.
     #[arg(long, value_name = "OWNER", value_parser = typed::text)]
     for_owner: Option<String>,
-    /// Instead of a name: all campaigns with this label, `key` or `key=value`, that can change so.
+    /// Select all campaigns with this label, written as `key` or `key=value`. Campaigns whose state does not allow the
+    /// change are left out.
     #[arg(long, value_name = "LABEL", value_parser = typed::label_filter)]
     for_label: Option<String>,
-    /// Instead of a name: the campaigns that this file names, one a line, or as `campaign export` and `list --json` do.
+    /// Select the campaigns named in this file. It can have one name per line, or be the output of `campaign export` or
+    /// `campaign list --json`.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["for_owner", "for_label"])]
     for_file: Option<PathBuf>,
-    /// Show what would change, or why it would be refused, and change nothing.
+    /// Show what would happen without changing anything.
     #[arg(long)]
     pub(super) dry_run: bool,
+    /// Refuse the change if the campaign has changed since `campaign get` showed this etag. Default: no check.
+    #[arg(long, default_value = "", hide_default_value = true, conflicts_with_all = SELECTORS)]
+    pub(super) etag: String,
+    /// An id that makes it safe to repeat the command: each campaign is changed at most once. Default: a random id.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(super) request_id: String,
 }
 
-impl Many {
-    /// Whether it chooses campaigns.
-    pub(super) fn is_given(&self) -> bool {
+impl Targets {
+    /// The names on the command line.
+    pub(super) fn named(&self) -> Result<Vec<String>, Failure> {
+        let names = typed::names(&self.names)?;
+        check_etag(&names, &self.etag)?;
+        Ok(names)
+    }
+
+    /// Whether an option selects the campaigns.
+    pub(super) fn has_selector(&self) -> bool {
         self.for_owner.is_some() || self.for_label.is_some() || self.for_file.is_some()
     }
 
-    /// The names of the chosen campaigns, at least one. A file's are taken as they are; of the others only those in one of
-    /// these states, as an owner may have campaigns that are over.
-    pub(super) async fn names(
+    /// The names of the selected campaigns, at least one. All names in a file count. An owner or a label selects only
+    /// campaigns in one of `states`, because it usually also matches campaigns that ended long ago.
+    pub(super) async fn selected(
         &self,
         client: &Client,
         states: &[CampaignState],
@@ -61,9 +83,10 @@ impl Many {
         if let Some(path) = self.for_file.clone() {
             return tokio::task::spawn_blocking(move || file::names(&path, output)).await?;
         }
-        let Many { for_owner, for_label, .. } = self;
+        let Self { for_owner, for_label, .. } = self;
         if [for_owner, for_label].into_iter().flatten().any(String::is_empty) {
-            return Err(Failure::usage("--for-owner and --for-label need a value: an empty one would mean all").into());
+            let why = "--for-owner and --for-label must not be empty, because that would select every campaign";
+            return Err(Failure::usage(why).into());
         }
         let (owner, label) = (for_owner.clone().unwrap_or_default(), for_label.clone());
         let mut pages = Pages::new(client, Filter { owner, label, ..Filter::default() });
@@ -75,8 +98,11 @@ impl Many {
         }
         if names.is_empty() {
             let why = match found {
-                0 => "there is no such campaign".to_owned(),
-                _ => format!("there are {found} such campaigns, but none whose state allows it"),
+                0 => "no campaign matches the selection".to_owned(),
+                _ => format!(
+                    "the selection matches {}, but none is in a state that allows this change",
+                    counted(found as u64, "campaign")
+                ),
             };
             return Err(Failure::new(NOT_FOUND, why).into());
         }
@@ -85,9 +111,9 @@ impl Many {
 }
 
 /// An etag belongs to one campaign.
-pub(super) fn check_etag(names: &[String], etag: &str) -> Result<(), Failure> {
+fn check_etag(names: &[String], etag: &str) -> Result<(), Failure> {
     match names.len() {
-        2.. if !etag.is_empty() => Err(Failure::usage("--etag is that of one campaign: name only this one")),
+        2.. if !etag.is_empty() => Err(Failure::usage("--etag can be used with only one campaign")),
         _ => Ok(()),
     }
 }
@@ -113,6 +139,7 @@ struct Summary {
 pub(super) async fn run<Fut>(
     names: Vec<String>,
     dry_run: bool,
+    wording: &Wording,
     output: Output,
     change: impl Fn(String) -> Fut,
 ) -> anyhow::Result<ExitCode>
@@ -124,7 +151,7 @@ where
     let exit = failures.map(|failure| failure.exit.max(REFUSED)).max().unwrap_or(0);
     let line = |(name, result): (String, Result<String, Failure>)| match result {
         Ok(result) => Line { name, done: true, result },
-        Err(failure) => Line { name, done: false, result: one_line(&failure) },
+        Err(failure) => Line { name, done: false, result: one_line(&failure.worded(wording)) },
     };
     let campaigns: Vec<Line> = names.into_iter().zip(results).map(line).collect();
     let done = campaigns.iter().filter(|campaign| campaign.done).count();
@@ -145,8 +172,10 @@ where
     Fut: Future<Output = anyhow::Result<T>> + Send + 'static,
 {
     let bar = bar(output.is_json(), Some(names.len() as u64), "{bar:40} {pos}/{len} campaigns {per_sec} {eta}");
-    let mut results: Vec<Result<T, Failure>> =
-        names.iter().map(|_| Err(Failure::new(UNAVAILABLE, "not tried: the cluster does not answer"))).collect();
+    let mut results: Vec<Result<T, Failure>> = names
+        .iter()
+        .map(|_| Err(Failure::new(UNAVAILABLE, "not attempted because the cluster does not answer")))
+        .collect();
     let mut waiting = names.iter().enumerate();
     let mut running = JoinSet::new();
     loop {
@@ -181,10 +210,13 @@ fn describe(summary: &Summary) -> String {
         format!("{:width$}  {failed}{}", in_line(name), in_line(result)).trim_end().to_owned()
     };
     let mut lines: Vec<String> = campaigns.iter().map(line).collect();
-    let same = campaigns.iter().filter(|campaign| campaign.done && campaign.result == AS_IT_WAS).count();
+    let same = campaigns.iter().filter(|campaign| campaign.done && campaign.result == UNCHANGED).count();
     lines.push(match dry_run {
         true if same > 0 => {
-            format!("{} would change, {same} stay as they are, {failed} would fail; nothing was changed", done - same)
+            format!(
+                "{} would change, {same} would stay the same, {failed} would fail; nothing was changed",
+                done - same
+            )
         }
         true => format!("{done} would change, {failed} would fail; nothing was changed"),
         false => format!("{done} done, {failed} failed"),
@@ -241,9 +273,12 @@ mod tests {
         ep      failed: the campaign is over
         1 done, 1 failed
         ");
-        let campaigns = vec![line("spring", true, "budget 5.00 -> 6.00"), line("ep", true, AS_IT_WAS)];
+        let campaigns = vec![line("spring", true, "budget 5.00 -> 6.00"), line("ep", true, UNCHANGED)];
         let trial = describe(&Summary { dry_run: true, done: 2, failed: 0, campaigns });
-        assert!(trial.ends_with("\n1 would change, 1 stay as they are, 0 would fail; nothing was changed"), "{trial}");
+        assert!(
+            trial.ends_with("\n1 would change, 1 would stay the same, 0 would fail; nothing was changed"),
+            "{trial}"
+        );
     }
 
     #[test]

@@ -21,13 +21,13 @@ fn line(FieldChange { field, before, after }: &FieldChange) -> String {
         }
         _ => {
             let name = match field.as_str() {
-                "start_ms" => "start",
-                "end_ms" => "end",
-                other => other.trim_end_matches("_micros"),
+                "hold_ms" => "hold time".to_owned(),
+                other => other.trim_end_matches("_micros").trim_end_matches("_ms").replace('_', " "),
             };
             let shown = |value: &String| match value.parse::<u64>() {
                 Ok(micros) if field.ends_with("_micros") => money(micros),
-                Ok(ms) if name != field => time::show(ms),
+                Ok(ms) if field == "start_ms" || field == "end_ms" => time::show(ms),
+                Ok(ms) if field.ends_with("_ms") => time::length(ms),
                 _ => value.clone(),
             };
             format!("{name} {} -> {}", shown(before), shown(after))
@@ -47,7 +47,7 @@ mod tests {
         };
         assert_eq!(of("budget_micros", "5000000", "6500000"), "budget 5.00 -> 6.50");
         assert_eq!(of("end_ms", "1767225600000", "1767312000000"), "end 2026-01-01T00:00:00Z -> 2026-01-02T00:00:00Z");
-        assert_eq!(of("hold_ms", "60000", "90000"), "hold_ms 60000 -> 90000");
+        assert_eq!(of("hold_ms", "60000", "90000"), "hold time 1 minute -> 90 seconds");
         assert_eq!(of("owner", "a\u{1b}", "b"), "owner a\\u001b -> b");
         assert_eq!(of("track_ids", "a, b", "c"), "tracks: removed a, b; added c");
         assert_eq!(of("markets", "", "SE"), "markets: added SE");

@@ -12,7 +12,11 @@ use super::{
     list::{Filter, Pages},
     sheet::{self, Dialect},
 };
-use crate::{connect::Common, look::bar, output::Output};
+use crate::{
+    connect::Common,
+    look::{bar, counted},
+    output::Output,
+};
 use andante_api::v1::Campaign;
 
 /// Campaigns read per page.
@@ -22,10 +26,10 @@ const PAGE_SIZE: usize = 500;
 pub(super) struct Args {
     #[command(flatten)]
     filter: Filter,
-    /// The form. Default: csv; with --json: json.
+    /// The file format. Default: csv, or json if --json is given.
     #[arg(long, value_enum, ignore_case = true)]
     format: Option<Format>,
-    /// The file to write; without it, or with `-`: standard output.
+    /// The file to write. Default: standard output.
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
     #[command(flatten)]
@@ -34,11 +38,11 @@ pub(super) struct Args {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Format {
-    /// A table with commas between cells and amounts like 5.00.
+    /// CSV with commas between cells and amounts like 5.00.
     Csv,
-    /// A table with semicolons between cells and amounts like 5,00, as spreadsheets of many countries expect it.
+    /// CSV with semicolons between cells and amounts like 5,00, which spreadsheets expect in many countries.
     CsvSemicolon,
-    /// An array with a campaign per line, and its whole ledger.
+    /// A JSON array with one campaign per line, including its ledger.
     Json,
 }
 
@@ -58,7 +62,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let format = args.format.unwrap_or(if args.common.json { Format::Json } else { Format::Csv });
     let client = args.common.client()?;
     let mut pages = Pages::new(&client, args.filter);
-    let mut exported = BufWriter::new(tempfile::tempfile().context("no temporary file can be made")?);
+    let mut exported = BufWriter::new(tempfile::tempfile().context("a temporary file can't be created")?);
     let bar = bar(args.common.json, None, "{spinner} {pos} campaigns {per_sec}");
     let mut count = 0_u64;
     write_start(&mut exported, format)?;
@@ -80,7 +84,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
             let unwritten = || format!("{} can't be written", path.display());
             let mut file = File::create(path).with_context(unwritten)?;
             io::copy(&mut exported, &mut file).with_context(unwritten)?;
-            output.note(format_args!("campaigns in {}: {count}", path.display()));
+            output.note(format_args!("exported {} to {}", counted(count, "campaign"), path.display()));
             Ok(())
         }
         None => Output::copy(&mut exported),

@@ -10,19 +10,20 @@ use crate::{
     json::{self, Given},
     output::Output,
     spec_args::{read_bounded, tidy},
+    wording::FileNames,
 };
 
 /// Largest file with names: millions of them.
 const NAMES_BYTES_MAX: u64 = 64 << 20;
 
-/// The campaigns of a file, or of standard input for `-`.
-pub(crate) fn read(path: &Path, bytes_max: u64) -> anyhow::Result<Vec<Given>> {
+/// The campaigns of a file, or of standard input for `-`, and what the file calls their settings.
+pub(crate) fn read(path: &Path, bytes_max: u64) -> anyhow::Result<(Vec<Given>, FileNames)> {
     let mut campaigns = Vec::new();
-    each(path, bytes_max, |campaign| campaigns.push(campaign)).map(|()| campaigns)
+    each(path, bytes_max, |campaign| campaigns.push(campaign)).map(|names| (campaigns, names))
 }
 
-/// The same one after the other, also if a later one is wrong. Only the text is held meanwhile.
-pub(super) fn each(path: &Path, bytes_max: u64, take: impl FnMut(Given)) -> anyhow::Result<()> {
+/// Like [`read`], but hands over each campaign at once, even if a later one is wrong. Only the text stays in memory.
+pub(super) fn each(path: &Path, bytes_max: u64, take: impl FnMut(Given)) -> anyhow::Result<FileNames> {
     let text = read_bounded(path, bytes_max)?;
     let tidied = |campaign: Result<Given, String>| {
         let mut campaign = campaign?;
@@ -30,10 +31,11 @@ pub(super) fn each(path: &Path, bytes_max: u64, take: impl FnMut(Given)) -> anyh
         Ok(campaign)
     };
     let read = if is_table(&text) {
-        sheet::campaigns(text).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+        sheet::campaigns(text).and_then(|(campaigns, names)| json::each(campaigns.map(tidied), take).map(|()| names))
     } else {
         let document = Document::new(&text);
-        json::campaigns(&document).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+        let read = json::campaigns(&document).and_then(|campaigns| json::each(campaigns.map(tidied), take));
+        read.map(|()| json::setting_names())
     };
     Ok(read.map_err(|why| wrong(path, &why))?)
 }
@@ -41,7 +43,8 @@ pub(super) fn each(path: &Path, bytes_max: u64, take: impl FnMut(Given)) -> anyh
 /// Says that a file has only so many campaigns of a list: whoever copies a cluster with it would lose the others.
 pub(super) fn warn_of_cut(campaigns: usize, output: Output) {
     output.note(format_args!(
-        "warning: `campaign list` has left some out, there are more than these {campaigns}; `campaign export` writes all"
+        "warning: the file is incomplete, because `campaign list` stopped at its limit of {campaigns}. Use `campaign \
+         export` to get all campaigns"
     ));
 }
 
@@ -65,7 +68,7 @@ pub(super) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> 
     let mut seen = HashSet::new();
     names.retain(|name| !name.is_empty() && seen.insert(name.clone()));
     if names.is_empty() {
-        return Err(Failure::new(NOT_FOUND, format!("{} names no campaign", path.display())).into());
+        return Err(Failure::new(NOT_FOUND, format!("{} contains no campaign names", path.display())).into());
     }
     Ok(names)
 }
@@ -94,14 +97,14 @@ mod tests {
     fn the_content_says_what_a_file_is() {
         for text in ["name,markets\nc,se;no\n", "{\"name\": \"c\", \"markets\": [\"SE\", \"NO\"]}"] {
             let (_dir, path) = file("campaigns.txt", text);
-            let campaigns = read(&path, 1_000).expect("reads");
+            let (campaigns, _) = read(&path, 1_000).expect("reads");
             assert_eq!(campaigns[0].spec.markets, ["SE", "NO"], "{text}");
         }
         let (_dir, path) = file("campaigns.txt", "name,markets\nc,all\nd,all; se\n");
         let error = read(&path, 1_000).expect_err("contradicts itself").to_string();
         assert!(error.contains("line 3, markets: `all` and \"SE\" contradict each other"), "{error}");
         let (_dir, path) = file("empty.csv", "\n");
-        assert!(read(&path, 1_000).expect("reads").is_empty());
+        assert!(read(&path, 1_000).expect("reads").0.is_empty());
     }
 
     #[test]

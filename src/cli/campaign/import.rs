@@ -15,6 +15,7 @@ use crate::{
     failure::{Failure, NOT_FOUND, REFUSED},
     look::{bar, in_line},
     output::Output,
+    wording::Wording,
 };
 use andante_api::{
     MESSAGE_BYTES_MAX,
@@ -38,13 +39,13 @@ const WARNINGS_MAX: usize = 10;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// CSV as `campaign export` writes and spreadsheets save it, or JSON as `list --json` writes it: an array, one
-    /// campaign per line, or over many lines; `-` reads standard input.
+    /// The CSV or JSON file, or `-` for standard input. `campaign export` shows the format.
     file: PathBuf,
-    /// Give campaigns that exist the settings of the file. What is paused stays paused, what has ended stays so.
+    /// Apply the file's settings to campaigns that already exist. Without this option, a campaign that exists with
+    /// different settings is reported as failed.
     #[arg(long)]
     update: bool,
-    /// Show what would be created, changed and refused, and change nothing.
+    /// Show what would happen without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -56,7 +57,7 @@ pub(super) struct Args {
 struct Imported {
     #[serde(flatten)]
     result: ImportCampaignsResponse,
-    /// Campaigns that the file tells as paused or over, and that are left alone.
+    /// Campaigns that are paused in the file or over, and that are left alone.
     skipped: Vec<Skipped>,
     dry_run: bool,
     /// What is probably meant otherwise in the file; the first of it.
@@ -71,10 +72,11 @@ struct Skipped {
     reason: String,
 }
 
-pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<ExitCode> {
-    let (path, read) = (args.file.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns are read"));
+pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
+    let (path, read) = (args.file.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns read"));
     let checked = tokio::task::spawn_blocking(move || Checked::read(&path, args.update, &read)).await??;
-    let Checked { mut imported, spool, lines, paused, doubts, is_cut, .. } = checked;
+    let Checked { mut imported, spool, lines, paused, doubts, is_cut, file_names, .. } = checked;
+    let wording = wording.with_file(&file_names);
     if is_cut {
         file::warn_of_cut(lines.len(), output);
     }
@@ -92,13 +94,13 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<ExitCode> 
     if imported.result.created + imported.result.updated > 0 {
         imported.warnings.extend(doubts);
     }
-    warn(output, &imported.warnings);
-    output.result(&imported, |imported| describe(imported, &lines))?;
+    warn(output, &wording, &imported.warnings);
+    output.result(&imported, |imported| describe(imported, &lines, &wording))?;
     Ok(if imported.result.failed == 0 { ExitCode::SUCCESS } else { ExitCode::from(REFUSED) })
 }
 
-/// Looks up the campaigns (position, name) that the file tells as paused: an import changes no state. Returns the positions of
-/// those that are not there, which it would create and so run.
+/// Looks up the campaigns (position, name) that are paused in the file: an import changes no state. Returns the
+/// positions of those that are not there, which it would create and so run.
 async fn look_up_paused(
     client: &Client,
     output: Output,
@@ -119,7 +121,9 @@ async fn look_up_paused(
                 imported.warnings.push(unpaused(lines[index as usize], &name));
             }
             Err(failure) if failure.exit == NOT_FOUND => {
-                let reason = "the file tells it as PAUSED, and it is not there: created anew it would run".to_owned();
+                let reason = "the campaign is paused in the file but does not exist. Importing it would start it, so \
+                              it was skipped"
+                    .to_owned();
                 imported.skipped.push(Skipped { index, name, reason });
                 missing.insert(index);
             }
@@ -133,7 +137,10 @@ async fn look_up_paused(
 
 /// What somebody who wrote `PAUSED` into a table has to know.
 fn unpaused(line: u64, name: &str) -> String {
-    format!("line {line}, {name}: the file tells it as PAUSED, but it runs: `andante campaign pause {name}` pauses it")
+    format!(
+        "line {line}, {name}: the campaign is paused in the file but active in the cluster. An import does not pause \
+         campaigns, so run `andante campaign pause {name}`"
+    )
 }
 
 /// Imports or checks all parts, each by a call: an interruption repeats that one only.
@@ -172,8 +179,8 @@ pub(super) async fn check(
     match client.check_import(v1::CheckImportRequest { campaigns }).await {
         Ok(answer) => Ok(answer.result.unwrap_or_default()),
         Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {
-            let why = "this cluster runs an older program, which can't tell what would change: upgrade it first, or go \
-                       on without --dry-run";
+            let why = "this cluster runs an older version of Andante, which does not support --dry-run. Upgrade the \
+                       cluster, or run the command without --dry-run";
             Err(Failure::new(REFUSED, why).into())
         }
         Err(error) => Err(error.into()),
@@ -204,19 +211,19 @@ fn fail(result: &mut ImportCampaignsResponse, failure: ImportFailure) {
     }
 }
 
-fn describe(Imported { result, skipped, dry_run, .. }: &Imported, file_lines: &[u64]) -> String {
+fn describe(Imported { result, skipped, dry_run, .. }: &Imported, file_lines: &[u64], wording: &Wording) -> String {
     let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes } = result;
     let updated = if *updated > 0 { format!(", {updated} updated") } else { String::new() };
     let skipped_count = if skipped.is_empty() { String::new() } else { format!(", {} skipped", skipped.len()) };
     let mut lines = vec![format!("{created} created{updated}, {unchanged} unchanged, {failed} failed{skipped_count}")];
     if *dry_run {
-        lines[0] = format!("would be: {}; nothing was changed", lines[0]);
+        lines[0] = format!("dry run: {}; nothing was changed", lines[0]);
     }
     let line = |index: u64, name: &str, what: &str| {
         let line = file_lines.get(index as usize).copied().unwrap_or_default();
         format!("  line {line}, {}: {}", in_line(name), in_line(what))
     };
-    lines.extend(failures.iter().map(|failure| line(failure.index, &failure.name, &failure.reason)));
+    lines.extend(failures.iter().map(|failure| line(failure.index, &failure.name, &wording.text(&failure.reason))));
     for change in changes {
         lines.push(line(change.index, &change.name, &changes::lines(&change.changes).join("; ")));
     }
@@ -263,18 +270,19 @@ mod tests {
             updated: 1,
             changes: vec![ImportChange { index: 1, name: "y".into(), changes: vec![change] }],
         };
-        let skipped = vec![Skipped { index: 2, name: "z".into(), reason: "the file tells it as ENDED".into() }];
+        let skipped = vec![Skipped { index: 2, name: "z".into(), reason: "it was skipped".into() }];
+        let describe = |imported: &Imported, lines: &[u64]| describe(imported, lines, &Wording::default());
         let places = [7, 9, 12];
         let mut imported = Imported { result, skipped, ..Default::default() };
         insta::assert_snapshot!(describe(&imported, &places), @"
         2 created, 1 updated, 1 unchanged, 2 failed, 1 skipped
           line 7, x: no
           line 9, y: budget 5.00 -> 6.00
-          line 12, z: the file tells it as ENDED
+          line 12, z: it was skipped
           and 1 more failed
         ");
         imported.dry_run = true;
-        assert!(describe(&imported, &places).starts_with("would be: 2 created, 1 updated"));
+        assert!(describe(&imported, &places).starts_with("dry run: 2 created, 1 updated"));
         let result = ImportCampaignsResponse { created: 2, ..Default::default() };
         let plain = Imported { result, ..Default::default() };
         assert_eq!(describe(&plain, &[]), "2 created, 0 unchanged, 0 failed");

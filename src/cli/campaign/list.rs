@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::standing;
 use crate::{
     connect::Common,
-    look::{self, in_line, money},
+    look::{self, in_line},
     output::Output,
     time, typed,
 };
@@ -21,7 +21,7 @@ const PAGE_SIZE: u32 = 500;
 pub(super) struct Args {
     #[command(flatten)]
     filter: Filter,
-    /// Most campaigns to list.
+    /// The largest number of campaigns to list.
     #[arg(long, default_value_t = 1_000, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     limit: usize,
     #[command(flatten)]
@@ -31,18 +31,55 @@ pub(super) struct Args {
 /// Which campaigns.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Filter {
-    /// Only campaigns of this owner.
+    /// Include only the campaigns of this owner.
     #[arg(long, default_value = "", hide_default_value = true, value_parser = typed::text)]
     pub(super) owner: String,
-    /// Only campaigns with this label: `key` or `key=value`.
+    /// Include only campaigns with this label, written as `key` or `key=value`.
     #[arg(long, value_parser = typed::label_filter)]
     pub(super) label: Option<String>,
-    /// Only campaigns in this state, whatever their flight and budget.
+    /// Include only campaigns in this state.
     #[arg(long, value_enum, ignore_case = true)]
-    pub(super) state: Option<CampaignState>,
-    /// Only campaigns that stand here now, as the column `state` of the list says.
+    pub(super) state: Option<State>,
+    /// Include only campaigns for which `campaign list` shows exactly this state.
     #[arg(long, value_enum, ignore_case = true)]
     pub(super) phase: Option<CampaignPhase>,
+}
+
+/// Every word that an output uses for a campaign's state. `list` shows the phase, and `export` the stored state.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub(super) enum State {
+    /// Not paused, ended or being deleted.
+    Active,
+    /// Active, but the start time has not come yet.
+    Scheduled,
+    /// Active, between the start and end times, and with budget left.
+    Running,
+    /// Active, but the whole budget has been billed.
+    Exhausted,
+    /// Past the end time.
+    Finished,
+    /// Paused, even if the end time has passed.
+    Paused,
+    /// Ended permanently with `campaign end`.
+    Ended,
+    /// Being deleted.
+    Deleting,
+}
+
+impl State {
+    /// The stored state that the node can filter by, and the phase that is left to check here.
+    fn parts(self) -> (CampaignState, Option<CampaignPhase>) {
+        match self {
+            Self::Active => (CampaignState::Active, None),
+            Self::Scheduled => (CampaignState::Active, Some(CampaignPhase::Scheduled)),
+            Self::Running => (CampaignState::Active, Some(CampaignPhase::Running)),
+            Self::Exhausted => (CampaignState::Active, Some(CampaignPhase::Exhausted)),
+            Self::Finished => (CampaignState::Unspecified, Some(CampaignPhase::Finished)),
+            Self::Paused => (CampaignState::Paused, None),
+            Self::Ended => (CampaignState::Ended, None),
+            Self::Deleting => (CampaignState::Deleting, None),
+        }
+    }
 }
 
 /// Campaigns page by page, in the order of their names.
@@ -58,22 +95,24 @@ impl<'a> Pages<'a> {
         Self { client, filter, page_token: Some(String::new()) }
     }
 
-    /// The next campaigns, about as many as asked for: servers cut large pages, and a phase is only known once a campaign
-    /// is read, so that there may be none. `None`: there are no more.
+    /// The next campaigns, about as many as asked for: servers cut large pages, and a phase is only known once a
+    /// campaign is read, so that there may be none. `None`: there are no more.
     pub(super) async fn next(&mut self, count: usize) -> anyhow::Result<Option<Vec<Campaign>>> {
         let Some(page_token) = self.page_token.take() else { return Ok(None) };
         let Filter { owner, label, state, phase } = &self.filter;
-        let count = if phase.is_none() { u32::try_from(count).unwrap_or(PAGE_SIZE) } else { PAGE_SIZE };
+        let (state, phase_of_state) = state.map_or((CampaignState::Unspecified, None), State::parts);
+        let phases: Vec<CampaignPhase> = phase.iter().copied().chain(phase_of_state).collect();
+        let count = if phases.is_empty() { u32::try_from(count).unwrap_or(PAGE_SIZE) } else { PAGE_SIZE };
         let request = v1::ListCampaignsRequest {
             page_size: count.clamp(1, PAGE_SIZE),
             page_token,
             owner: owner.clone(),
             label: label.clone().unwrap_or_default(),
-            state: state.unwrap_or(CampaignState::Unspecified).into(),
+            state: state.into(),
         };
         let page = self.client.list_campaigns(request).await?;
         self.page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
-        Ok(Some(page.campaigns.into_iter().filter(|c| phase.is_none_or(|phase| phase == c.phase())).collect()))
+        Ok(Some(page.campaigns.into_iter().filter(|c| phases.iter().all(|phase| *phase == c.phase())).collect()))
     }
 }
 
@@ -94,7 +133,10 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let more = campaigns.len() > args.limit;
     campaigns.truncate(args.limit);
     if more {
-        output.note(format_args!("there are more; --limit {} lists twice as many", args.limit.saturating_mul(2)));
+        output.note(format_args!(
+            "the list stops after {}. Raise --limit to see more",
+            look::counted(args.limit as u64, "campaign")
+        ));
     }
     #[derive(Serialize)]
     struct Listed {
@@ -105,7 +147,12 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
 }
 
 fn table(campaigns: &[Campaign]) -> String {
-    let mut table = look::table(["name", "owner", "state", "budget", "settled", "set aside", "billed", "flight ends"]);
+    let mut table = look::table(["name", "owner", "state", "budget", "settled", "reserved", "billed", "flight ends"]);
+    let decimals = look::decimals(campaigns.iter().flat_map(|campaign| {
+        let ledger = campaign.ledger.unwrap_or_default();
+        [campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros), ledger.settled_micros, ledger.open_micros]
+    }));
+    let money = |micros| look::money_in_column(micros, decimals);
     for campaign in campaigns {
         let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
         table.add_row([
@@ -135,12 +182,25 @@ mod tests {
     #[test]
     fn campaigns_are_listed_in_a_table() {
         insta::assert_snapshot!(table(&[campaign()]), @"
-        ┌─────────────────────────────────────────────────────────────────────────────────────────────┐
-        │ name         owner   state     budget   settled   set aside   billed   flight ends          │
-        ╞═════════════════════════════════════════════════════════════════════════════════════════════╡
-        │ summer-hit   label   RUNNING    50.00      1.24        0.26       62   2026-01-02T00:00:00Z │
-        └─────────────────────────────────────────────────────────────────────────────────────────────┘
+        ┌────────────────────────────────────────────────────────────────────────────────────────────┐
+        │ name         owner   state     budget   settled   reserved   billed   flight ends          │
+        ╞════════════════════════════════════════════════════════════════════════════════════════════╡
+        │ summer-hit   label   RUNNING    50.00      1.24       0.26       62   2026-01-02T00:00:00Z │
+        └────────────────────────────────────────────────────────────────────────────────────────────┘
         ");
+    }
+
+    #[test]
+    fn the_state_filter_knows_every_word_that_an_output_shows() {
+        use clap::ValueEnum as _;
+        for phase in CampaignPhase::value_variants() {
+            let word = standing(*phase, CampaignState::Active);
+            let (state, checked) = State::from_str(&word, true).expect("is known").parts();
+            assert!(checked == Some(*phase) || crate::json::name(state) == word, "{word}");
+        }
+        for state in CampaignState::value_variants() {
+            assert_eq!(State::from_str(&crate::json::name(state), true).map(State::parts), Ok((*state, None)));
+        }
     }
 
     #[test]

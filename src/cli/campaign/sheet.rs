@@ -1,7 +1,7 @@
 //! Campaigns as a table: a form that spreadsheets open, and whose cells they save as they were.
 //!
-//! An empty cell says nothing: the default in a new campaign, no change in one that exists. `all` stands for every market
-//! or surface, `none` for no labels.
+//! An empty cell says nothing: the default in a new campaign, no change in one that exists. `all` stands for every
+//! market or surface, `none` for no labels.
 
 mod cell;
 mod date;
@@ -18,6 +18,7 @@ use crate::{
     json::{self, Given},
     look::money,
     typed,
+    wording::FileNames,
 };
 use andante_api::v1::{BillableKind, Campaign, CampaignSpec, CampaignState};
 
@@ -142,18 +143,22 @@ impl Column {
             Self::Setting("frequency_window_ms") => spec.frequency_window_ms = typed::milliseconds(cell)?,
             Self::Setting("expected_billable_share") => spec.expected_billable_share = value::decimal(cell)?,
             Self::Setting(_) => spec.labels = labels(cell)?,
-            Self::Nameless => return Err("it has no name in the first row".to_owned()),
+            Self::Nameless => return Err("this column has no name in the first row".to_owned()),
             Self::State | Self::Told => {}
         }
         Ok(())
     }
 }
 
-/// The campaigns of a table. An error names line and column.
-pub(super) fn campaigns(text: String) -> Result<impl Iterator<Item = Result<Given, String>>, String> {
+/// The campaigns of a table, and what it calls their settings. An error names the line and the column.
+pub(super) fn campaigns(text: String) -> Result<(impl Iterator<Item = Result<Given, String>>, FileNames), String> {
     let table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
     let columns = columns(table.header())?;
     let names: Vec<String> = table.header().iter().zip(1..).map(|(name, at)| shown(name, at)).collect();
+    let file_names = SETTINGS.map(|(usual, field)| {
+        let present = columns.iter().position(|column| column.setting() == Some(field));
+        (field.to_owned(), present.map_or(usual, |at| &names[at]).to_owned())
+    });
     let campaign = move |row: Row| -> Result<Given, String> {
         let mut given =
             Given { spec: CampaignSpec::default(), fields: Vec::new(), line: row.line, state: None, is_cut: false };
@@ -161,27 +166,27 @@ pub(super) fn campaigns(text: String) -> Result<impl Iterator<Item = Result<Give
             let wrong = |why: String| format!("line {}, {name}: {why}", row.line);
             let cell = cell::read(cell).map_err(wrong)?;
             if *column == Column::State {
-                let unknown = |_| wrong(format!("{cell:?} is no state: expected ACTIVE, PAUSED, ENDED or DELETING"));
+                let unknown = |_| wrong(format!("{cell:?} is not a state. Write ACTIVE, PAUSED, ENDED or DELETING"));
                 given.state = Some(named::<CampaignState>(cell, "campaign_state_").map_err(unknown)?);
             }
             column.take(cell, &mut given.spec).map_err(wrong)?;
             given.fields.extend(column.setting().map(str::to_owned));
         }
         if given.spec.name.is_empty() {
-            return Err(format!("line {}, name: it is missing; every row needs one", row.line));
+            return Err(format!("line {}, name: the value is missing. Every row needs a name", row.line));
         }
         given.fields.sort();
         Ok(given)
     };
-    Ok(table.map(move |row| row.map_err(|error| error.to_string()).and_then(&campaign)))
+    Ok((table.map(move |row| row.map_err(|error| error.to_string()).and_then(&campaign)), file_names.into()))
 }
 
 /// The names in a table; what else it holds is not looked at.
 pub(super) fn names(text: String) -> Result<Vec<String>, String> {
     let table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
     let is_name = |header: &String| Column::of(header) == Some(Column::Setting("name"));
-    let at =
-        table.header().iter().position(is_name).ok_or("it has no column `name`: write that, or a name per line")?;
+    let missing = "the table has no column \"name\". Add one, or write one name per line";
+    let at = table.header().iter().position(is_name).ok_or(missing)?;
     let names = table.map(|row| row.map(|mut row| row.fields.swap_remove(at)).map_err(|error| error.to_string()));
     names.filter(|name| !name.as_ref().is_ok_and(String::is_empty)).collect()
 }
@@ -202,18 +207,22 @@ fn columns(header: &[String]) -> Result<Vec<Column>, String> {
     if !unknown.is_empty() {
         let known: Vec<&str> = SETTINGS.iter().map(|(column, _)| *column).chain(TOLD).collect();
         let (columns, are) = if unknown.len() == 1 { ("column", "is") } else { ("columns", "are") };
-        return Err(format!("the {columns} {} {are} unknown; there are {}", unknown.join(", "), known.join(", ")));
+        return Err(format!(
+            "the {columns} {} {are} unknown. The first row may contain these columns: {}",
+            unknown.join(", "),
+            known.join(", ")
+        ));
     }
     let mut columns: Vec<Column> = Vec::with_capacity(header.len());
     for (name, column) in header.iter().filter_map(|name| Some((name, Column::of(name)?))) {
         let same = |other: &Column| column.setting().is_some() && other.setting() == column.setting();
         if let Some(first) = columns.iter().position(same) {
-            return Err(format!("the columns {:?} and {name:?} mean the same: keep one of them", header[first]));
+            return Err(format!("the columns {:?} and {name:?} set the same thing. Remove one of them", header[first]));
         }
         columns.push(column);
     }
     if !columns.contains(&Column::Setting("name")) {
-        return Err("there is no column \"name\" in the first row: each campaign needs a name".to_owned());
+        return Err("the first row has no column \"name\", but each campaign needs a name".to_owned());
     }
     Ok(columns)
 }
@@ -278,7 +287,8 @@ fn joined(entries: &[String]) -> String {
 
 fn entries(cell: &str) -> Result<Vec<String>, String> {
     let entries = if cell.starts_with('[') {
-        serde_json::from_str(cell).map_err(|_| format!("{cell} is no list: write the entries like a; b"))?
+        serde_json::from_str(cell)
+            .map_err(|_| format!("{cell} is not a list. Separate the entries with semicolons, like a; b"))?
     } else {
         value::list(cell)
     };
@@ -307,7 +317,7 @@ fn labels(cell: &str) -> Result<BTreeMap<String, String>, String> {
         return Ok(BTreeMap::new());
     }
     if cell.starts_with('{') {
-        let wrong = |_| format!("{cell} are no labels: write them like genre=folk; lang=sv");
+        let wrong = |_| format!("{cell} is not a list of labels. Write labels like genre=folk; lang=sv");
         return serde_json::from_str(cell).map_err(wrong);
     }
     typed::pairs(&entries(cell)?)
@@ -356,7 +366,7 @@ mod tests {
     }
 
     fn read(text: String) -> Result<Vec<Given>, String> {
-        json::all(campaigns(text)?)
+        json::all(campaigns(text)?.0)
     }
 
     fn read_one(text: &str) -> Given {
@@ -461,23 +471,23 @@ mod tests {
     fn what_can_t_be_read_for_sure_is_refused_with_its_place() {
         for (text, expected) in [
             ("owner,tracks\no,a\n", "no column \"name\""),
-            ("name,cpm\nc,5\n", "the column \"cpm\" is unknown; there are name, owner, tracks"),
+            ("name,cpm\nc,5\n", "the column \"cpm\" is unknown. The first row may contain these columns: name, owner,"),
             ("name,daily budget\nc,5\n", "\"daily_budget\" is unknown"),
-            ("name,cpm,notes\nc,5,\n", "the columns \"cpm\", \"notes\" are unknown; there are name, owner"),
-            ("name,budget,budget_micros\nc,5,5000000\n", "mean the same"),
-            ("name,budget\nc,5.00\n,5.00\n", "line 3, name: it is missing"),
+            ("name,cpm,notes\nc,5,\n", "the columns \"cpm\", \"notes\" are unknown. The first row may contain"),
+            ("name,budget,budget_micros\nc,5,5000000\n", "set the same thing"),
+            ("name,budget\nc,5.00\n,5.00\n", "line 3, name: the value is missing"),
             ("name,budget\nc,=B2*2\n", "line 2, budget: "),
             ("name,budget\nc,#REF!\n", "line 2, budget: "),
             ("name,budget\nc,\"5,000\"\n", "line 2, budget: "),
-            ("name,budget_micros\nc,5.00\n", "line 2, budget_micros: 5.00 looks like money"),
+            ("name,budget_micros\nc,5.00\n", "line 2, budget_micros: 5.00 looks like an amount of money"),
             ("name,tracks\nc,1.23E+11\n", "line 2, tracks: a spreadsheet has shortened"),
-            ("name,tracks\nc,\"['a', 'b']\"\n", "line 2, tracks: ['a', 'b'] is no list"),
-            ("name,end\nc,05/01/2026 08:00\n", "line 2, end: \"05/01/2026 08:00\" may be"),
+            ("name,tracks\nc,\"['a', 'b']\"\n", "line 2, tracks: ['a', 'b'] is not a list"),
+            ("name,end\nc,05/01/2026 08:00\n", "line 2, end: \"05/01/2026 08:00\" could mean"),
             ("name,end\nc,#######\n", "widen the column"),
             ("name,billable\nc,click\n", "not STREAM or IMPRESSION"),
-            ("name,state\nc,running late\n", "is no state"),
+            ("name,state\nc,running late\n", "is not a state"),
             ("name,labels\nc,\"note=this, that\"\n", "\"that\" has no value"),
-            ("name,\nc,5\n", "line 2, column 2: it has no name in the first row"),
+            ("name,\nc,5\n", "line 2, column 2: this column has no name in the first row"),
         ] {
             let error = read(text.to_owned()).map(|_| ()).expect_err(text);
             assert!(error.contains(expected), "{text}: {error}");

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    bulk::{self, Many},
+    bulk::{self, SELECTORS, Targets},
     show, standing,
 };
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     failure::{Failure, NOT_FOUND, REFUSED},
     look::money,
     output::Output,
-    typed,
+    wording::Wording,
 };
 use andante_api::v1::{self, Campaign, CampaignState};
 use andante_client::{CallError, Client};
@@ -29,27 +29,10 @@ pub(super) enum Verb {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("names", |names| names.required_unless_present_any(SELECTORS)))]
 pub(super) struct Args {
-    /// The campaign, or several; --for-owner, --for-label or --for-file choose many instead.
-    #[arg(
-        value_name = "NAME",
-        required_unless_present_any = ["for_owner", "for_label", "for_file"],
-        conflicts_with_all = ["for_owner", "for_label", "for_file"]
-    )]
-    names: Vec<String>,
     #[command(flatten)]
-    many: Many,
-    /// Only if the campaign still has this etag. Default: in any case.
-    #[arg(
-        long,
-        default_value = "",
-        hide_default_value = true,
-        conflicts_with_all = ["for_owner", "for_label", "for_file"]
-    )]
-    etag: String,
-    /// Id of this request: repeated with the same id, it is applied at most once to each campaign.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    request_id: String,
+    targets: Targets,
     #[command(flatten)]
     pub(super) common: Common,
 }
@@ -59,36 +42,45 @@ pub(super) struct Args {
 pub(super) struct Delete {
     #[command(flatten)]
     pub(super) change: Args,
-    /// Also if money was billed or set aside and the campaign has not been ended.
+    /// Do not ask before deleting a campaign that has billed or reserved money and has not been ended.
     #[arg(long, short)]
     yes: bool,
 }
 
-pub(super) async fn delete(Delete { change, yes }: Delete, output: Output) -> anyhow::Result<ExitCode> {
-    let names = typed::names(&change.names)?;
-    let is_one = names.len() == 1 && !change.many.dry_run;
+pub(super) async fn delete(
+    Delete { change, yes }: Delete,
+    wording: &Wording,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let names = change.targets.named()?;
+    let is_one = names.len() == 1 && !change.targets.dry_run;
     if let Some(name) = names.first().filter(|_| is_one && !yes)
         && let Some(money) = money_at_stake(&change.common.client()?, name).await?
         && !is_confirmed(output, &money).await?
     {
         return Err(money.into());
     }
-    run(Verb::Delete, change, yes || is_one, output).await
+    run(Verb::Delete, change, yes || is_one, wording, output).await
 }
 
 /// Runs it. `yes`: money at stake is no reason against a deletion.
-pub(super) async fn run(verb: Verb, args: Args, yes: bool, output: Output) -> anyhow::Result<ExitCode> {
-    let Args { names, many, etag, request_id, common } = args;
-    let names = typed::names(&names)?;
-    bulk::check_etag(&names, &etag)?;
+pub(super) async fn run(
+    verb: Verb,
+    args: Args,
+    yes: bool,
+    wording: &Wording,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let Args { targets, common } = args;
+    let names = targets.named()?;
     let client = common.client()?;
-    let dry_run = many.dry_run;
+    let (dry_run, request_id) = (targets.dry_run, targets.request_id.clone());
     let names = match &names[..] {
         [name] if !dry_run => {
-            show(output, verb.make(&client, name.clone(), etag, request_id).await?)?;
+            show(output, verb.make(&client, name.clone(), targets.etag, request_id).await?)?;
             return Ok(ExitCode::SUCCESS);
         }
-        [] => many.names(&client, verb.changes(), output).await?,
+        [] => targets.selected(&client, verb.changes(), output).await?,
         _ => names,
     };
     let change = move |name: String| {
@@ -108,7 +100,7 @@ pub(super) async fn run(verb: Verb, args: Args, yes: bool, output: Output) -> an
             Ok(campaign.map_or_else(|| "deleted".to_owned(), |c| standing(c.phase(), c.state())))
         }
     };
-    bulk::run(names, dry_run, output, change).await
+    bulk::run(names, dry_run, wording, output, change).await
 }
 
 impl Verb {
@@ -155,7 +147,7 @@ impl Verb {
         let state = campaign.state();
         let is_over = matches!(state, CampaignState::Ended | CampaignState::Deleting);
         if is_over && !(self == Self::Delete || (self == Self::End && state == CampaignState::Ended)) {
-            return Err(Failure::new(REFUSED, "the campaign is over").into());
+            return Err(Failure::new(REFUSED, "the campaign has ended or is being deleted").into());
         }
         if self == Self::Delete
             && !yes
@@ -193,8 +185,8 @@ fn at_stake(campaign: &Campaign) -> Option<Failure> {
         Failure::new(
             REFUSED,
             format!(
-                "{name} has not been ended, {billed} is billed and {open} set aside: `andante campaign end {name}` \
-                 keeps its ledger, `andante campaign delete {name} --yes` deletes it"
+                "{name} has not been ended, and it has {billed} billed and {open} reserved. To stop it and keep it, \
+                 run `andante campaign end {name}`. To delete it anyway, run `andante campaign delete {name} --yes`"
             ),
         )
     })
@@ -205,7 +197,7 @@ async fn is_confirmed(output: Output, money: &Failure) -> anyhow::Result<bool> {
     if output.is_json() || !stdin().is_terminal() || !stderr().is_terminal() {
         return Ok(false);
     }
-    output.note(format_args!("{money}\ndelete it? [y/N]"));
+    output.note(format_args!("{money}\nDelete it now? [y/N]"));
     let mut answer = String::new();
     let answer = tokio::task::spawn_blocking(move || stdin().read_line(&mut answer).map(|_| answer)).await??;
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
@@ -240,7 +232,7 @@ mod tests {
             assert_eq!(at_stake.is_some(), expected, "{state:?} {settled} {open}");
         }
         let text = at_stake(&campaign(Active, 2_480_000, 200_000)).expect("it has money").to_string();
-        assert!(text.contains("2.48 is billed and 0.20 set aside") && text.contains("delete ep --yes"), "{text}");
+        assert!(text.contains("2.48 billed and 0.20 reserved") && text.contains("delete ep --yes"), "{text}");
     }
 
     #[test]
@@ -249,7 +241,7 @@ mod tests {
             let checked = verb.check(&campaign(state, 1, 0), yes);
             checked.map_err(|error| error.to_string().chars().take(20).collect::<String>())
         };
-        let over = Err("the campaign is over".to_owned());
+        let over = Err("the campaign has end".to_owned());
         assert_eq!(of(Verb::Pause, CampaignState::Active, false), Ok("ACTIVE -> PAUSED".to_owned()));
         assert_eq!(of(Verb::Resume, CampaignState::Ended, false), over);
         assert_eq!(of(Verb::End, CampaignState::Deleting, false), over);

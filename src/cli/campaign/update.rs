@@ -8,7 +8,8 @@ use tonic_types::StatusExt as _;
 
 use self::lists::{Edits, ListArgs};
 use super::{
-    bulk::{self, Many},
+    NO_NAME,
+    bulk::{self, Targets},
     changes, describe, import, warn,
 };
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
     failure::{Failure, REFUSED},
     output::Output,
     spec_args::{Settings, SpecArgs},
-    typed,
+    wording::Wording,
 };
 use andante_api::{
     reason,
@@ -29,26 +30,12 @@ const TRIES: u32 = 5;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The campaign, or several; may be in the file instead. --for-owner, --for-label or --for-file choose many.
-    #[arg(value_name = "NAME", conflicts_with_all = ["for_owner", "for_label", "for_file"])]
-    names: Vec<String>,
+    #[command(flatten)]
+    targets: Targets,
     #[command(flatten)]
     spec: SpecArgs,
     #[command(flatten)]
     lists: ListArgs,
-    #[command(flatten)]
-    many: Many,
-    /// Only if the campaign still has this etag. Default: in any case.
-    #[arg(
-        long,
-        default_value = "",
-        hide_default_value = true,
-        conflicts_with_all = ["for_owner", "for_label", "for_file"]
-    )]
-    etag: String,
-    /// Id of this request: repeated with the same id, it is applied at most once to each campaign.
-    #[arg(long, default_value = "", hide_default_value = true)]
-    request_id: String,
     #[command(flatten)]
     pub(super) common: Common,
 }
@@ -60,26 +47,28 @@ struct Change {
     edits: Edits,
     etag: String,
     request_id: String,
+    wording: Wording,
 }
 
-pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<ExitCode> {
-    let Args { names, spec, lists, many, etag, request_id, common } = args;
-    let names = typed::names(&names)?;
-    bulk::check_etag(&names, &etag)?;
-    let is_one = names.len() < 2 && !many.is_given();
+pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
+    let Args { targets, spec, lists, common } = args;
+    let names = targets.named()?;
+    let is_one = names.len() < 2 && !targets.has_selector();
     lists.check(&spec)?;
     let mut settings = spec.read()?;
     lists.clear(&mut settings);
-    let change = Change { settings, edits: lists.edits()?, etag, request_id };
+    let wording = wording.with_file(&settings.file_names);
+    let (etag, request_id) = (targets.etag.clone(), targets.request_id.clone());
+    let change = Change { settings, edits: lists.edits()?, etag, request_id, wording: wording.clone() };
     if change.settings.fields.is_empty() && change.edits.is_empty() {
-        return Err(Failure::usage("nothing to change: give at least one setting").into());
+        return Err(Failure::usage("there is nothing to change. Give at least one setting, such as --budget").into());
     }
-    if many.is_given() {
+    if targets.has_selector() {
         of_no_other(&change.settings.spec.name)?;
     }
     let client = common.client()?;
-    let names = if many.is_given() {
-        many.names(&client, &[CampaignState::Active, CampaignState::Paused], output).await?
+    let names = if targets.has_selector() {
+        targets.selected(&client, &[CampaignState::Active, CampaignState::Paused], output).await?
     } else {
         let in_file = &change.settings.spec.name;
         match names.len() {
@@ -87,10 +76,10 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<ExitCode> 
             _ => names.into_iter().map(|name| name_of_one(Some(name), in_file)).collect::<Result<Vec<_>, _>>()?,
         }
     };
-    if is_one && !many.dry_run {
+    if is_one && !targets.dry_run {
         let (updated, notes) = change.make(&client, &names[0]).await?;
-        warn(output, &notes);
-        warn(output, &updated.warnings);
+        warn(output, &wording, &notes);
+        warn(output, &wording, &updated.warnings);
         output.result(&updated, |updated| {
             let mut lines: Vec<String> = updated.campaign.iter().map(describe).collect();
             lines.extend(changes::lines(&updated.changes).iter().map(|line| format!("changed        {line}")));
@@ -98,7 +87,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<ExitCode> 
         })?;
         return Ok(ExitCode::SUCCESS);
     }
-    let dry_run = many.dry_run;
+    let dry_run = targets.dry_run;
     let act = move |name: String| {
         let (client, change) = (client.clone(), change.clone());
         async move {
@@ -108,10 +97,10 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<ExitCode> 
                 change.make(&client, &name).await?.0.changes
             };
             let lines = changes::lines(&changes);
-            anyhow::Ok(if lines.is_empty() { bulk::AS_IT_WAS.to_owned() } else { lines.join("; ") })
+            anyhow::Ok(if lines.is_empty() { bulk::UNCHANGED.to_owned() } else { lines.join("; ") })
         }
     };
-    bulk::run(names, dry_run, output, act).await
+    bulk::run(names, dry_run, &wording, output, act).await
 }
 
 /// The name on the command line or in the file. Settings of one campaign don't replace another's by mistake.
@@ -122,7 +111,7 @@ fn name_of_one(typed: Option<String>, in_file: &str) -> Result<String, Failure> 
         }
         Some(name) => Ok(name),
         None if !in_file.is_empty() => Ok(in_file.to_owned()),
-        None => Err(Failure::usage("the name is missing: give it on the command line or in the file")),
+        None => Err(Failure::usage(NO_NAME)),
     }
 }
 
@@ -131,8 +120,9 @@ fn of_no_other(in_file: &str) -> Result<(), Failure> {
     match in_file {
         "" => Ok(()),
         name => Err(Failure::usage(format!(
-            "the file has the settings of {name:?}, and --for-... would give them to other campaigns: leave out its \
-             name in a JSON file; `andante campaign import --update` gives each campaign its own settings"
+            "the file has the settings of {name:?}, and this command would copy them to other campaigns. If you want \
+             that, use a JSON file without a name. To give each campaign its own settings, use `andante campaign \
+             import --update`"
         ))),
     }
 }
@@ -165,7 +155,7 @@ impl Change {
             let (request, notes) = self.request(client, name).await?;
             match client.update_campaign(request).await {
                 Err(error) if may_repeat && tries < TRIES && is_stale(&error) => {}
-                answered => return Ok((answered?, notes)),
+                answered => return Ok((answered.map_err(|error| Failure::from(error).worded(&self.wording))?, notes)),
             }
         }
     }
@@ -178,7 +168,7 @@ impl Change {
         let campaign = v1::ImportCampaignsRequest { spec: request.spec, given: request.update_mask, update: true };
         let mut result = import::check(client, vec![campaign]).await?;
         match result.failures.pop() {
-            Some(failure) => Err(Failure::new(REFUSED, failure.reason).into()),
+            Some(failure) => Err(Failure::new(REFUSED, self.wording.text(&failure.reason)).into()),
             None => Ok(result.changes.pop().map_or_else(Vec::new, |change| change.changes)),
         }
     }

@@ -8,7 +8,7 @@ use tonic::{Code, Streaming};
 use super::standing;
 use crate::{
     connect::Common,
-    look::{in_line, money},
+    look::{self, in_line},
     output::Output,
     time, typed,
 };
@@ -22,13 +22,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The campaign.
+    /// The name of the campaign.
     #[arg(value_parser = typed::text)]
     name: String,
-    /// Time between two lines, in milliseconds, or like 5s.
+    /// The time between two lines, from 100ms to 1m, in milliseconds or with a unit such as 5s.
     #[arg(long, default_value_t = 1_000, value_parser = typed::milliseconds_within::<100, 60_000>)]
     interval_ms: u64,
-    /// Stop after this number of lines.
+    /// Stop after this many lines. Default: no limit.
     #[arg(long)]
     count: Option<u64>,
     #[command(flatten)]
@@ -40,9 +40,13 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let request = v1::WatchPacingRequest { name: args.name, interval_ms: args.interval_ms };
     let client = args.common.client()?;
     let mut stream = client.watch_pacing(request.clone()).await?;
+    // Billed and reserved money are sums of prices, so the price's decimals show them exactly.
+    let spec = client.get_campaign(&request.name).await?.spec.unwrap_or_default();
+    let decimals = look::decimals([spec.budget_micros, spec.price_micros]);
+    let money = |micros| look::money_in_column(micros, decimals);
     output.note(format_args!(
         "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9}  {:<9} explanation",
-        "time", "settled", "planned", "set aside", "budget", "mu", "state"
+        "time", "settled", "planned", "reserved", "budget", "threshold", "state"
     ));
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {

@@ -130,32 +130,44 @@ fn what_is_wrong_or_doubtful_is_named_with_line_field_and_example() {
     let lines = format!("{PLAIN}\n{{\"name\": \"b\",\n\"budget\": 3}}");
     let beside = format!("{{\"campaign\": {{\"spec\": {PLAIN},\n\"budget_micros\": 7}}}}");
     let cases = [
-        (lines.into_bytes(), "line 3: unknown field `budget`, perhaps `budget_micros`; known are name, owner, "),
-        (with("\"NO\"", "5"), "line 1, markets[1]: got 5; write a list of texts like [\"a\", \"b\"]"),
-        (with("\"spring-ep\"", "2027"), "line 1, name: got 2027; write a text in quotes"),
-        (with("{\"genre\": \"folk\"}", "{\"year\": 2027}"), "line 1, labels.year: got 2027; write a text in quotes"),
-        (with("{\"genre\": \"folk\"}", "\"folk\""), "line 1, labels: got \"folk\"; write an object like {\"a\": "),
-        (with("5000000", "5.00"), "line 1, budget_micros: 5.00 looks like money: in micros it is 5000000"),
-        (with("5000000", "\"5,00\""), "line 1, budget_micros: 5,00 looks like money: in micros it is 5000000"),
-        (with("5000000", "\"5,000\""), "line 1, budget_micros: \"5,000\" may be 5 or 5000"),
+        (
+            lines.into_bytes(),
+            "line 3: unknown field `budget`. Did you mean `budget_micros`? The known fields are name, ",
+        ),
+        (with("\"NO\"", "5"), "line 1, markets[1]: 5 has the wrong type. Write a list of strings like [\"a\", \"b\"]"),
+        (with("\"spring-ep\"", "2027"), "line 1, name: 2027 has the wrong type. Write a string in quotes"),
+        (
+            with("{\"genre\": \"folk\"}", "{\"year\": 2027}"),
+            "line 1, labels.year: 2027 has the wrong type. Write a string in quotes",
+        ),
+        (
+            with("{\"genre\": \"folk\"}", "\"folk\""),
+            "line 1, labels: \"folk\" has the wrong type. Write an object like {\"a\": ",
+        ),
+        (with("5000000", "5.00"), "line 1, budget_micros: 5.00 looks like an amount of money. In micros it is 5000000"),
+        (
+            with("5000000", "\"5,00\""),
+            "line 1, budget_micros: 5,00 looks like an amount of money. In micros it is 5000000",
+        ),
+        (with("5000000", "\"5,000\""), "line 1, budget_micros: \"5,000\" could mean 5 or 5000"),
         (with("5000000", "-1"), "line 1, budget_micros: -1 is below 0"),
-        (with("5000000", "true"), "line 1, budget_micros: got true; write a whole number like 5000000"),
-        (with(": 2000", ": 1.5"), "line 1, price_micros: 1.5 is no whole number like 5000000"),
+        (with("5000000", "true"), "line 1, budget_micros: true has the wrong type. Write a whole number like 5000000"),
+        (with(": 2000", ": 1.5"), "line 1, price_micros: 1.5 is not a whole number like 5000000"),
         (with("1803859200000", "1803859200"), "line 1, end_ms: \"1803859200\" looks like seconds"),
         (with("1803859200000", "\"tomorrow\""), "line 1, end_ms: \"tomorrow\" is not a time"),
-        (with("\"STREAM\"", "\"BOUGHT\""), "line 1, billable: \"BOUGHT\" is unknown; write one of IMPRESSION, STREAM"),
-        (with("0.5", "\"high\""), "line 1, relevance_floor: \"high\" is no number like 0.5"),
-        (with("0.5", "\"1,234\""), "line 1, relevance_floor: \"1,234\" may be 1.234 or 1234"),
+        (with("\"STREAM\"", "\"BOUGHT\""), "line 1, billable: \"BOUGHT\" is unknown. Write one of IMPRESSION, STREAM"),
+        (with("0.5", "\"high\""), "line 1, relevance_floor: \"high\" is not a number like 0.5"),
+        (with("0.5", "\"1,234\""), "line 1, relevance_floor: \"1,234\" could mean 1.234 or 1234"),
         (with("0.5", "0.5, \"frequency_cap\": 5000000000"), "line 1, frequency_cap: 5000000000 is too large"),
-        (with("0.5", "0.5, \"budgetMicros\": 7"), "line 1, budget_micros: it is given twice"),
-        (with("\"genre\": \"folk\"", "\"a\": \"1\", \"a \": \"2\""), "line 1, labels.a: it is given twice"),
-        (with("0.5}", "0.5,}"), "line 1: there is a comma too many"),
+        (with("0.5", "0.5, \"budgetMicros\": 7"), "line 1, budget_micros: the key appears twice"),
+        (with("\"genre\": \"folk\"", "\"a\": \"1\", \"a \": \"2\""), "line 1, labels.a: the key appears twice"),
+        (with("0.5}", "0.5,}"), "line 1: there is an extra comma"),
         (with("0.5}", "0.5"), "line 1: EOF while parsing an object"),
         (with("0.5", "NaN"), "line 1: expected value"),
-        (beside.into_bytes(), "line 2, budget_micros: it stands beside `spec`"),
+        (beside.into_bytes(), "line 2, budget_micros: this setting is next to `spec`"),
         (b"[5]".to_vec(), "line 1: expected an object {"),
-        (b"name,owner\na,b\n".to_vec(), "line 1: this is no JSON"),
-        (b"{\"owner\": \"Caf\xe9\"}".to_vec(), "line 1: it is neither UTF-8 nor UTF-16"),
+        (b"name,owner\na,b\n".to_vec(), "line 1: this is not valid JSON"),
+        (b"{\"owner\": \"Caf\xe9\"}".to_vec(), "line 1: the text is neither UTF-8 nor UTF-16"),
     ];
     for (bytes, expected) in cases {
         let text = String::from_utf8_lossy(&bytes).into_owned();
@@ -180,7 +192,10 @@ fn mistakes_of_several_campaigns_are_named_at_once() {
     let lines: Vec<&str> = error.lines().map(|line| line.trim_start().split(':').next().unwrap_or_default()).collect();
     assert_eq!(lines, ["line 1, name", "line 3, name"]);
     let error = read(wrong.repeat(500).as_bytes()).expect_err("all are wrong");
-    assert_eq!((error.lines().count(), error.ends_with("\n  there may be more")), (MISTAKES_MAX + 1, true));
+    assert_eq!(
+        (error.lines().count(), error.ends_with("\n  checking stopped after 10 errors")),
+        (MISTAKES_MAX + 1, true)
+    );
 }
 
 #[test]

@@ -59,11 +59,11 @@ impl<'a> Document<'a> {
         let found = self.text.lines().nth(line).and_then(|line| line.as_bytes().get(column.saturating_sub(1)));
         let text = cause(error);
         let cause = match (text.as_str(), found) {
-            ("key must be a string", Some(b'}')) | ("expected value", Some(b']')) => "there is a comma too many",
-            ("expected ident", _) => "this is no JSON",
+            ("key must be a string", Some(b'}')) | ("expected value", Some(b']')) => "there is an extra comma",
+            ("expected ident", _) => "this is not valid JSON",
             (cause, _) => cause,
         };
-        let why = format!("{cause} (column {column}); JSON looks like {{\"name\": \"a\", \"tags\": [\"b\", \"c\"]}}");
+        let why = format!("{cause} (column {column}). JSON looks like {{\"name\": \"a\", \"tags\": [\"b\", \"c\"]}}");
         JsonError { line: self.first_line + line as u64, path: String::new(), why }
     }
 }
@@ -227,10 +227,10 @@ mod tests {
     #[test]
     fn wrong_syntax_is_told_with_its_line() {
         for (text, expected) in [
-            ("{\"a\": 1}\n{\"a\": 1,}", "line 2: there is a comma too many (column 9)"),
-            ("[{\"a\": 1},\n]", "line 2: there is a comma too many (column 1)"),
+            ("{\"a\": 1}\n{\"a\": 1,}", "line 2: there is an extra comma (column 9)"),
+            ("[{\"a\": 1},\n]", "line 2: there is an extra comma (column 1)"),
             ("{\"a\": 1}\n{'a': 1}", "line 2: key must be a string (column 2)"),
-            ("name,owner\n", "line 1: this is no JSON (column 2)"),
+            ("name,owner\n", "line 1: this is not valid JSON (column 2)"),
             ("{\"a\": 1", "line 1: EOF while parsing an object"),
             ("[{\"a\": NaN}]", "line 1: expected value"),
         ] {

@@ -73,9 +73,14 @@ impl Schema {
         Ok((record, given))
     }
 
+    /// The names of a message's fields.
+    pub fn fields(&self, message: &str) -> impl Iterator<Item = &str> {
+        self.messages[message].field.iter().map(FieldDescriptorProto::name)
+    }
+
     /// Whether a message has this field, however its name is written.
     pub fn has_field(&self, message: &str, name: &str) -> bool {
-        self.messages[message].field.iter().any(|field| is_same(field.name(), name))
+        self.fields(message).any(|field| is_same(field, name))
     }
 
     /// The message in the contract's own JSON.
@@ -90,14 +95,16 @@ impl Schema {
             let read = if member.is_null() { Ok(Value::Null) } else { self.field(field, member) };
             let read = read.map_err(|error| error.within(field.name()))?;
             if !read.is_null() && object.insert(field.name().to_owned(), read).is_some() {
-                return Err(member.error("it is given twice").within(field.name()));
+                return Err(member.error("the key appears twice").within(field.name()));
             }
         }
         let is_required = |field: &str| {
             self.rules.required.iter().any(|required| required.split_once('.') == Some((message.name(), field)))
         };
         match fields.iter().find(|field| is_required(field.name()) && !object.contains_key(field.name())) {
-            Some(field) => Err(node.error(format!("it is missing; write {}", self.wanted(field))).within(field.name())),
+            Some(field) => {
+                Err(node.error(format!("the value is missing. Write {}", self.wanted(field))).within(field.name()))
+            }
             None => Ok(object),
         }
     }
@@ -132,7 +139,7 @@ impl Schema {
                 continue;
             }
             if map.contains_key(&key) {
-                return Err(member.error("it is given twice").within(&key));
+                return Err(member.error("the key appears twice").within(&key));
             }
             // An entry has two fields: its key and its value.
             let read = self.single(&entry.field[1], member).map_err(|error| error.within(&key))?;
@@ -183,7 +190,7 @@ impl Schema {
         match found {
             Some((0, ..)) => Ok(Value::Null),
             Some((_, short, _)) => Ok((*short).into()),
-            None => Err(format!("{given:?} is unknown; write {}", self.wanted(field))),
+            None => Err(format!("{given:?} is unknown. Write {}", self.wanted(field))),
         }
     }
 
@@ -209,7 +216,7 @@ impl Schema {
     }
 
     fn unwanted(&self, field: &FieldDescriptorProto, node: Node<'_>) -> JsonError {
-        node.error(format!("got {}; write {}", node.shown(), self.wanted(field)))
+        node.error(format!("{} has the wrong type. Write {}", node.shown(), self.wanted(field)))
     }
 
     /// What a field takes, with an example.
@@ -217,8 +224,8 @@ impl Schema {
         let is_list = field.label() == Label::Repeated;
         match field.r#type() {
             _ if self.entry(field).is_some() => r#"an object like {"a": "b"}"#.to_owned(),
-            Type::String if is_list => r#"a list of texts like ["a", "b"]"#.to_owned(),
-            Type::String | Type::Bytes => r#"a text in quotes like "a""#.to_owned(),
+            Type::String if is_list => r#"a list of strings like ["a", "b"]"#.to_owned(),
+            Type::String | Type::Bytes => r#"a string in quotes like "a""#.to_owned(),
             Type::Message => {
                 let fields = self.messages[field.type_name()].field.iter();
                 let fields: Vec<String> = fields.map(|field| format!("\"{}\": …", field.name())).collect();
@@ -240,6 +247,6 @@ impl Schema {
 
 fn unknown(name: &str, fields: &[FieldDescriptorProto]) -> String {
     let known = || fields.iter().map(|field| field.name());
-    let meant = nearest(name, known()).map(|near| format!(", perhaps `{near}`")).unwrap_or_default();
-    format!("unknown field `{name}`{meant}; known are {}", known().collect::<Vec<_>>().join(", "))
+    let meant = nearest(name, known()).map(|near| format!(" Did you mean `{near}`?")).unwrap_or_default();
+    format!("unknown field `{name}`.{meant} The known fields are {}", known().collect::<Vec<_>>().join(", "))
 }

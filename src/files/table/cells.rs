@@ -48,7 +48,7 @@ impl Cells {
                 }
                 (At::Start, '"') => At::Quoted,
                 (At::Start | At::Closed, c) if c.is_whitespace() => self.at,
-                (At::Closed, _) => return Err("a quote inside a quoted field must be doubled: \"12\"\" vinyl\""),
+                (At::Closed, _) => return Err("a quote inside a quoted field must be doubled, like \"12\"\" vinyl\""),
                 (At::Start | At::Plain, _) => {
                     self.field.push(c);
                     At::Plain

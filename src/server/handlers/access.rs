@@ -57,8 +57,9 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::RevokeToken, &metadata, "", |deadline| async move {
-            let id = crate::access::parse_id(&request.id)
-                .ok_or_else(|| ApiError::invalid("id", "must have 16 hexadecimal digits, as in the list of tokens"))?;
+            let id = crate::access::parse_id(&request.id).ok_or_else(|| {
+                ApiError::invalid("id", "must be 16 hexadecimal digits, as shown in the list of tokens")
+            })?;
             let info = api.node.access().revoke(id, api.node.agreed_ms(), deadline).await?;
             tracing::info!(id = request.id, name = info.name, by = caller(&extensions), "access token revoked");
             Ok(v1::RevokeTokenResponse { access_token: Some(shown(&info)) })
@@ -142,7 +143,7 @@ impl From<SettingError> for ApiError {
         match error {
             SettingError::Propose(error) => error.into(),
             SettingError::Mismatch { .. } => {
-                let reason = "too many concurrent changes of the same setting".to_owned();
+                let reason = "too many other calls are changing the same setting".to_owned();
                 WriteError::Unavailable { reason, retry_after_ms: CONFLICT_RETRY_MS }.into()
             }
             SettingError::Refused(why) => {
@@ -179,7 +180,7 @@ impl From<AccessError> for ApiError {
             AccessError::Invalid { field, reason } => ApiError::invalid(field, reason),
             AccessError::Setting(error) => error.into(),
             AccessError::Undecodable(error) => {
-                tracing::error!(%error, "the access tokens in the directory do not decode");
+                tracing::error!(%error, "the access tokens in the directory can't be decoded");
                 ApiError::Internal
             }
             AccessError::Security(SecurityError::Refused(why)) => ApiError::TooManyTokens(why),

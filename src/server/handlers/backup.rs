@@ -55,7 +55,7 @@ impl v1::backup_service_server::BackupService for BackupHandler {
         api.answer(Method::ReadShard, request.metadata(), "", |deadline| async move {
             let shards = api.node.info().shards;
             if shard >= shards {
-                return Err(ApiError::invalid("shard", format!("there are {shards}, from 0")));
+                return Err(ApiError::invalid("shard", format!("must be less than {shards}, the number of shards")));
             }
             let parts = api.node.router().back_up(ShardId(shard), false, deadline).await?;
             Ok(parts.map(|part| part.map(shown)).boxed())
@@ -91,7 +91,10 @@ impl v1::backup_service_server::BackupService for BackupHandler {
             check_id(&backup_id)?;
             let bytes: usize = campaigns.iter().map(Vec::len).sum();
             if campaigns.len() > 1 && bytes > BATCH_BYTES_MAX {
-                return Err(ApiError::invalid("campaigns", format!("{bytes} bytes are more than {BATCH_BYTES_MAX}")));
+                return Err(ApiError::invalid(
+                    "campaigns",
+                    format!("must have at most {BATCH_BYTES_MAX} bytes, but has {bytes}"),
+                ));
             }
             api.node.restore_campaigns(&backup_id, &campaigns, deadline).await?;
             Ok(v1::RestoreCampaignsResponse {})
@@ -126,7 +129,7 @@ impl v1::backup_service_server::BackupService for BackupHandler {
             let v1::ReportBackupsRequest { target, keeper, every_ms, latest_ms } = request;
             for (field, text) in [("target", &target), ("keeper", &keeper)] {
                 if text.len() > PLACE_BYTES_MAX {
-                    return Err(ApiError::invalid(field, format!("has more than {PLACE_BYTES_MAX} bytes")));
+                    return Err(ApiError::invalid(field, format!("must have at most {PLACE_BYTES_MAX} bytes")));
                 }
             }
             let report = BackupReport { target, keeper, every_ms, latest_ms };

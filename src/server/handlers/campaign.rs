@@ -252,7 +252,7 @@ async fn update(
 
 /// The answer to an update that was applied before.
 fn repeated(api: &Api, view: &CampaignView) -> v1::UpdateCampaignResponse {
-    let warning = "this request was applied already, maybe by an earlier try: nothing changed now";
+    let warning = "a request with this id was already applied, so nothing was changed this time";
     v1::UpdateCampaignResponse { campaign: Some(shown(api, view)), warnings: vec![warning.into()], changes: Vec::new() }
 }
 

@@ -32,8 +32,8 @@ pub(super) fn check_tls<B>(request: &Request<B>) -> Result<(), Status> {
     if !request.extensions().get::<Arrival>().is_some_and(|arrival| arrival.lacks_tls) {
         return Ok(());
     }
-    let text = "this port uses TLS: connect with TLS and trust the nodes' authority (--ca); `andante access ca` \
-                fetches its certificate";
+    let text = "this port uses TLS. Connect with TLS and trust the cluster's certificate authority (--ca). `andante \
+                access ca` fetches its certificate";
     // So the client's calls arrive, and their errors tell the cause.
     let code = if request.uri().path() == WATCH_HEALTH { Code::Unimplemented } else { Code::FailedPrecondition };
     Err(refusal(code, reason::TLS_NEEDED, text.to_owned()))
@@ -52,7 +52,7 @@ pub(super) fn check_method<B>(method: Option<Method>, request: &Request<B>) -> R
     let text = if Method::SERVICES.contains(&service) {
         format!("{service} has no method {name:?}")
     } else {
-        format!("there is no service {service:?}; server reflection lists those that exist")
+        format!("there is no service {service:?}. Use server reflection to list the services")
     };
     Err(refusal(Code::Unimplemented, reason::NO_SUCH_METHOD, text))
 }
@@ -69,7 +69,7 @@ pub(super) fn check_compression<B>(request: &mut Request<B>) -> Result<(), Statu
         }
         Some(unknown) => String::from_utf8_lossy(unknown),
     };
-    let text = format!("requests can't be compressed with {unknown:?}: use gzip, or nothing");
+    let text = format!("the compression {unknown:?} is not supported. Use gzip or no compression");
     let mut status = refusal(Code::Unimplemented, reason::UNSUPPORTED, text);
     status.metadata_mut().insert(ACCEPTED_ENCODINGS, MetadataValue::from_static("gzip,identity"));
     Err(status)
@@ -123,7 +123,7 @@ mod tests {
         }
         let (code, reason, text) = why(check_compression(&mut request("/", &[(ENCODING, "deflate")])));
         assert_eq!((code, reason.as_str()), (Code::Unimplemented, reason::UNSUPPORTED));
-        assert!(text.contains("deflate") && text.contains("use gzip"), "{text}");
+        assert!(text.contains("deflate") && text.contains("Use gzip"), "{text}");
     }
 
     #[test]

@@ -2,6 +2,10 @@
 //!
 //! ErrorInfo is always present: domain [`DOMAIN`] and a [`reason`] that scripts can rely on. BadRequest names each
 //! invalid field, RetryInfo says when a retry makes sense.
+//!
+//! Messages of all handlers put a field's name in backticks, write money as `20000 micros` and a length of time as
+//! `35000 ms`, and put the caller's text in double quotes. The command line relies on this when it translates a message
+//! into the options and units that the user typed.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -138,24 +142,24 @@ impl From<ApiError> for Status {
             ApiError::Overloaded(what) => retry(
                 Code::ResourceExhausted,
                 reason::OVERLOADED,
-                format!("too many {what} in flight; nothing was done"),
+                format!("the node is handling too many {what}, so it refused this call"),
                 OVERLOAD_RETRY_MS,
             ),
             ApiError::Draining => {
-                plain(Code::Unavailable, reason::DRAINING, "the server is shutting down; nothing was done".into())
+                plain(Code::Unavailable, reason::DRAINING, "the node is shutting down, so it refused this call".into())
             }
             ApiError::Deadline { writes: true } => retry(
                 Code::DeadlineExceeded,
                 reason::UNKNOWN_FATE,
-                "no answer before the deadline; the write may or may not have been applied: retry with the same \
-                 request id to find out"
+                "the deadline passed, and the write may or may not have been applied. Retry with the same request id \
+                 to find out"
                     .into(),
                 UNKNOWN_RETRY_MS,
             ),
             ApiError::Deadline { writes: false } => plain(
                 Code::DeadlineExceeded,
                 reason::DEADLINE,
-                "no answer before the deadline; nothing was changed".into(),
+                "the deadline passed before the node could answer. Nothing was changed".into(),
             ),
             ApiError::Denied(Denied::Role(role)) => status(
                 Code::PermissionDenied,
@@ -173,13 +177,15 @@ impl From<ApiError> for Status {
             ApiError::NoAuthority => plain(
                 Code::FailedPrecondition,
                 reason::NO_AUTHORITY,
-                "the cluster has no authority: its nodes connect without TLS (`insecure`)".into(),
+                "the cluster has no certificate authority, because its nodes connect without TLS (`insecure`)".into(),
             ),
             ApiError::Impossible(why) => plain(Code::FailedPrecondition, reason::IMPOSSIBLE, why),
             ApiError::StalePlan(text) => plain(Code::Aborted, reason::STALE_ETAG, text),
-            ApiError::NoSuchOperation(id) => {
-                plain(Code::NotFound, reason::NOT_FOUND, format!("operation {id} does not exist or is forgotten"))
-            }
+            ApiError::NoSuchOperation(id) => plain(
+                Code::NotFound,
+                reason::NOT_FOUND,
+                format!("operation {id} does not exist, or ended too long ago to be listed"),
+            ),
             ApiError::NoSuchSubject(subject) => {
                 plain(Code::NotFound, reason::NOT_FOUND, format!("there is no {subject}"))
             }
@@ -191,9 +197,11 @@ impl From<ApiError> for Status {
             ApiError::StaleSettings { revision, text } => {
                 status(Code::Aborted, text, info(reason::STALE_ETAG, [("etag", revision.to_string())]))
             }
-            ApiError::Internal => {
-                plain(Code::Internal, reason::INTERNAL, "internal error; see the server's log".into())
-            }
+            ApiError::Internal => plain(
+                Code::Internal,
+                reason::INTERNAL,
+                "an internal error occurred. The node's log has the details".into(),
+            ),
         }
     }
 }
@@ -201,9 +209,14 @@ impl From<ApiError> for Status {
 /// What to read of a campaign that is not there any more.
 fn deleted(name: &str, deleted_ms: u64) -> String {
     let at = prost_types::Timestamp { seconds: (deleted_ms / 1_000) as i64, nanos: 0 };
+    format!("campaign {name:?} was deleted at {at}. `andante campaign get {name} --deleted` shows its final ledger")
+}
+
+/// Why a budget cannot be cut further, and what helps.
+pub(super) fn budget_too_low(lowest_micros: u64) -> String {
     format!(
-        "there is no campaign {name:?}: it was deleted at {at}; `andante campaign get {name} --deleted` shows its \
-         final ledger"
+        "`budget_micros` can't be lower than {lowest_micros} micros now, because that much is billed or reserved. \
+         Pausing the campaign frees the money that is reserved for placements it has not handed out yet"
     )
 }
 
@@ -214,6 +227,10 @@ fn write_status(error: WriteError) -> Status {
             use proto::Refusal;
             let detail = match campaign.as_deref() {
                 Some(proto::Campaign { spec: Some(spec), deleted_ms: at_ms @ 1.., .. }) => deleted(&spec.name, *at_ms),
+                _ if refusal == Refusal::BudgetTooLow => budget_too_low(lowest_budget_micros),
+                _ if refusal == Refusal::StaleRevision => {
+                    "the campaign was changed or replaced after its etag was read. Read it again and retry".to_owned()
+                }
                 _ => detail,
             };
             let (code, reason, metadata) = match refusal {
@@ -249,7 +266,7 @@ fn write_status(error: WriteError) -> Status {
                 details.add_precondition_failure_violation(
                     "LOWEST_BUDGET",
                     "spec.budget_micros",
-                    format!("at least {lowest_budget_micros} is possible now"),
+                    format!("must be at least {lowest_budget_micros} micros"),
                 );
             }
             let text = if detail.is_empty() { reason.to_lowercase().replace('_', " ") } else { detail };
@@ -325,6 +342,11 @@ mod tests {
         })
     }
 
+    /// Whether the API reference lists this code for this reason.
+    fn is_documented(code: Code, name: &str) -> bool {
+        reason::ALL.iter().any(|reason| reason.name == name && reason.codes.contains(&code))
+    }
+
     #[test]
     fn every_error_has_its_code_and_reason() {
         let unavailable = WriteError::Unavailable { reason: "no leader".into(), retry_after_ms: 50 };
@@ -354,6 +376,8 @@ mod tests {
             (ApiError::NoSuchSubject("t".into()), Code::NotFound, reason::NOT_FOUND),
             (ApiError::FeatureLevel { level: 1, text: "t".into() }, Code::FailedPrecondition, reason::UNSUPPORTED),
             (ApiError::StaleSettings { revision: 7, text: "t".into() }, Code::Aborted, reason::STALE_ETAG),
+            (ApiError::NotRestorable("t".into()), Code::FailedPrecondition, reason::NOT_RESTORABLE),
+            (WriteError::Gone.into(), Code::NotFound, reason::GONE),
             (WriteError::Unknown.into(), Code::Unknown, reason::UNKNOWN_FATE),
             (unavailable.into(), Code::Unavailable, reason::UNAVAILABLE),
             (WriteError::Overloaded { retry_after_ms: 5 }.into(), Code::ResourceExhausted, reason::OVERLOADED),
@@ -375,6 +399,7 @@ mod tests {
             let info = status.get_details_error_info().expect("ErrorInfo is always there");
             assert_eq!((info.reason.as_str(), info.domain.as_str()), (reason, DOMAIN), "{what}");
             assert!(!status.message().is_empty(), "{what}");
+            assert!(is_documented(code, reason), "{what}");
         }
     }
 
@@ -434,7 +459,7 @@ mod tests {
             let status = complete(&Status::new(code, text));
             assert_eq!(status.code(), code);
             assert_eq!(status.get_details_error_info().unwrap().reason, reason);
-            assert!(!status.message().is_empty(), "{reason}");
+            assert!(!status.message().is_empty() && is_documented(code, reason), "{reason}");
         }
     }
 }

@@ -9,7 +9,12 @@ use tokio::time::{Duration, Instant};
 use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{call::Api, campaign::new_spec, error::ApiError, mask, spec, warnings};
+use super::{
+    call::Api,
+    campaign::new_spec,
+    error::{ApiError, budget_too_low},
+    mask, spec, warnings,
+};
 use crate::router::{CampaignView, ReadError, WriteError};
 use andante_api::v1::{self, CampaignPhase, FieldChange};
 use andante_campaign::{
@@ -17,14 +22,13 @@ use andante_campaign::{
     spec::{is_name, validate_update},
     version::Version,
 };
-use andante_files::value::money_text;
 
 /// Records handled together: the new campaigns of a shard are one write, and one confirmation serves all reads of it.
 const TOGETHER: usize = 512;
 /// Such parts at once: one is written while the next one is read.
 const PARTS: usize = 3;
-/// Campaigns of a part that are changed or tried again at once: enough to share the log's syncs, few enough to leave capacity
-/// for other callers.
+/// Campaigns of a part that are changed or tried again at once: enough to share the log's syncs, few enough to leave
+/// capacity for other callers.
 const IN_FLIGHT: usize = 20;
 /// Failures and changes that the answer lists; the others are only counted.
 const LISTED_MAX: usize = 100;
@@ -78,7 +82,10 @@ pub(super) async fn check(
 ) -> Result<v1::CheckImportResponse, ApiError> {
     let count = request.campaigns.len();
     if count > CHECKED_MAX {
-        return Err(ApiError::invalid("campaigns", format!("must be at most {CHECKED_MAX}, are {count}")));
+        return Err(ApiError::invalid(
+            "campaigns",
+            format!("must have at most {CHECKED_MAX} entries, but has {count}"),
+        ));
     }
     let result = answer(api, stream::iter(request.campaigns.into_iter().map(Ok)), false, deadline).await?;
     Ok(v1::CheckImportResponse { result: Some(result) })
@@ -129,8 +136,8 @@ impl Record {
     }
 }
 
-/// Imports some records: the new campaigns together, each of the others by itself. Also returns how the stream ended, if it
-/// did.
+/// Imports some records: the new campaigns together, each of the others by itself. Also returns how the stream ended,
+/// if it did.
 async fn import_part(
     api: &Api,
     part: Vec<Result<Record, Status>>,
@@ -156,8 +163,8 @@ async fn import_part(
     (imported.buffer_unordered(IN_FLIGHT).collect().await, ended)
 }
 
-/// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody else
-/// created meanwhile have none.
+/// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody
+/// else created meanwhile have none.
 async fn create(
     api: &Api,
     records: &[Record],
@@ -259,7 +266,7 @@ async fn import(
     deadline: Instant,
 ) -> Imported {
     if *earlier == Earlier::Other {
-        return Imported::Failed("an earlier record of this import is about the same campaign, and differs".into());
+        return Imported::Failed("an earlier record of this import has the same name but different settings".into());
     }
     for _ in 0..TRIES {
         match try_import(api, request, there.take(), writes, deadline).await {
@@ -272,7 +279,7 @@ async fn import(
             Err(error) => return failed(error),
         }
     }
-    Imported::Failed("others change the campaign at the same time: import it again".into())
+    Imported::Failed("other callers kept changing the campaign during the import. Import it again".into())
 }
 
 /// Imports a campaign. `None`: somebody else created, changed or deleted it meanwhile.
@@ -327,8 +334,8 @@ async fn try_import(
     Ok(Some(Imported::Updated(changes)))
 }
 
-/// Repeats a read, or a write with an id, until its outcome is known. Each try may take `try_for`. `wait_ms`: how long to
-/// wait after an error; `None`: it is final.
+/// Repeats a read, or a write with an id, until its outcome is known. Each try may take `try_for`. `wait_ms`: how long
+/// to wait after an error; `None`: it is final.
 async fn repeat<T, E, F>(
     call: impl Fn(Instant) -> F,
     wait_ms: impl Fn(&E) -> Option<u64>,
@@ -391,9 +398,9 @@ fn compare(
     let refused = |why: &str| Ok(Compared::Refused(format!("the campaign exists, but {why}")));
     match phase {
         CampaignPhase::Ended => {
-            return refused("it was ended, and an import starts nothing again: delete it, or choose another name");
+            return refused("it was ended, and an import can't restart it. Delete it or choose another name");
         }
-        CampaignPhase::Deleting => return refused("it is being deleted: import it again when it is gone"),
+        CampaignPhase::Deleting => return refused("it is being deleted. Import it again when it is gone"),
         _ => {}
     }
     // Every campaign in the book has settings.
@@ -415,29 +422,33 @@ fn compare(
     }
     // The same file may be imported for ever, but it starts nothing again.
     if phase == CampaignPhase::Finished {
-        return refused("its flight is over: an update with a later end continues it");
+        return refused("its end time has passed. To continue it, use `andante campaign update` with a later end");
     }
     if let Some(FieldChange { before, after, .. }) = changes.iter().find(|change| change.field == "billable") {
-        let why = format!("billable is {before} there, {after} here, and fixed at creation: choose another name");
+        let why = format!("`billable` can't be changed from {before} to {after}. Create a campaign with another name");
         return Ok(Compared::Refused(why));
     }
     if !request.update {
-        let them = if changes.len() == 1 { "it" } else { "them" };
         let differences = mask::differences(&changes);
-        return Ok(Compared::Refused(format!("{differences}; import with --update changes {them}")));
+        return refused(&format!("its settings differ: {differences}. Import with --update to change them"));
     }
     validate_update(old, &new, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
     let used_micros = there.campaign.settled_micros + there.campaign.open_micros;
     if new.budget_micros < used_micros {
-        let used = money_text(used_micros);
-        let why = format!("{used} of the budget is billed or set aside: it can't be lower now");
-        return Ok(Compared::Refused(why));
+        return Ok(Compared::Refused(budget_too_low(used_micros)));
     }
     Ok(Compared::Changed(Box::new(new), changes))
 }
 
 fn failed(error: ApiError) -> Imported {
-    Imported::Failed(Status::from(error).message().to_owned())
+    Imported::Failed(match error {
+        // A failure has no details, so its text must name every invalid field.
+        ApiError::Invalid(violations) => {
+            let named = violations.iter().map(|v| format!("`{}`: {}", v.field, v.description));
+            named.collect::<Vec<_>>().join("; ")
+        }
+        error => Status::from(error).message().to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -502,29 +513,27 @@ mod tests {
     fn only_what_is_given_is_compared_and_what_differs_is_named() {
         let other = v1::CampaignSpec { budget_micros: 11, owner: "p".into(), ..wire() };
         let paused = |update| request(v1::CampaignSpec { name: "c".into(), ..Default::default() }, &["name"], update);
+        let budget = "`budget_micros` is 10 micros in the cluster but 11 micros in the import";
+        let differs = |how: &str| {
+            format!("the campaign exists, but its settings differ: {how}. Import with --update to change them")
+        };
         for (request, expected) in [
             (request(wire(), &[], false), "same"),
             (request(v1::CampaignSpec { start_ms: 100, ..wire() }, &[], true), "same"),
             (paused(true), "same"),
             (request(other.clone(), &["name", "price_micros"], false), "same"),
-            (
-                request(other.clone(), &["budget_micros"], false),
-                "budget_micros is 10 there, 11 here; import with --update changes it",
-            ),
+            (request(other.clone(), &["budget_micros"], false), &differs(budget)),
             (
                 request(other.clone(), &[], false),
-                "owner is o there, p here; budget_micros is 10 there, 11 here; import with --update changes them",
+                &differs(&format!("`owner` is \"o\" in the cluster but \"p\" in the import; {budget}")),
             ),
-            (request(other, &["budget_micros"], true), "changes budget_micros is 10 there, 11 here"),
+            (request(other, &["budget_micros"], true), &format!("changes {budget}")),
             (
                 request(v1::CampaignSpec { billable: 1, ..wire() }, &["billable"], true),
-                "billable is STREAM there, IMPRESSION here, and fixed at creation: choose another name",
+                "`billable` can't be changed from STREAM to IMPRESSION. Create a campaign with another name",
             ),
-            (
-                request(v1::CampaignSpec { budget_micros: 3, ..wire() }, &[], true),
-                "0.000004 of the budget is billed or set aside: it can't be lower now",
-            ),
-            (request(wire(), &["budget"], true), "the request is invalid: given: \"budget\" is no setting"),
+            (request(v1::CampaignSpec { budget_micros: 3, ..wire() }, &[], true), &budget_too_low(4)),
+            (request(wire(), &["budget"], true), "the request is invalid: given: \"budget\" is not a campaign setting"),
         ] {
             assert_eq!(told(&request, &there(), 200), expected, "{request:?}");
         }
@@ -538,8 +547,8 @@ mod tests {
             (proto::State::Ended, 200, &later, "the campaign exists, but it was ended"),
             (proto::State::Ended, 200, &same, "the campaign exists, but it was ended"),
             (proto::State::Deleting, 200, &same, "the campaign exists, but it is being deleted"),
-            (proto::State::Active, 900, &later, "the campaign exists, but its flight is over"),
-            (proto::State::Paused, 900, &later, "the campaign exists, but its flight is over"),
+            (proto::State::Active, 900, &later, "the campaign exists, but its end time has passed"),
+            (proto::State::Paused, 900, &later, "the campaign exists, but its end time has passed"),
             (proto::State::Active, 900, &same, "same"),
         ] {
             let campaign = proto::Campaign { state: state.into(), ..(*there().campaign).clone() };
@@ -555,7 +564,7 @@ mod tests {
         let part = |budget_micros| v1::CampaignSpec { name: "c".into(), budget_micros, ..Default::default() };
         for doubtful in [whole, part(500)] {
             let doubts = doubts(&doubtful, 100).concat();
-            assert!(doubts.contains("budget_micros is 500"), "{doubts:?}");
+            assert!(doubts.contains("`budget_micros` is only 500 micros"), "{doubts:?}");
         }
         assert_eq!(doubts(&part(0), 100), [""; 0], "what is not given is not doubted");
     }

@@ -209,7 +209,7 @@ async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter
             return Some(connection);
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("not done within {limit:?}"),
+        Err(_) => format!("it did not finish within {limit:?}"),
     };
     failed.inc();
     tracing::debug!(why, "TLS handshake failed");

@@ -118,7 +118,7 @@ pub(super) fn paths<'a>(
         let is_known = changeable.iter().chain(fixed).any(|known| known == path);
         let why = || {
             let shown: String = path.chars().take(80).collect();
-            format!("{shown:?} can't be changed; there are {}", changeable.join(", "))
+            format!("{shown:?} can't be changed. These fields can: {}", changeable.join(", "))
         };
         bad.check(is_known, || format!("update_mask.paths[{i}]"), why);
     }
@@ -145,7 +145,7 @@ pub(super) fn given(mask: Option<&FieldMask>) -> Result<Option<&[String]>, Vec<F
     let paths = mask.map(|mask| &*mask.paths).filter(|paths| !paths.is_empty());
     let is_unknown = |path: &&String| SETTINGS.iter().all(|setting| setting.name != **path);
     match paths.unwrap_or_default().iter().find(is_unknown) {
-        Some(unknown) => Err(vec![FieldViolation::new("given", format!("{unknown:?} is no setting"))]),
+        Some(unknown) => Err(vec![FieldViolation::new("given", format!("{unknown:?} is not a campaign setting"))]),
         None => Ok(paths),
     }
 }
@@ -167,16 +167,32 @@ pub(super) fn changes(before: &CampaignSpec, after: &CampaignSpec) -> Vec<FieldC
     SETTINGS.iter().filter_map(change).collect()
 }
 
-/// How the campaign that is there differs from the one that is given here, in words.
+/// Describes how a campaign in the cluster differs from the record of an import.
 pub(super) fn differences(changes: &[FieldChange]) -> String {
     let is_list = |field: &str| ["labels", "track_ids", "surfaces", "markets"].contains(&field);
-    let told = changes.iter().map(|FieldChange { field, before, after }| match (&**before, &**after) {
-        (before, after) if !is_list(field) => format!("{field} is {before} there, {after} here"),
-        (before, "") => format!("{field} has {before} there, but not here"),
-        ("", after) => format!("{field} has {after} here, but not there"),
-        (before, after) => format!("{field} has {before} only there, and {after} only here"),
+    let told = changes.iter().map(|FieldChange { field, before, after }| {
+        let (old, new) = (with_unit(field, before), with_unit(field, after));
+        match (&**before, &**after) {
+            _ if !is_list(field) => format!("`{field}` is {old} in the cluster but {new} in the import"),
+            (_, "") => format!("the import removes {old} from `{field}`"),
+            ("", _) => format!("the import adds {new} to `{field}`"),
+            _ => format!("the import replaces {old} with {new} in `{field}`"),
+        }
     });
     told.collect::<Vec<_>>().join("; ")
+}
+
+/// A setting's value as messages write it: a time as a date, a quantity with its unit, and text in quotes.
+fn with_unit(field: &str, value: &str) -> String {
+    match (field, value.parse::<u64>()) {
+        ("start_ms" | "end_ms", Ok(ms)) => {
+            prost_types::Timestamp { seconds: (ms / 1_000) as i64, nanos: (ms % 1_000) as i32 * 1_000_000 }.to_string()
+        }
+        _ if field.ends_with("_micros") => format!("{value} micros"),
+        _ if field.ends_with("_ms") => format!("{value} ms"),
+        ("owner" | "labels" | "track_ids" | "surfaces" | "markets", _) => format!("{value:?}"),
+        _ => value.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -263,8 +279,9 @@ mod tests {
         );
         assert_eq!(
             differences(&changes[..4]),
-            "labels has team=a there, but not here; track_ids has a, c only there, and d only here; \
-             markets has NO here, but not there; budget_micros is 5000000 there, 6000000 here"
+            "the import removes \"team=a\" from `labels`; the import replaces \"a, c\" with \"d\" in `track_ids`; the \
+             import adds \"NO\" to `markets`; `budget_micros` is 5000000 micros in the cluster but 6000000 micros in \
+             the import"
         );
         assert!(super::changes(&before, &before).is_empty());
     }

@@ -21,7 +21,7 @@ pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpe
     let requested = spec.unwrap_or(&missing);
     let kind = requested.kind();
     let is_kind = !matches!(kind, OperationKind::Unspecified | OperationKind::Heal);
-    bad.check(is_kind, || "spec.kind".into(), || "must be a kind that can be requested".into());
+    bad.check(is_kind, || "spec.kind".into(), || "must be a kind of operation that an operator can start".into());
     let moves = kind == OperationKind::Move;
     let names_node = is_kind && !moves && kind != OperationKind::Rebalance;
     bad.check(!names_node || requested.node_id != 0, || "spec.node_id".into(), || "must name a node".into());
@@ -31,7 +31,7 @@ pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpe
     bad.check(
         requested.until_ms == 0 || kind == OperationKind::Cordon,
         || "spec.until_ms".into(),
-        || "only a cordon ends by itself".into(),
+        || "is allowed only for a cordon".into(),
     );
     check_moves(&mut bad, "spec.moves_at_once", requested.moves_at_once);
     check_bytes(&mut bad, "spec.bytes_per_second", requested.bytes_per_second);
@@ -39,7 +39,13 @@ pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpe
     bad.check(
         timeout_ms == 0 || STEP_TIMEOUT_MS.contains(&timeout_ms),
         || "spec.step_timeout_ms".into(),
-        || format!("must be 0, or {} to {}, is {timeout_ms}", STEP_TIMEOUT_MS.start(), STEP_TIMEOUT_MS.end()),
+        || {
+            format!(
+                "must be 0 or from {} ms to {} ms, but is {timeout_ms} ms",
+                STEP_TIMEOUT_MS.start(),
+                STEP_TIMEOUT_MS.end()
+            )
+        },
     );
     bad.finish()?;
     spec.ok_or_else(|| vec![FieldViolation::new("spec", "is missing")])
@@ -50,7 +56,7 @@ fn check_reason(bad: &mut Violations, field: &str, reason: &str) {
     bad.check(
         bytes <= MAX_REASON_BYTES,
         || field.to_owned(),
-        || format!("must have at most {MAX_REASON_BYTES} bytes, has {bytes}"),
+        || format!("must have at most {MAX_REASON_BYTES} bytes, but has {bytes}"),
     );
     // Terminals show it, in a line of its own.
     bad.check(!reason.contains(char::is_control), || field.to_owned(), || "must be one line of plain text".into());
@@ -60,7 +66,7 @@ fn check_moves(bad: &mut Violations, field: &str, moves: u32) {
     bad.check(
         moves <= MAX_MOVES_AT_ONCE,
         || field.to_owned(),
-        || format!("must be at most {MAX_MOVES_AT_ONCE}, is {moves}"),
+        || format!("must be at most {MAX_MOVES_AT_ONCE}, but is {moves}"),
     );
 }
 
@@ -68,7 +74,7 @@ fn check_bytes(bad: &mut Violations, field: &str, bytes_per_second: u64) {
     bad.check(
         bytes_per_second == 0 || bytes_per_second >= BYTES_PER_SECOND_MIN,
         || field.to_owned(),
-        || format!("must be 0 or at least {BYTES_PER_SECOND_MIN}, is {bytes_per_second}"),
+        || format!("must be 0 or at least {BYTES_PER_SECOND_MIN} bytes per second, but is {bytes_per_second}"),
     );
 }
 
@@ -90,7 +96,7 @@ pub(super) fn start(request: &v1::StartOperationRequest) -> Result<(), Vec<Field
     bad.check(
         bytes <= REQUEST_ID_BYTES_MAX,
         || "request_id".into(),
-        || format!("must have at most {REQUEST_ID_BYTES_MAX} bytes, has {bytes}"),
+        || format!("must have at most {REQUEST_ID_BYTES_MAX} bytes, but has {bytes}"),
     );
     bad.finish()
 }
@@ -109,7 +115,7 @@ pub(super) fn update(request: &v1::UpdateOperationRequest) -> Result<u64, Vec<Fi
         || request.cancel_shard.is_some()
         || request.moves_at_once.is_some()
         || request.bytes_per_second.is_some();
-    bad.check(changes, || "state".into(), || "is missing, and the request changes nothing else".into());
+    bad.check(changes, || "state".into(), || "is required unless the request changes something else".into());
     if let Some(moves) = request.moves_at_once {
         bad.check(moves > 0, || "moves_at_once".into(), || "must be at least 1".into());
         check_moves(&mut bad, "moves_at_once", moves);

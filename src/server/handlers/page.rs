@@ -25,7 +25,7 @@ pub(crate) fn after(request: &v1::ListCampaignsRequest) -> Result<String, ApiErr
     if request.page_token.is_empty() {
         return Ok(String::new());
     }
-    let bad = |why: &str| ApiError::invalid("page_token", format!("{why}; start again without it"));
+    let bad = |why: &str| ApiError::invalid("page_token", format!("{why}. Start again from the first page"));
     let bytes = URL_SAFE_NO_PAD.decode(&request.page_token).map_err(|_| bad("is not from this server"))?;
     let (head, name) = bytes.split_at_checked(HEAD_BYTES).ok_or_else(|| bad("is not from this server"))?;
     let name = std::str::from_utf8(name).ok().filter(|name| is_name(name));

@@ -215,7 +215,7 @@ pub async fn serve<'a>(
     // It is no error if the servers have ended.
     let _ = drain.send(true);
     if timeout(config.drain, futures::future::join(&mut grpc, &mut http)).await.is_err() {
-        tracing::warn!(limit = ?config.drain, "requests were still running when the time to drain was over");
+        tracing::warn!(limit = ?config.drain, "requests were still running when the shutdown timeout expired");
     }
     Ok(())
 }

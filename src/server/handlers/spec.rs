@@ -29,16 +29,20 @@ pub(crate) fn from_wire(spec: &v1::CampaignSpec, now_ms: u64) -> Result<proto::S
         ("spec.markets", &spec.markets, MARKETS_MAX),
     ] {
         let count = list.len();
-        bad.check(count <= max, || field.into(), || format!("at most {max} entries are allowed, there are {count}"));
+        bad.check(count <= max, || field.into(), || format!("must have at most {max} entries, but has {count}"));
         if let Some((position, entry)) = repeated(&list[..count.min(max)]) {
-            bad.check(false, || format!("{field}[{position}]"), || format!("{entry:?} is repeated"));
+            bad.check(false, || format!("{field}[{position}]"), || format!("{entry:?} is listed more than once"));
         }
     }
     let billable = match v1::BillableKind::try_from(spec.billable) {
         Ok(v1::BillableKind::Unspecified | v1::BillableKind::Stream) => proto::Kind::Stream,
         Ok(v1::BillableKind::Impression) => proto::Kind::Impression,
         Err(_) => {
-            bad.check(false, || "spec.billable".into(), || format!("{} is no kind that can bill", spec.billable));
+            bad.check(
+                false,
+                || "spec.billable".into(),
+                || format!("must be IMPRESSION or STREAM, but is {}", spec.billable),
+            );
             proto::Kind::Unspecified
         }
     };

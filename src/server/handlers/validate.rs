@@ -41,7 +41,7 @@ impl Violations {
         self.check(
             (min..=max).contains(&text.len()),
             || field.to_owned(),
-            || format!("must have {min} to {max} bytes, has {}", text.len()),
+            || format!("must have {min} to {max} bytes, but has {}", text.len()),
         );
     }
 
@@ -59,29 +59,29 @@ pub(crate) fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation
     bad.check(
         is_surface(surface),
         || "surface".into(),
-        || format!("must be 1 to {SURFACE_BYTES_MAX} characters [a-z0-9_-]"),
+        || format!("must have 1 to {SURFACE_BYTES_MAX} lowercase letters, digits, underscores or hyphens"),
     );
     bad.check(
         is_market_code(market),
         || "market".into(),
-        || "must be two capital letters (ISO 3166 alpha-2), like SE".into(),
+        || "must be a country code of two capital letters, like SE".into(),
     );
     bad.check(
         *hold_ms == 0 || (REQUEST_HOLD_MIN_MS..=HOLD_MAX_MS).contains(hold_ms),
         || "hold_ms".into(),
-        || format!("must be 0 or {REQUEST_HOLD_MIN_MS} to {HOLD_MAX_MS}, is {hold_ms}"),
+        || format!("must be 0 or from {REQUEST_HOLD_MIN_MS} ms to {HOLD_MAX_MS} ms, but is {hold_ms} ms"),
     );
     bad.bytes("model", model, 0, MODEL_BYTES_MAX);
     let count = candidates.len();
     bad.check(
         (1..=CANDIDATES_MAX).contains(&count),
         || "candidates".into(),
-        || format!("must be 1 to {CANDIDATES_MAX}, are {count}"),
+        || format!("must have 1 to {CANDIDATES_MAX} entries, but has {count}"),
     );
     bad.check(
         *slots as usize <= count,
         || "slots".into(),
-        || format!("must be at most the number of candidates ({count}), is {slots}"),
+        || format!("must be at most the number of candidates ({count}), but is {slots}"),
     );
     if count <= CANDIDATES_MAX {
         for (i, v1::Candidate { track_id, relevance }) in candidates.iter().enumerate() {
@@ -89,13 +89,13 @@ pub(crate) fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation
             bad.check(
                 (1..=TRACK_BYTES_MAX).contains(&len),
                 || format!("candidates[{i}].track_id"),
-                || format!("must have 1 to {TRACK_BYTES_MAX} bytes, has {len}"),
+                || format!("must have 1 to {TRACK_BYTES_MAX} bytes, but has {len}"),
             );
             // NaN is in no range.
             bad.check(
                 (0.0..=RELEVANCE_MAX).contains(relevance),
                 || format!("candidates[{i}].relevance"),
-                || format!("must be a number from 0 to {RELEVANCE_MAX}, is {relevance}"),
+                || format!("must be a number from 0 to {RELEVANCE_MAX}, but is {relevance}"),
             );
         }
     }
@@ -109,7 +109,7 @@ pub(crate) fn report(request: &v1::ReportRequest) -> Result<(), Vec<FieldViolati
     bad.check(
         (1..=EVENTS_MAX).contains(&count),
         || "events".into(),
-        || format!("must be 1 to {EVENTS_MAX}, are {count}"),
+        || format!("must have 1 to {EVENTS_MAX} entries, but has {count}"),
     );
     bad.finish()
 }
@@ -125,7 +125,12 @@ fn check_name(bad: &mut Violations, name: &str) {
     bad.check(
         is_name(name),
         || "name".into(),
-        || format!("must be 1 to {NAME_BYTES_MAX} characters [a-z0-9._-], starting and ending with a letter or digit"),
+        || {
+            format!(
+                "must have 1 to {NAME_BYTES_MAX} lowercase letters, digits, dots, underscores or hyphens, and must \
+                 start and end with a letter or digit"
+            )
+        },
     );
 }
 
@@ -166,7 +171,7 @@ pub(crate) fn update(request: &v1::UpdateCampaignRequest) -> Result<(&v1::Campai
 /// fit a later campaign of the same name.
 fn check_campaign_etag(bad: &mut Violations, etag: &str) -> Version {
     let expected = if etag.is_empty() { Some(Version::ANY) } else { Version::parse(etag) };
-    let why = || "must be empty or come from a read by this program's version or a later one: read it again".into();
+    let why = || "is not a valid etag. Read the campaign again to get its current etag".into();
     bad.check(expected.is_some(), || "etag".into(), why);
     expected.unwrap_or_default()
 }
@@ -177,7 +182,7 @@ pub(crate) fn check_etag(bad: &mut Violations, etag: &str) -> u64 {
         return 0;
     }
     let revision = etag.parse().ok().filter(|revision| *revision > 0);
-    bad.check(revision.is_some(), || "etag".into(), || "must be empty or come from a read".into());
+    bad.check(revision.is_some(), || "etag".into(), || "must be empty or an etag from an earlier response".into());
     revision.unwrap_or(0)
 }
 
@@ -185,16 +190,24 @@ pub(crate) fn check_etag(bad: &mut Violations, etag: &str) -> u64 {
 pub(crate) fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<FieldViolation>> {
     let mut bad = Violations::default();
     let size = request.page_size;
-    bad.check(size <= PAGE_SIZE_MAX, || "page_size".into(), || format!("must be at most {PAGE_SIZE_MAX}, is {size}"));
+    bad.check(
+        size <= PAGE_SIZE_MAX,
+        || "page_size".into(),
+        || format!("must be at most {PAGE_SIZE_MAX}, but is {size}"),
+    );
     bad.bytes("owner", &request.owner, 0, OWNER_BYTES_MAX);
     let (key, value) = request.label.split_once('=').unwrap_or((&request.label, ""));
     bad.check(
         key.len() <= LABEL_BYTES_MAX && value.len() <= LABEL_BYTES_MAX && (!key.is_empty() || request.label.is_empty()),
         || "label".into(),
-        || format!("must be key or key=value, each of at most {LABEL_BYTES_MAX} bytes"),
+        || format!("must be written as key or key=value, and each part must have at most {LABEL_BYTES_MAX} bytes"),
     );
     let state = request.state;
-    bad.check(v1::CampaignState::try_from(state).is_ok(), || "state".into(), || format!("{state} is no state"));
+    bad.check(
+        v1::CampaignState::try_from(state).is_ok(),
+        || "state".into(),
+        || format!("{state} is not a known state"),
+    );
     bad.finish()?;
     Ok(if size == 0 { PAGE_SIZE_DEFAULT } else { size } as usize)
 }
@@ -207,7 +220,7 @@ pub(crate) fn watch(request: &v1::WatchPacingRequest) -> Result<u64, Vec<FieldVi
     bad.check(
         (WATCH_MIN_MS..=WATCH_MAX_MS).contains(&interval_ms),
         || "interval_ms".into(),
-        || format!("must be 0 or {WATCH_MIN_MS} to {WATCH_MAX_MS}, is {interval_ms}"),
+        || format!("must be 0 or from {WATCH_MIN_MS} ms to {WATCH_MAX_MS} ms, but is {interval_ms} ms"),
     );
     bad.finish().map(|()| interval_ms)
 }
@@ -283,7 +296,7 @@ mod tests {
     #[test]
     fn violations_say_the_limit_and_what_was_sent() {
         let error = score(&v1::ScoreRequest { slots: 9, ..request() }).unwrap_err();
-        assert_eq!(error[0].description, "must be at most the number of candidates (2), is 9");
+        assert_eq!(error[0].description, "must be at most the number of candidates (2), but is 9");
     }
 
     #[test]

@@ -5,7 +5,6 @@ use andante_campaign::{
     proto::{Kind, Spec},
     spec::shortest_hold_ms,
 };
-use andante_files::value::money_text;
 
 /// Campaigns that can deliver less than this share of their budget get a warning.
 const DELIVERABLE: f64 = 0.99;
@@ -26,8 +25,8 @@ pub(crate) fn warnings(spec: &Spec) -> Vec<String> {
     let share = deliverable_share(spec);
     if share < DELIVERABLE {
         warnings.push(format!(
-            "about {:.0} % of the budget can be delivered at most: with an expected billable share of {}, the flight \
-             of {} s is too short for unused money to come back and be offered again; a longer flight helps",
+            "only about {:.0}% of the budget can be spent. With an expected billable share of {}, a flight of {} \
+             seconds is too short to reuse the money of unbilled placements. A longer flight helps",
             (share * 100.0).floor(),
             spec.expected_billable_share,
             spec.end_ms.saturating_sub(spec.start_ms) / 1_000,
@@ -45,7 +44,10 @@ fn seconds_of_stream(spec: &Spec) -> Option<String> {
     let min_ms = spec.min_stream_ms;
     (min_ms < SHORT_STREAM_MS).then(|| {
         let meant_ms = min_ms * 1_000;
-        format!("min_stream_ms is {min_ms}, so that nearly every play counts; {min_ms} seconds are {meant_ms}")
+        format!(
+            "`min_stream_ms` is only {min_ms} ms, so nearly every play counts as a stream. If you meant {min_ms} \
+             seconds, write {meant_ms}"
+        )
     })
 }
 
@@ -53,9 +55,8 @@ fn seconds_of_window(spec: &Spec) -> Option<String> {
     let window_ms = spec.frequency_window_ms;
     let in_seconds = spec.frequency_cap > 0 && window_ms <= 7 * DAY_S && window_ms.is_multiple_of(DAY_S);
     in_seconds.then(|| {
-        let (seconds, days) = (window_ms / 1_000, window_ms / DAY_S);
-        let meant_ms = window_ms * 1_000;
-        format!("frequency_window_ms is {window_ms}, {seconds} seconds only; {days} x 24 hours are {meant_ms}")
+        let (hours, meant_ms) = (window_ms / 3_600, window_ms * 1_000);
+        format!("`frequency_window_ms` is only {window_ms} ms. If you meant {hours} hours, write {meant_ms}")
     })
 }
 
@@ -70,31 +71,31 @@ fn small_amount(spec: &Spec) -> Option<String> {
     } else {
         return None;
     };
-    let meant_micros = micros * 1_000_000;
-    let (amount, meant) = (money_text(micros), money_text(meant_micros));
-    Some(format!("{field} is {micros}, which is {amount} only; {meant} is {meant_micros}"))
+    Some(format!(
+        "`{field}` is only {micros} micros. If you meant {micros} whole units of the currency, use {} micros",
+        micros * 1_000_000
+    ))
 }
 
 /// Money that pays for no delivery: nearly all of it, if the price is that of a thousand, or a rest.
 fn unspent(spec: &Spec) -> Option<String> {
     let Spec { budget_micros, price_micros, .. } = *spec;
     let (deliveries, rest_micros) = (budget_micros / price_micros, budget_micros % price_micros);
-    let price = money_text(price_micros);
     if deliveries < FEW_DELIVERIES && price_micros >= 1_000 {
-        let meant_micros = price_micros / 1_000;
+        let (meant_micros, noun) = (price_micros / 1_000, if deliveries == 1 { "delivery" } else { "deliveries" });
         return Some(format!(
-            "the budget pays for {deliveries} deliveries only, {price} each; for {price} per thousand, price_micros is \
-             {meant_micros}"
+            "the budget pays for only {deliveries} {noun}, because `price_micros` is {price_micros} micros. If that is \
+             the price of a thousand deliveries, use {meant_micros} micros"
         ));
     }
     // A rest that matters, or an amount that was rounded down by a program.
     let matters = rest_micros > budget_micros / 1_000 || price_micros - rest_micros <= price_micros / 100;
     let whole_micros = budget_micros - rest_micros + price_micros;
     (rest_micros > 0 && matters && whole_micros <= MICROS_MAX).then(|| {
-        let (rest, more) = (money_text(rest_micros), deliveries + 1);
+        let more = deliveries + 1;
         format!(
-            "{rest} of the budget can't be spent, for a delivery costs {price}; a budget_micros of {whole_micros} pays \
-             for {more} deliveries"
+            "`budget_micros` is not a multiple of the price, so {rest_micros} micros can't be spent. A budget of \
+             {whole_micros} micros pays for exactly {more} deliveries"
         )
     })
 }
@@ -105,21 +106,22 @@ fn short_hold(spec: &Spec) -> Option<String> {
     let (shortest_ms, usual_ms) = (shortest_hold_ms(spec), USUAL_TRACK_MS + REPORTING_MS);
     if hold_ms < shortest_ms {
         Some(format!(
-            "no stream can bill: hold_ms is {hold_ms}, but a stream counts only once it has lasted for min_stream_ms \
-             ({min_stream_ms}); a hold_ms of {shortest_ms} or more works"
+            "no stream can be billed, because `hold_ms` is {hold_ms} ms and a play must last {min_stream_ms} ms to \
+             count as a stream. Use a hold time of at least {shortest_ms} ms"
         ))
     } else if spec.billable() == Kind::Stream && hold_ms < usual_ms {
         Some(format!(
-            "hold_ms is {hold_ms}, less than a usual track lasts: a stream that is reported at the track's end does \
-             not bill; {usual_ms} or more works, and {HOLD_DEFAULT_MS} for slates of half an hour"
+            "`hold_ms` is {hold_ms} ms, which is shorter than a typical track. A stream that is reported when the \
+             track ends will not be billed. Use at least {usual_ms} ms, or {HOLD_DEFAULT_MS} ms if tracks are queued \
+             half an hour ahead"
         ))
     } else {
         None
     }
 }
 
-/// Largest share of the budget that can be billed in the flight. Of the money set aside, the expected share is billed.
-/// The rest is set aside again, as often as the flight allows: clients know soon that a placement will not bill, and
+/// Largest share of the budget that can be billed in the flight. Of the reserved money, the expected share is billed.
+/// The rest is reserved again, as often as the flight allows: clients know soon that a placement will not bill, and
 /// release it long before its hold time is over.
 fn deliverable_share(spec: &Spec) -> f64 {
     let flight_ms = spec.end_ms.saturating_sub(spec.start_ms);
@@ -157,14 +159,14 @@ mod tests {
         let hour = spec(3_600_000, HOLD_DEFAULT_MS, 0.5);
         type Change = fn(&mut Spec);
         let table: &[(Change, &str)] = &[
-            (|s| s.min_stream_ms = 30, "30 seconds are 30000"),
-            (|s| (s.frequency_cap, s.frequency_window_ms) = (3, 86_400), "1 x 24 hours are 86400000"),
-            (|s| (s.frequency_cap, s.frequency_window_ms) = (3, 604_800), "7 x 24 hours are 604800000"),
-            (|s| (s.budget_micros, s.price_micros) = (5_000, 2), "is 5000000000"),
-            (|s| s.price_micros = 2, "is 2000000"),
-            (|s| s.price_micros = 20_000_000, "price_micros is 20000"),
-            (|s| (s.budget_micros, s.price_micros) = (8_199_999, 100_000), "budget_micros of 8200000 pays for 82"),
-            (|s| (s.budget_micros, s.price_micros) = (8_150_000, 100_000), "budget_micros of 8200000 pays for 82"),
+            (|s| s.min_stream_ms = 30, "30 seconds, write 30000"),
+            (|s| (s.frequency_cap, s.frequency_window_ms) = (3, 86_400), "24 hours, write 86400000"),
+            (|s| (s.frequency_cap, s.frequency_window_ms) = (3, 604_800), "168 hours, write 604800000"),
+            (|s| (s.budget_micros, s.price_micros) = (5_000, 2), "use 5000000000 micros"),
+            (|s| s.price_micros = 2, "use 2000000 micros"),
+            (|s| s.price_micros = 20_000_000, "use 20000 micros"),
+            (|s| (s.budget_micros, s.price_micros) = (8_199_999, 100_000), "8200000 micros pays for exactly 82"),
+            (|s| (s.budget_micros, s.price_micros) = (8_150_000, 100_000), "8200000 micros pays for exactly 82"),
         ];
         for (change, expected) in table {
             let mut doubtful = hour.clone();
@@ -195,7 +197,7 @@ mod tests {
     #[test]
     fn a_flight_too_short_to_offer_money_again_is_warned_about_with_figures() {
         let text = warnings(&spec(60_000, HOLD_DEFAULT_MS, 0.5)).concat();
-        assert!(text.starts_with("about 75 % of the budget") && text.contains("flight of 60 s"), "{text}");
+        assert!(text.starts_with("only about 75% of the budget") && text.contains("flight of 60 seconds"), "{text}");
         assert_eq!(
             warnings(&spec(1_000, HOLD_DEFAULT_MS, 1.0)),
             [""; 0],
@@ -206,7 +208,7 @@ mod tests {
     #[test]
     fn a_hold_time_shorter_than_a_usual_track_is_warned_about_with_one_that_works() {
         let text = warnings(&spec(3_600_000, 60_000, 0.5)).concat();
-        assert!(text.starts_with("hold_ms is 60000") && text.contains("245000 or more works"), "{text}");
+        assert!(text.starts_with("`hold_ms` is 60000 ms") && text.contains("at least 245000 ms"), "{text}");
         assert_eq!(warnings(&spec(3_600_000, 245_000, 0.5)), [""; 0]);
         let impressions = Spec { billable: Kind::Impression.into(), ..spec(3_600_000, 60_000, 0.5) };
         assert_eq!(warnings(&impressions), [""; 0]);
@@ -215,6 +217,6 @@ mod tests {
     #[test]
     fn a_hold_time_with_which_nothing_bills_is_warned_about_with_one_that_works() {
         let text = warnings(&spec(3_600_000, 10_000, 0.5)).concat();
-        assert!(text.starts_with("no stream can bill") && text.contains("35000 or more works"), "{text}");
+        assert!(text.starts_with("no stream can be billed") && text.contains("at least 35000 ms"), "{text}");
     }
 }

@@ -14,6 +14,7 @@ use crate::{
     campaign::file,
     json::{self, Given},
     time,
+    wording::FileNames,
 };
 use andante_api::v1::{CampaignState, ImportCampaignsRequest, ImportFailure};
 use andante_server::handlers;
@@ -30,12 +31,14 @@ pub(super) struct Checked {
     pub(super) spool: Spool,
     /// The line of each.
     pub(super) lines: Vec<u64>,
-    /// Position and name of those to send that the file tells as paused.
+    /// Position and name of those to send that are paused in the file.
     pub(super) paused: Vec<(u64, String)>,
     /// What is probably meant otherwise; the first of it.
     pub(super) doubts: Vec<String>,
     /// The file is a list that was cut.
     pub(super) is_cut: bool,
+    /// What the file calls the settings.
+    pub(super) file_names: FileNames,
     /// By the hash of a name: the line of its first campaign, and the hash of its settings.
     firsts: HashMap<u64, (u64, u64)>,
     hasher: RandomState,
@@ -52,7 +55,8 @@ impl Checked {
             }
         });
         progress.finish_and_clear();
-        read.and(kept).map(|()| checked)
+        let file_names = read?;
+        kept.map(|()| Self { file_names, ..checked })
     }
 
     /// What a list tells as over is never revived, and of two campaigns with one name only the first counts.
@@ -71,7 +75,7 @@ impl Checked {
                 if settings == first_settings {
                     self.imported.result.unchanged += 1;
                 } else {
-                    let reason = format!("line {first_line} has the same name and other settings");
+                    let reason = format!("line {first_line} has the same name but different settings");
                     fail(&mut self.imported.result, ImportFailure { index, name: campaign.spec.name, reason });
                 }
                 return Ok(());
@@ -94,9 +98,11 @@ impl Checked {
 fn why_over(campaign: &Given, now_ms: u64) -> Option<String> {
     match campaign.state? {
         state @ (CampaignState::Ended | CampaignState::Deleting) => {
-            Some(format!("the file tells it as {}", json::name(state)))
+            Some(format!("the campaign is {} in the file, so it was skipped", json::name(state)))
         }
-        _ => (1..=now_ms).contains(&campaign.spec.end_ms).then(|| "its flight is over".to_owned()),
+        _ => (1..=now_ms)
+            .contains(&campaign.spec.end_ms)
+            .then(|| "the campaign's end time has passed, so it was skipped".to_owned()),
     }
 }
 
@@ -145,10 +151,10 @@ mod tests {
         ];
         let Checked { imported, spool, paused, .. } = checked(campaigns.clone(), 999);
         assert_eq!((sent(spool), paused), (vec![0, 4, 5], vec![(4, "c".to_owned())]));
-        let reason = "the file tells it as ENDED".to_owned();
+        let reason = "the campaign is ENDED in the file, so it was skipped".to_owned();
         assert_eq!(imported.skipped, [Skipped { index: 1, name: "b".into(), reason }]);
         assert_eq!((imported.result.unchanged, imported.result.failed), (1, 1));
-        assert_eq!(imported.result.failures[0].reason, "line 2 has the same name and other settings");
+        assert_eq!(imported.result.failures[0].reason, "line 2 has the same name but different settings");
         // Of a flight that is over somebody who writes a file is told by the server.
         let Checked { imported, spool, lines, .. } = checked(campaigns, 1_000);
         assert_eq!((imported.skipped.len(), sent(spool), lines[5]), (5, vec![5], 8));
@@ -164,7 +170,7 @@ mod tests {
             campaign
         };
         let warnings = checked((0..20).map(campaign), 1_000).doubts;
-        assert!(warnings[0].starts_with("line 3, c0: budget_micros is 500"), "{warnings:?}");
+        assert!(warnings[0].starts_with("line 3, c0: `budget_micros` is only 500 micros"), "{warnings:?}");
         assert_eq!(warnings.len(), WARNINGS_MAX);
     }
 

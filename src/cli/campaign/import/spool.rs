@@ -15,7 +15,7 @@ use andante_api::v1::ImportCampaignsRequest;
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 /// Before each request: its position in the import's file and its length, as `u64`. In a message it needs no more.
 const HEAD_BYTES: usize = 16;
-const NO_FILE: &str = "a large import needs a temporary file: set TMPDIR to a folder with room for it";
+const NO_FILE: &str = "a large import needs a temporary file. Set TMPDIR to a directory with enough free space";
 
 /// Requests in their order.
 pub(super) struct Spool {

@@ -41,14 +41,14 @@ pub(super) fn read(cell: &str) -> Result<&str, String> {
     }
     if is_error(cell) {
         return Err(format!(
-            "{cell:?} is what a spreadsheet shows instead of a value: correct the formula or widen the column, and \
-             save it again"
+            "{cell:?} is a spreadsheet error, not a value. Open the sheet, correct the formula or widen the column, \
+             and save it again"
         ));
     }
     if is_shortened(cell) {
         return Err(format!(
-            "a spreadsheet has shortened a number to {cell}, digits are lost: format the column as text, and enter it \
-             again"
+            "a spreadsheet has shortened a number to {cell}, so digits are lost. Format the column as text and enter \
+             the value again"
         ));
     }
     Ok(cell)

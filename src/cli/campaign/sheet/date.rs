@@ -26,7 +26,10 @@ pub(super) fn read(cell: &str, is_utc: bool, is_end: bool) -> Result<u64, String
     let (day, clock) = text.split_once(' ').unwrap_or((text, ""));
     let Some(day) = date(day) else {
         return Err(if is_serial(cell) {
-            format!("{cell} is how a spreadsheet counts days: format the column as text, write 2026-01-05 08:00 UTC")
+            format!(
+                "{cell} is a spreadsheet's day number, not a time. Format the column as text and write a time like \
+                 2026-01-05 08:00 UTC"
+            )
         } else {
             why_none
         });
@@ -34,8 +37,10 @@ pub(super) fn read(cell: &str, is_utc: bool, is_end: bool) -> Result<u64, String
     let day = day.map_err(|why| format!("{cell:?} {why}"))?;
     let clock = match clock {
         "" if is_end => {
+            let Ok(next) = day.parse().and_then(jiff::civil::Date::tomorrow) else { return Err(why_none) };
             return Err(format!(
-                "{cell:?} may be the last day or the first one after it: write {day} 00:00 UTC for its beginning"
+                "{cell:?} has no time of day. To make it the campaign's last day, write {next} 00:00 UTC. To stop \
+                 before that day, write {day} 00:00 UTC"
             ));
         }
         "" => "00:00".to_owned(),
@@ -63,8 +68,10 @@ fn date(text: &str) -> Option<Result<String, String>> {
         // Where dots are used the day comes first.
         (_, 4) if separator == '.' || one > 12 || one == other => Ok(day_first),
         (_, 4) if other > 12 => Ok(month_first),
-        (_, 4) => Err(format!("may be {day_first} or {month_first}: write it like that, as in 2026-01-05 08:00 UTC")),
-        _ => Err("has no year of four digits: write it like 2026-01-05 08:00 UTC".to_owned()),
+        (_, 4) => {
+            Err(format!("could mean {day_first} or {month_first}. Write the year first, like 2026-01-05 08:00 UTC"))
+        }
+        _ => Err("has no four-digit year. Write a time like 2026-01-05 08:00 UTC".to_owned()),
     })
 }
 
@@ -132,14 +139,14 @@ mod tests {
     #[test]
     fn what_may_be_two_times_is_refused() {
         for (cell, expected) in [
-            ("05/01/2026 08:00", "may be 2026-01-05 or 2026-05-01"),
-            ("1/5/2026 8:00 AM", "may be 2026-05-01 or 2026-01-05"),
-            ("05-01-2026", "may be 2026-01-05 or 2026-05-01"),
-            ("25/01/26 08:00", "no year of four digits"),
+            ("05/01/2026 08:00", "could mean 2026-01-05 or 2026-05-01"),
+            ("1/5/2026 8:00 AM", "could mean 2026-05-01 or 2026-01-05"),
+            ("05-01-2026", "could mean 2026-01-05 or 2026-05-01"),
+            ("25/01/26 08:00", "no four-digit year"),
             ("2026-01-05 08:00", "write 2026-01-05 08:00 UTC, or add _utc"),
-            ("2026-01-31 UTC", "may be the last day"),
-            ("46027.3333", "counts days"),
-            ("46027", "counts days"),
+            ("2026-01-31 UTC", "last day, write 2026-02-01 00:00 UTC"),
+            ("46027.3333", "day number"),
+            ("46027", "day number"),
             ("next week", "is not a time"),
             ("2026-01-05 08:00 CEST", "is not a time"),
             ("2026-13-05 08:00 UTC", "is not a time"),

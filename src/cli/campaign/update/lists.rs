@@ -14,31 +14,32 @@ use andante_api::v1::CampaignSpec;
 /// Changes of lists; the entries that are not named stay.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ListArgs {
-    /// Add tracks; the others stay.
+    /// Add these tracks to the campaign.
     #[arg(long = "add-track", value_name = "ID,...", conflicts_with = "tracks")]
     add_tracks: Vec<String>,
-    /// Remove tracks; the others stay.
+    /// Remove these tracks from the campaign.
     #[arg(long = "remove-track", value_name = "ID,...", conflicts_with = "tracks")]
     remove_tracks: Vec<String>,
-    /// Add markets; the others stay.
+    /// Add these markets to the campaign.
     #[arg(long = "add-market", value_name = "MARKET,...", conflicts_with = "markets")]
     add_markets: Vec<String>,
-    /// Remove markets; the others stay.
+    /// Remove these markets from the campaign.
     #[arg(long = "remove-market", value_name = "MARKET,...", conflicts_with = "markets")]
     remove_markets: Vec<String>,
-    /// Add surfaces; the others stay.
+    /// Add these surfaces to the campaign.
     #[arg(long = "add-surface", value_name = "SURFACE,...", conflicts_with = "surfaces")]
     add_surfaces: Vec<String>,
-    /// Remove surfaces; the others stay.
+    /// Remove these surfaces from the campaign.
     #[arg(long = "remove-surface", value_name = "SURFACE,...", conflicts_with = "surfaces")]
     remove_surfaces: Vec<String>,
-    /// Add labels, or give them another value; the others stay.
+    /// Add these labels, or change their values.
     #[arg(long = "add-label", value_name = "KEY=VALUE,...", conflicts_with = "labels")]
     add_labels: Vec<String>,
-    /// Remove labels by their keys; the others stay.
+    /// Remove the labels with these keys.
     #[arg(long = "remove-label", value_name = "KEY,...", conflicts_with = "labels")]
     remove_labels: Vec<String>,
-    /// Empty lists, separated by commas: `markets` (then it promotes in all), `surfaces` (on all), `labels`.
+    /// Empty one or more of the lists `markets`, `surfaces` and `labels`. A campaign with no list of markets or
+    /// surfaces promotes in all of them.
     #[arg(long, value_name = "LIST,...", value_delimiter = ',', value_parser = list)]
     clear: Vec<List>,
 }
@@ -81,7 +82,9 @@ impl ListArgs {
             (List::Labels, given([&spec.labels, &self.add_labels, &self.remove_labels]), "labels"),
         ] {
             if is_changed && self.clear.contains(&list) {
-                return Err(Failure::usage(format!("--clear {name} leaves none: it can't be used with other {name}")));
+                return Err(Failure::usage(format!(
+                    "--clear {name} can't be used with another option that changes the {name}"
+                )));
             }
         }
         Ok(())
@@ -173,7 +176,7 @@ impl Edits {
                 if spec.labels.get(key).is_some_and(|now| value.is_empty() || value == now) {
                     spec.labels.remove(key);
                 } else {
-                    notes.push(format!("it has no label {label}"));
+                    notes.push(format!("the campaign has no label {label:?} to remove"));
                 }
             }
             spec.labels.extend(self.add_labels.clone());
@@ -188,10 +191,12 @@ impl Edit {
     fn apply(&self, name: &str, list: &mut Vec<String>, notes: &mut Vec<String>) -> Result<(), String> {
         let can_be_all = name != "track";
         if can_be_all && list.is_empty() {
-            return Err(format!("it promotes in every {name}: say in which it should, with --{name}"));
+            return Err(format!(
+                "the campaign promotes in every {name}, so it has no list to change. Use --{name} to set one"
+            ));
         }
         let missing = self.remove.iter().filter(|entry| !list.contains(entry));
-        notes.extend(missing.map(|entry| format!("it has no {name} {entry}")));
+        notes.extend(missing.map(|entry| format!("the campaign has no {name} {entry:?} to remove")));
         list.retain(|entry| !self.remove.contains(entry));
         for entry in &self.add {
             if !list.contains(entry) {
@@ -200,7 +205,8 @@ impl Edit {
         }
         if can_be_all && list.is_empty() {
             return Err(format!(
-                "no {name} would be left, which means every one: say --clear {name}s if you want that"
+                "removing the last {name} would make the campaign promote in every {name}. Use --clear {name}s if you \
+                 want that"
             ));
         }
         Ok(())
@@ -272,15 +278,18 @@ mod tests {
         let args = ["--remove-track", "b,x", "--remove-label", "genre=jazz"];
         let (spec, _, notes) = change(&args, &[]).expect("is fine");
         assert_eq!((&spec["track_ids"], &spec["labels"]), (&json!(["a"]), &json!({"genre": "folk"})));
-        assert_eq!(notes, ["it has no track x", "it has no label genre=jazz"]);
+        assert_eq!(
+            notes,
+            ["the campaign has no track \"x\" to remove", "the campaign has no label \"genre=jazz\" to remove"]
+        );
     }
 
     #[test]
     fn no_change_leads_to_every_market_unless_somebody_says_so() {
         let table: &[([&str; 2], &[&str], &str)] = &[
-            (["--remove-market", "SE"], &["SE"], "say --clear markets if you want that"),
-            (["--add-market", "SE"], &[], "say in which it should, with --market"),
-            (["--remove-market", "SE"], &[], "say in which it should, with --market"),
+            (["--remove-market", "SE"], &["SE"], "Use --clear markets if you want that"),
+            (["--add-market", "SE"], &[], "Use --market to set one"),
+            (["--remove-market", "SE"], &[], "Use --market to set one"),
         ];
         for (args, markets, expected) in table {
             let error = change(args, markets).expect_err("is refused");

@@ -36,7 +36,7 @@ async fn another_request_with_a_used_id_is_refused_and_a_repeated_one_is_not() {
     let second = client.update_campaign(price).await.expect("changes").into_inner().campaign.expect("a campaign");
     let again = v1::UpdateCampaignRequest { etag: second.etag.clone(), ..budget };
     let again = client.update_campaign(again).await.expect("is the same request").into_inner();
-    assert!(again.changes.is_empty() && again.warnings.concat().contains("applied already"), "{again:?}");
+    assert!(again.changes.is_empty() && again.warnings.concat().contains("already applied"), "{again:?}");
     assert_eq!(again.campaign.map(|campaign| campaign.etag), Some(second.etag.clone()));
 
     let new = v1::CampaignSpec { budget_micros: 300_000_000, price_micros: 3_000, ..Default::default() };

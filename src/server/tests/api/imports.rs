@@ -41,7 +41,8 @@ async fn an_import_changes_what_it_gives_if_asked_to_and_names_what_differs_othe
     assert_eq!(counts(&refused), [0, 0, 0, 1]);
     assert_eq!(
         refused.failures[0].reason,
-        "budget_micros is 100000000 there, 200000000 here; import with --update changes it"
+        "the campaign exists, but its settings differ: `budget_micros` is 100000000 micros in the cluster but \
+         200000000 micros in the import. Import with --update to change them"
     );
 
     let records = vec![record(spec("new"), &[], true), record(more("there"), &given, true)];
