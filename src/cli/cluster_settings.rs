@@ -147,7 +147,7 @@ mod tests {
             ("skew_margin_ms", "KEY=VALUE"),
             ("tick_ms=5", "The cluster settings are skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms"),
             ("settings.tick_ms=5", "unknown key"),
-            ("skew_margin_ms=soon", "skew_margin_ms: \"soon\" is no whole number"),
+            ("skew_margin_ms=soon", "skew_margin_ms: \"soon\" is not a whole number"),
             ("skew_margin_ms=-1", "skew_margin_ms: "),
         ] {
             let error = pair(text).expect_err("is wrong");
@@ -164,8 +164,7 @@ mod tests {
             || Shown::new(Some(v1::ClusterSettings { skew_margin_ms: 5_000, ..Default::default() }), "7".into());
         let refused = shown().with(&[("skew_margin_ms", 1)]).expect_err("retry_window_ms is 0").to_string();
         let expected = "the request is invalid\n  settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is \
-                        1 ms\n  \
-                        settings.retry_window_ms: must be from 1000 ms to 86400000 ms, but is 0 ms";
+                        1 ms\n  settings.retry_window_ms: must be from 1000 ms to 86400000 ms, but is 0 ms";
         assert_eq!(refused, expected);
         let text = describe(&shown().with(&[("skew_margin_ms", 8_000), ("retry_window_ms", 1_000)]).expect("is right"));
         assert!(text.contains("5000, would be 8000") && text.contains("0, would be 1000"), "{text}");

@@ -8,15 +8,12 @@ use super::{
     connect::Common,
     failure::{DEGRADED, SHARDS_UNAVAILABLE},
     json,
-    look::{mb, table},
+    look::{counted, mb, table},
     output::Output,
     time, typed,
 };
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark, ReplicaStatus, ShardStatus};
-use andante_server::{
-    operation::because,
-    status::{by, count_of},
-};
+use andante_server::{operation::because, status::by};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -122,7 +119,7 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
         let catalog = match node.catalog_shards_behind {
             0 => "in sync".to_owned(),
             shards => {
-                let shards = count_of(shards as usize, "shard", "shards");
+                let shards = counted(u64::from(shards), "shard");
                 format!("behind on {shards}, by up to {} log entries", node.catalog_lag_entries)
             }
         };

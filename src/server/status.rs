@@ -341,7 +341,7 @@ fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &S
 }
 
 /// A number with the singular or plural form of its noun, such as "1 shard" or "3 shards".
-pub fn count_of(count: usize, one: &str, more: &str) -> String {
+pub(crate) fn count_of(count: usize, one: &str, more: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { more })
 }
 

@@ -656,7 +656,9 @@ async fn what_access_refuses_is_told_to_the_shell_with_field_limit_and_exit_code
     ];
     for (args, exit, field, limit) in cases {
         let text = access(&addr, Some(operator), args);
-        let lines = text.failure.lines().any(|line| line.trim_start().starts_with(field) && line.contains(limit));
+        // People read the option and the unit that they typed. Scripts get the field in milliseconds.
+        let (name, shown) = if field == "ttl_ms" { ("--ttl", "from 1 minute to ") } else { (field, limit) };
+        let lines = text.failure.lines().any(|line| line.trim_start().starts_with(name) && line.contains(shown));
         assert!(text.exit == exit && lines, "{args:?}: {text:?}");
         let json = access(&addr, Some(operator), &[args, &["--json"]].concat());
         let violation = &json.failure()["violations"][0];

@@ -4,9 +4,8 @@
 use serde::Serialize;
 
 use super::view::OperationView;
-use crate::json;
+use crate::{json, look::counted};
 use andante_api::v1::StepState;
-use andante_server::status::count_of;
 
 /// An operation, and what would change.
 #[derive(Debug, Serialize)]
@@ -28,10 +27,10 @@ impl Trial {
         };
         let (back, dropped) = (becomes(StepState::Cancelling), becomes(StepState::Cancelled));
         if back + dropped > 0 {
-            would.push(format!("{} would be undone and {dropped} would not start", count_of(back, "step", "steps")));
+            would.push(format!("{} would be undone and {dropped} would not start", counted(back as u64, "step")));
         }
         if now.moves_at_once != then.moves_at_once {
-            let (now, then) = (now.moves_at_once, count_of(then.moves_at_once as usize, "shard", "shards"));
+            let (now, then) = (now.moves_at_once, counted(u64::from(then.moves_at_once), "shard"));
             would.push(format!("at most {then} would move at once instead of {now}"));
         }
         if now.bytes_per_second != then.bytes_per_second {

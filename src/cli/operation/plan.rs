@@ -3,9 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{shard_name, view::nodes};
-use crate::look::{mb, table};
+use crate::look::{counted, mb, table};
 use andante_api::v1;
-use andante_server::status::count_of;
 
 /// A plan. Not the message itself: files with plans outlive the program that wrote them, and a planned step has fewer
 /// fields than one under way.
@@ -86,13 +85,10 @@ impl PlanView {
         let led = match led {
             0 => String::new(),
             // tests/failover/operations.rs measures it.
-            led => format!(
-                ", {} (each pauses its shard for less than 0.1 s)",
-                count_of(led, "leader change", "leader changes")
-            ),
+            led => format!(", {} (each pauses its shard for less than 0.1 s)", counted(led as u64, "leader change")),
         };
         let result = if self.result.is_empty() { String::new() } else { format!("\n{}", self.result) };
-        let (steps, copied) = (count_of(self.steps.len(), "step", "steps"), count_of(copied, "replica", "replicas"));
+        let (steps, copied) = (counted(self.steps.len() as u64, "step"), counted(copied as u64, "replica"));
         format!("{table}\n{steps}, {copied} to copy{bytes}{led}{result}")
     }
 }

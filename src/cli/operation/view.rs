@@ -5,14 +5,11 @@ use serde::Serialize;
 use super::shard_name;
 use crate::{
     json,
-    look::{mb, table},
+    look::{counted, mb, table},
     time,
 };
 use andante_api::v1::{self, OperationState, OperationStep, StepState};
-use andante_server::{
-    operation::{because, title},
-    status::count_of,
-};
+use andante_server::operation::{because, title};
 
 /// Something that has happened.
 #[derive(Debug, Serialize)]
@@ -92,8 +89,7 @@ impl From<v1::OperationChange> for ChangeView {
             _ => None,
         };
         let shard = request.cancel_shard.map(|shard| format!("shard {shard} cancelled"));
-        let moves =
-            request.moves_at_once.map(|moves| format!("{} at once", count_of(moves as usize, "shard", "shards")));
+        let moves = request.moves_at_once.map(|moves| format!("{} at once", counted(u64::from(moves), "shard")));
         let bytes = request.bytes_per_second.map(|bytes| match bytes {
             0 => "the default rate".to_owned(),
             bytes => format!("{bytes} bytes per second"),
