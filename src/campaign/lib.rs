@@ -7,29 +7,28 @@
 //! - Money: [`ledger`] and [`allowance`] (with its [`bitmap`]) per campaign, all campaigns of a shard in the [`book`].
 //!   [`spec`] checks settings against [`limits`]; [`token`]s prove what was handed out; a repeated [`request`] is
 //!   recognised, and a change can expect a [`version`]; digests compare the campaigns of a [`backup`].
-//! - Delivery: [`score`] with the learned [`quality`], [`merge`] within the [`guardrails`], [`pacing`] over the
-//!   expected [`traffic`], [`sharing`] the money among nodes; [`explain`] names why placements are lost. [`key_hash`] is for maps by campaign.
+//! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
+//!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] names why placements are lost.
+//! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 
 pub mod allowance;
 pub mod backup;
 pub mod bitmap;
 pub mod book;
+pub mod controller;
 pub mod explain;
 pub mod guardrails;
-pub mod holder;
 pub mod key_hash;
 pub mod ledger;
 pub mod limits;
 pub mod markets;
 pub mod merge;
-pub mod pace;
 pub mod pacing;
 pub mod quality;
 pub mod relevance;
 pub mod request;
 pub mod score;
-pub mod sharing;
 pub mod spec;
 pub mod token;
 pub mod traffic;

@@ -1,16 +1,16 @@
 //! Paces a campaign's spend over its flight.
 //!
-//! An opportunity is worth `v` (relevance on the scale of its source, x quality) and costs `z` (price), both normalised by
-//! running means. The campaign bids where `v > mu * z`. The multiplier `mu` is planned anew at each step:
+//! An opportunity is worth `v` (relevance on the scale of its source, x quality) and costs `z` (price), both normalised
+//! by running means. The campaign bids where `v > mu * z`. The multiplier `mu` is planned anew at each step:
 //!
-//! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds are expected to bill, over
-//!   the traffic expected until the end. So settles, closings and outages correct the plan.
+//! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds are expected to bill,
+//!   over the traffic expected until the end. So settles, closings and outages correct the plan.
 //! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
-//!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign wins
-//!   count: who wins every second one bids for twice as many.
+//!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign
+//!   wins count: who wins every second one bids for twice as many.
 //!
-//! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho` and
-//! in the size of allowances.
+//! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho`
+//! and in the size of allowances.
 
 use std::sync::Arc;
 
@@ -43,8 +43,8 @@ const CONTESTS_MEMORY: f64 = 50.0;
 /// Contests that count as won before the first one.
 const CONTESTS_PRIOR: f64 = 2.0;
 
-/// Lowest share of won contests that the plan makes up for: nobody can bid for more than all opportunities, and a campaign
-/// that wins again would spend too much until it has noticed.
+/// Lowest share of won contests that the plan makes up for: nobody can bid for more than all opportunities, and a
+/// campaign that wins again would spend too much until it has noticed.
 const LEAST_WON: f64 = 0.05;
 
 /// `mu` of a campaign without history: it takes what is better than average.
@@ -119,7 +119,12 @@ impl Settings {
         self.end_ms.saturating_sub(self.start_ms).max(1)
     }
 
-    /// How long a token's money is set aside at most, on average over an allowance's life, without the skew margin.
+    /// The part of the flight that lies after `now_ms`.
+    fn flight_left_ms(&self, now_ms: u64) -> u64 {
+        self.end_ms.saturating_sub(now_ms.max(self.start_ms))
+    }
+
+    /// How long a token's money is reserved at most, on average over an allowance's life, without the skew margin.
     fn escrow_ms(&self, life_ms: u64) -> u64 {
         life_ms / 2 + self.hold_ms
     }
@@ -151,7 +156,7 @@ pub struct StepInput {
     pub unbilled: u64,
     /// Billed so far, in total.
     pub settled_micros: u64,
-    /// Set aside in open allowances and neither settled nor released, as in the ledger.
+    /// Reserved in open allowances and neither settled nor released, as in the ledger.
     pub open_micros: u64,
     /// Tokens handed out, of the allowances that are still open.
     pub holds: Holds,
@@ -250,7 +255,7 @@ pub struct Pacer {
     contests: Contests,
     share: BillableShare,
     traffic: Traffic,
-    /// Money of takes over time, remembered for as long as it is set aside.
+    /// Money of takes over time, remembered for as long as it is reserved.
     flow: Ratio,
     /// Times between opportunities, by step, and their logarithms: one night is no reason to expect the next one.
     gaps: Ratio,
@@ -395,7 +400,7 @@ impl Pacer {
         (self.settings.budget_micros as f64 - self.last.settled_micros as f64 - expected).max(0.0)
     }
 
-    /// How long a token's money is set aside, on average: what is set aside over the rate of takes (Little's law), at
+    /// How long a token's money is reserved, on average: what is reserved over the rate of takes (Little's law), at
     /// most until its allowance closes. Early outcomes make it short, whatever the hold time.
     fn turn_ms(&self) -> f64 {
         let longest_ms = self.settings.escrow_ms(self.life_ms()) as f64;
@@ -408,15 +413,15 @@ impl Pacer {
     }
 
     /// When the plan has spent the budget. Money of unbilled placements comes back late, so that with a low billable
-    /// share the last part of the budget is spent ever more slowly: the plan leaves time for it. The last plays of a budget
-    /// are tried one by one until they bill, which takes a small campaign the longer the less of them it has.
+    /// share the last part of the budget is spent ever more slowly: the plan leaves time for it. The last plays of a
+    /// budget are tried one by one until they bill, which takes a small campaign the longer the less of them it has.
     fn horizon_ms(&self, now_ms: u64) -> u64 {
         let share = self.share.mean();
         let last_parts_ms = TAIL * self.turn_ms() * (1.0 - share) / share;
         let plays = self.left_micros() / self.settings.price_micros.max(1) as f64;
         let tries = (plays / MISSED_PLAYS).ln().max(0.0) / -(1.0 - share).max(f64::MIN_POSITIVE).ln();
         let last_plays_ms = tries * self.settings.escrow_ms(self.life_ms()) as f64 / (1.0 + plays / FEW_PLAYS);
-        let remaining_ms = self.settings.end_ms.saturating_sub(now_ms) as f64;
+        let remaining_ms = self.settings.flight_left_ms(now_ms) as f64;
         self.settings.end_ms - last_parts_ms.min(remaining_ms / 2.0).max(last_plays_ms.min(remaining_ms)) as u64
     }
 
@@ -426,7 +431,7 @@ impl Pacer {
         let expected = self.traffic.expected(now_ms, self.horizon_ms(now_ms))?;
         // The last opportunity may spend all that is left.
         let plan = self.left_micros() / expected.max(1.0) / self.share.mean();
-        // Unbilled money turns over once in the time that a token's money is set aside. With a faster plan, chance would
+        // Unbilled money turns over once in the time that a token's money is reserved. With a faster plan, chance would
         // decide which opportunities find nothing free.
         let turn = self.traffic.expected(now_ms, now_ms + self.turn_ms() as u64)?;
         let unbilled = self.settings.budget_micros.saturating_sub(self.last.settled_micros) as f64;
@@ -457,8 +462,8 @@ impl Pacer {
         self.quality
     }
 
-    /// What should be billed by `now_ms`: what was spent at the latest change, and the rest of the budget, spread over the
-    /// rest of the flight as its traffic is.
+    /// What should be billed by `now_ms`: what was spent at the latest change, and the rest of the budget, spread over
+    /// the rest of the flight as its traffic is.
     pub fn planned_micros(&self, now_ms: u64) -> u64 {
         let Settings { start_ms, end_ms, budget_micros, plan_from_ms, plan_from_micros, .. } = self.settings;
         if now_ms >= end_ms {
@@ -482,11 +487,10 @@ impl Pacer {
         (self.left_micros() * part / token_micros).ceil() as u64
     }
 
-    /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities that
-    /// it wins.
+    /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities
+    /// that it wins.
     pub fn mean_ms_between_takes(&self) -> f64 {
-        let now_ms = self.last.now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
-        let remaining_ms = (self.settings.end_ms - now_ms) as f64;
+        let remaining_ms = self.settings.flight_left_ms(self.last.now_ms) as f64;
         let token_micros = self.settings.price_micros.max(1) as f64 * self.share.mean();
         let takes = self.left_micros() / token_micros;
         let planned_ms = if takes > 0.0 { (remaining_ms / takes).min(remaining_ms) } else { remaining_ms };
@@ -500,12 +504,16 @@ impl Pacer {
 
     /// How long the next allowance should hand out tokens.
     pub fn life_ms(&self) -> u64 {
-        let Settings { start_ms, end_ms, hold_ms, .. } = self.settings;
-        let left_ms = end_ms.saturating_sub(self.last.now_ms.max(start_ms));
-        allowance_life_ms(hold_ms, self.mean_ms_between_takes() as u64, left_ms)
+        self.life_ms_for(1.0, self.last.now_ms)
     }
 
-    /// Money set aside in open allowances that is not expected to be billed, micros.
+    /// The life of an allowance that is granted at `now_ms` to a holder with this `share` of the takes.
+    pub fn life_ms_for(&self, share: f64, now_ms: u64) -> u64 {
+        let between_takes_ms = self.mean_ms_between_takes() / share.max(f64::MIN_POSITIVE);
+        allowance_life_ms(self.settings.hold_ms, between_takes_ms as u64, self.settings.flight_left_ms(now_ms))
+    }
+
+    /// Money reserved in open allowances that is not expected to be billed, micros.
     pub fn stranded_micros(&self) -> u64 {
         let expected = self.last.holds.expected_micros(self.share.mean());
         (self.last.open_micros as f64 - expected).max(0.0) as u64
@@ -537,7 +545,7 @@ impl Pacer {
         }
     }
 
-    /// State for the campaign's next owner.
+    /// The state from which the campaign's next actor continues.
     pub fn checkpoint(&self) -> Control {
         Control { mu: self.mu, estimates: estimates::encode(self), learned: None }
     }

@@ -191,7 +191,7 @@ impl Traffic {
         traffic
     }
 
-    /// What the campaign's next owner needs.
+    /// The state from which the campaign's next actor continues.
     pub fn parts(&self) -> Parts {
         let (seen, exposure_ms) = self.hours();
         let hours = (0..HOURS).filter(|hour| exposure_ms[*hour] > 0.0);
@@ -295,8 +295,8 @@ impl Traffic {
         self.shape = Arc::new(shape);
     }
 
-    /// The prior, fitted to what was seen. Once a whole day was observed, each hour of the week is shrunk towards the same
-    /// hour of all days, and that towards the prior.
+    /// The prior, fitted to what was seen. Once a whole day was observed, each hour of the week is shrunk towards the
+    /// same hour of all days, and that towards the prior.
     fn learned_shape(&self) -> Shape {
         let (seen, exposure_ms) = self.hours();
         let observed_ms: f64 = exposure_ms.iter().sum();
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shape_of_the_day_is_learned_and_survives_a_change_of_owner() {
+    fn the_shape_of_the_day_is_learned_and_survives_a_change_of_leader() {
         let truth = Shape::from_weights(&day_shape());
         let mut traffic = Traffic::new(Arc::new(Shape::flat()), 28 * DAY_MS, None);
         let mut now = MONDAY_MS;

@@ -1,35 +1,32 @@
-//! A node of Andante: actors, router, gRPC server, configuration.
+//! A node of Andante. `src/README.md` has diagrams of its parts and flows.
 //!
-//! # Parts, from the inside out
-//! - [`settings`], [`config`]: what operators can configure. [`feature`]: which commands a cluster may use.
-//! - [`access`]: access tokens with roles, and the server's certificate.
-//! - [`rpc`]: the table of RPCs. [`metrics`], [`telemetry`]: counters, logs and traces.
-//! - [`actor`]: one supervised actor per campaign, and the cells that the score path reads without messages.
-//! - [`peer`]: calls between the routers of nodes. [`router`]: answers requests, on this node or through others.
-//! - [`operation`], [`status`]: operations on nodes and shards, and the cluster's health, for operators.
-//! - [`weeks`]: what the cluster has learned of its listeners' weeks.
-//! - [`node`]: puts the cluster host, actors and router together.
-//! - [`handlers`]: the gRPC server of `andante.v1`, and HTTP for metrics and probes.
+//! The rules of campaigns are in `andante-campaign`, and replication is in `andante-cluster`. Each module below imports
+//! only modules from earlier lines.
 //!
-//! The rules of campaigns (ledger, tokens, pacing, scores) are in `andante-campaign`, replication in `andante-cluster`.
-//!
-//! # Flows
-//! - **Score:** handler -> router (catalog) -> cells of this node, and one call to each other node that is needed ->
-//!   merge ->
-//!   take tokens -> reply. No log entry, no actor message.
-//! - **Outcome:** handler -> router (token, shard) -> proposer of the shard's leader -> log -> apply -> reply. Needs no
-//!   actor;
-//!   the actor sees the result at its next tick.
-//! - **Grant:** a tick finds an allowance running low -> log entry of the shard -> apply -> the actor puts the new
-//!   allowance
-//!   into its cell.
-//! - **Settings of a campaign:** handler -> router -> log -> apply, which updates cell and catalog at once -> reply.
+//! | modules | subject |
+//! |---|---|
+//! | [`feature`], [`settings`], [`config`] | The commands that a cluster may use, and what operators configure. |
+//! | [`access`], [`rpc`], [`metrics`], [`telemetry`] | Access tokens, the table of RPCs, counters, logs and traces. |
+//! | [`weeks`], [`clock`] | The learned weekly traffic of each market, and the node's time. |
+//! | [`cell`] | What the score path reads about one campaign. |
+//! | [`shard`] | The book and the cells of one shard, and the state machine that updates them. |
+//! | [`actor`] | One supervised actor for each active campaign. |
+//! | [`peer`], [`status`], `topology` | Calls to other nodes, the cluster's health, its leaders and the catalog. |
+//! | `exchange` | Reports from cells to leaders, and their answers. |
+//! | [`campaigns`] | Reads and writes of campaigns. |
+//! | [`router`] | Scores and outcomes. |
+//! | [`operation`], [`node`] | Operations as operators see them, and the node that joins all parts. |
+//! | [`handlers`] | The gRPC server of `andante.v1`, and HTTP for metrics and probes. |
 
 pub mod access;
 pub mod actor;
+pub mod campaigns;
+pub mod cell;
+pub mod clock;
 pub mod config;
 mod directory_setting;
 mod documented;
+mod exchange;
 pub mod feature;
 pub mod handlers;
 pub mod metrics;
@@ -39,6 +36,8 @@ pub mod peer;
 pub mod router;
 pub mod rpc;
 pub mod settings;
+pub mod shard;
 pub mod status;
 pub mod telemetry;
+mod topology;
 pub mod weeks;

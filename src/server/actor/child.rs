@@ -1,21 +1,20 @@
-//! One campaign's actor, as its supervisor has it.
+//! The supervisor's handle to one campaign's actor.
 //!
-//! An actor's task and mailboxes take several times the memory of its state, and most campaigns have something to do a few
-//! times a minute. In between the actor is *parked*: the supervisor keeps its state, with the guard of its cell, and the next
-//! message starts a task for it. It stays the same holder, and its cell hands out meanwhile.
+//! An actor's task and mailboxes take several times the memory of its state, and most campaigns step only a few times a
+//! minute. Between steps the actor is therefore *parked*. The supervisor keeps its state and starts a new task for the
+//! next message. The actor remains the same holder, and its cell keeps issuing tokens.
 
 use std::{mem, sync::Arc};
 
 use ractor::{ActorId, ActorRef, ActorRuntime};
 
-use super::{
-    campaign::{ActorState, CampaignActor, CampaignMessage, Start},
-    cell::Cell,
-};
+use super::campaign::{ActorState, CampaignActor, CampaignMessage, Start};
+use crate::cell::Cell;
 
 enum Task {
     Running(ActorRef<CampaignMessage>),
-    /// It is stopping; these messages wait for the next one. The cell bounds the ticks among them.
+    /// The task is stopping, and these messages wait for the next task. The cell's inbox limits the number of ticks
+    /// among them.
     Parking(Vec<CampaignMessage>),
     Parked(Box<ActorState>),
 }
@@ -41,7 +40,7 @@ impl Child {
     pub(super) fn send(&mut self, message: CampaignMessage) -> Option<ActorId> {
         let started = self.resume();
         match &mut self.task {
-            // An error means that it has ended: its supervisor hears of that.
+            // An error means that the actor has ended. The supervisor gets an event for that.
             Task::Running(actor) => drop(actor.send_message(message)),
             Task::Parking(waiting) => waiting.push(message),
             Task::Parked(_) => {}
@@ -64,7 +63,8 @@ impl Child {
         started
     }
 
-    /// Asks it to end. A parked one gets no task for that: all of a shard end at once when another node leads.
+    /// Asks the actor to end. A parked actor ends without a task, because all actors of a shard end at once when the
+    /// leader changes.
     pub(super) fn retire(&mut self) {
         self.retiring = true;
         match &mut self.task {
@@ -81,7 +81,7 @@ impl Child {
         true
     }
 
-    /// Its task stops after the messages that it has, unless it is busy.
+    /// Stops the task after its queued messages, unless the actor is busy.
     pub(super) fn park(&mut self) {
         if let Task::Running(actor) = &self.task
             && !self.retiring
@@ -92,8 +92,8 @@ impl Child {
         }
     }
 
-    /// Its task has stopped, and left this. Returns the messages that have waited; `None`: it was not being parked, and has
-    /// ended.
+    /// Stores the state of the stopped task, and returns the messages that arrived meanwhile. Returns `None` if the
+    /// actor was not being parked, which means that it has ended.
     pub(super) fn parked(&mut self, state: Box<ActorState>) -> Option<Vec<CampaignMessage>> {
         let Task::Parking(waiting) = &mut self.task else { return None };
         let waiting = mem::take(waiting);

@@ -9,27 +9,27 @@ use std::{
 use ractor::{Actor, ActorCell, ActorId, ActorRef};
 
 use super::{
-    agenda::Agenda,
     campaign::{ActorState, CampaignActor, CampaignArgs, CampaignMessage, Start},
-    cell::Life,
     child::Child,
     quota::Quota,
     supervision::{AfterFailure, Failures},
     supervisor::{ShardArgs, ShardMessage},
     takeover::{InterimHolder, InterimHolders},
+    timer_queue::TimerQueue,
 };
+use crate::cell::HolderState;
 use andante_campaign::{
     allowance::Allowance,
     book::CampaignState,
+    controller::schedule::{BUSY_INTERVAL_MAX_MS, Moment},
     key_hash::KeyState,
-    pace::BUSY_MAX_MS,
     proto::{self, Holder},
 };
 
 /// Actors started per tick at most: the supervisor waits for each start.
 const STARTS_PER_TICK: usize = 200;
-/// An actor counts as busy while its ticks are less far apart.
-const PARK_AFTER_MS: u64 = 2 * BUSY_MAX_MS;
+/// An actor is busy, and keeps its task, while its ticks are closer together than this.
+const PARK_AFTER_MS: u64 = 2 * BUSY_INTERVAL_MAX_MS;
 
 /// An actor ended.
 pub(super) struct Ended {
@@ -46,11 +46,12 @@ pub(super) struct Children {
     /// The campaigns of the actors' tasks.
     keys: HashMap<ActorId, u64>,
     /// When busy actors may be parked, monotonic time.
-    parkings: Agenda,
+    parkings: TimerQueue,
     quota: Quota,
-    /// Since when actors have been waiting for their ticks, monotonic time; 0 for those with much traffic, which go first.
-    steps: Agenda,
-    /// Campaigns that wait for an actor. Those that are asked for now go first.
+    /// The actors that wait for a tick, by the monotonic time since which they wait. Busy ones have the time 0 and go
+    /// first.
+    steps: TimerQueue,
+    /// Campaigns that wait for an actor to be started. Campaigns with traffic at this tick go before them.
     backlog: BTreeSet<u64>,
     failures: HashMap<u64, Failures>,
     /// Failed actors are not restarted before this moment, even if there is traffic.
@@ -58,10 +59,10 @@ pub(super) struct Children {
     /// Incarnation and revision of a quarantined campaign; any change (an operator resumes it) lifts the quarantine.
     quarantined: HashMap<u64, (u32, u64)>,
     /// When actors are ticked without traffic.
-    wakes: Agenda,
+    wakes: TimerQueue,
     /// Ticked actors whose request has not arrived yet.
     pending_requests: BTreeSet<u64>,
-    /// Cells that hand out before their actors are started.
+    /// Cells that issue tokens before their actors have started.
     pub(super) interim_holders: InterimHolders,
 }
 
@@ -71,24 +72,24 @@ impl Drop for Children {
         self.args.metrics.actors_alive.dec_by(self.children.len() as i64);
         self.args.metrics.actor_tasks.dec_by(self.keys.len() as i64);
         self.args.metrics.actors_quarantined.dec_by(self.quarantined.len() as i64);
-        self.quarantined.keys().for_each(|key| self.args.shard.side.set_quarantined(*key, false));
+        self.quarantined.keys().for_each(|key| self.args.shard.local.set_quarantined(*key, false));
     }
 }
 
 impl Children {
     pub(super) fn new(args: ShardArgs) -> Self {
         Self {
-            quota: Quota::new(args.shard.side.tick_ms),
-            steps: Agenda::default(),
+            quota: Quota::new(args.shard.local.tick_ms),
+            steps: TimerQueue::default(),
             args,
             children: HashMap::default(),
             keys: HashMap::new(),
-            parkings: Agenda::default(),
+            parkings: TimerQueue::default(),
             backlog: BTreeSet::new(),
             failures: HashMap::new(),
             restart_at: HashMap::new(),
             quarantined: HashMap::new(),
-            wakes: Agenda::default(),
+            wakes: TimerQueue::default(),
             pending_requests: BTreeSet::new(),
             interim_holders: InterimHolders::default(),
         }
@@ -100,7 +101,7 @@ impl Children {
         Holder { node_id: identity.node_id, boot_id: identity.boot_id, cell_epoch: 0 }
     }
 
-    /// Whether the campaign's cell has a holder that stays.
+    /// Whether the campaign's cell has a holder that is not about to end.
     pub(super) fn has_holder(&self, key: u64) -> bool {
         self.interim_holders.has(key) || self.children.get(&key).is_some_and(|child| !child.retiring)
     }
@@ -134,7 +135,7 @@ impl Children {
         due.extend(from_fn(|| self.wakes.pop(now_ms)));
         due.retain(|key| {
             let Some(child) = self.children.get(key) else { return true };
-            self.steps.set_earlier(*key, if child.cell.is_busy() { 0 } else { monotonic_ms });
+            self.steps.set_earlier(*key, if child.cell.schedule().is_busy() { 0 } else { monotonic_ms });
             false
         });
         self.pending_requests.clear();
@@ -157,7 +158,7 @@ impl Children {
     /// Ticks an actor, unless it ends or hangs.
     fn step(&mut self, key: u64, monotonic_ms: u64) {
         let Some(child) = self.children.get_mut(&key) else { return };
-        if child.retiring || !child.cell.ask(monotonic_ms) {
+        if child.retiring || !child.cell.inbox().admit_message(monotonic_ms) {
             return;
         }
         if !child.is_busy && monotonic_ms < child.ticked_ms + PARK_AFTER_MS {
@@ -208,7 +209,7 @@ impl Children {
         self.args.metrics.actor_tasks.inc();
     }
 
-    /// An actor has nothing more to do for now.
+    /// Parks an actor that has no request in flight.
     pub(super) fn park(&mut self, key: u64) {
         self.children.get_mut(&key).into_iter().for_each(Child::park);
     }
@@ -224,15 +225,15 @@ impl Children {
         }
     }
 
-    /// The campaigns that saw traffic and have something to do.
+    /// The campaigns whose traffic makes a step due.
     fn due_by_traffic(&self, now_ms: u64, monotonic_ms: u64) -> BTreeSet<u64> {
         let mut due = BTreeSet::new();
-        for (key, turn) in self.args.shard.side.take_turns(monotonic_ms) {
+        for (key, reason) in self.args.shard.local.take_woken(monotonic_ms) {
             let Some(cell) = self.args.shard.cell(key) else { continue };
             match self.children.get(&key).filter(|child| !child.retiring) {
-                Some(_) if !cell.take_turn(turn, now_ms, monotonic_ms) => continue,
+                Some(_) if !cell.schedule().poll(reason, Moment { now_ms, monotonic_ms }) => continue,
                 Some(_) => {}
-                None => cell.end_turn(),
+                None => cell.schedule().sleep(),
             }
             due.insert(key);
         }
@@ -299,7 +300,8 @@ impl Children {
         self.children.get(&key).is_some_and(|child| child.epoch == epoch)
     }
 
-    /// Whether the campaign's actor failed and must not be restarted now: its cell gets no interim holder either.
+    /// Whether the campaign's actor has failed and must not be restarted yet. Its cell then gets no interim holder
+    /// either.
     pub(super) fn has_failed(&self, campaign: &CampaignState, now_ms: u64) -> bool {
         let backs_off = self.restart_at.get(&campaign.key).is_some_and(|at| now_ms < *at);
         let quarantined = self.quarantined.get(&campaign.key);
@@ -330,8 +332,8 @@ impl Children {
         self.children.values_mut().filter(|child| !child.retiring).for_each(Child::retire);
     }
 
-    /// Another node leads: ends all actors, forgets all failures. Their cells go on with the tokens that they have, if they
-    /// `stay` beside the new owners; else returns the shrinks that give these back.
+    /// Ends all actors and forgets all failures, because another node leads. With `stay`, the cells keep their
+    /// allowances as followers. Returns the shrinks for the unissued tokens of the other cells.
     pub(super) fn depose(&mut self, stay: bool) -> Vec<proto::Shrink> {
         let shard = self.args.shard.clone();
         if stay {
@@ -341,10 +343,10 @@ impl Children {
         for (key, child) in &mut self.children {
             if let Some(cell) = shard.cell(*key) {
                 if stay && !child.retiring {
-                    cell.outlive_actor(shard.next_epoch());
+                    cell.tokens().outlive_actor(shard.next_epoch());
                 }
-                cell.end(child.epoch, Life::Dormant);
-                given_up.extend(cell.take_shrinks());
+                cell.tokens().end(child.epoch, HolderState::Dormant);
+                given_up.extend(cell.tokens().take_shrinks());
             }
             if !child.retiring {
                 child.retire();
@@ -354,7 +356,7 @@ impl Children {
         for key in failed {
             self.forget(key);
             if let Some(cell) = self.args.shard.cell(key) {
-                cell.set_life(Life::Dormant);
+                cell.tokens().set_state(HolderState::Dormant);
             }
         }
         self.pending_requests.clear();
@@ -371,15 +373,15 @@ impl Children {
         }
     }
 
-    /// Actors got these grants. Without further traffic, the ends of their allowances wake them: they give back what was not
-    /// handed out.
+    /// Sets a timer for the expiry of each of these grants. The actor then returns the unissued tokens even if no more
+    /// traffic comes.
     pub(super) fn wake_at_ends(&mut self, grants: &[proto::Grant]) {
         let node = self.node();
         for grant in grants {
             let Some(child) = self.children.get(&grant.campaign).filter(|child| !child.retiring) else { continue };
             if grant.holder == Some(Holder { cell_epoch: child.epoch, ..node }) {
-                let ends_ms = grant.issue_until_ms.min(child.cell.view().settings.end_ms);
-                self.wake_at(grant.campaign, ends_ms + 1);
+                let at_ms = child.cell.schedule().after_expiry_ms(grant);
+                self.wake_at(grant.campaign, at_ms);
             }
         }
     }
@@ -390,17 +392,17 @@ impl Children {
         Some(Holder { cell_epoch: self.children.get(&key)?.epoch, ..self.node() })
     }
 
-    /// Shard time was set: drops all plans made in the old time, and restarts all holders. Returns the shrinks that
-    /// give back unissued tokens of cells without actors.
-    pub(super) fn start_anew(&mut self) -> Vec<proto::Shrink> {
-        self.wakes = Agenda::default();
+    /// Drops all timers and restarts all holders, because an operator has set the shard's time. Returns the shrinks of
+    /// the cells that have no actor.
+    pub(super) fn restart_all(&mut self) -> Vec<proto::Shrink> {
+        self.wakes = TimerQueue::default();
         self.restart_at.clear();
         self.failures.clear();
         self.retire_all();
         self.interim_holders.give_up()
     }
 
-    /// A task has stopped, and left this `state`. `None`: its actor is parked, or is not one of these.
+    /// Handles a task that has stopped with this `state`. Returns `None` if its actor is only parked, or is unknown.
     pub(super) fn stopped(
         &mut self,
         task: &ActorCell,
@@ -424,8 +426,8 @@ impl Children {
         self.args.metrics.actors_alive.dec();
         let Some(cell) = self.args.shard.cell(key) else { return Some(Ended { key, shrinks: Vec::new() }) };
         // The actor's own guard may not have run yet.
-        cell.end(child.epoch, if child.retiring { Life::Dormant } else { Life::Failed });
-        let mut shrinks = cell.take_shrinks();
+        cell.tokens().end(child.epoch, if child.retiring { HolderState::Dormant } else { HolderState::Failed });
+        let mut shrinks = cell.tokens().take_shrinks();
         shrinks.extend(self.never_installed(key, child.epoch));
         if !child.retiring {
             let reason = reason.unwrap_or_else(|| "killed".into());
@@ -441,7 +443,8 @@ impl Children {
         let (book, cell) = (self.args.shard.book(), self.args.shard.cell(key));
         let campaign = book.campaign(key).zip(cell).filter(|(campaign, cell)| campaign.incarnation == cell.incarnation);
         let Some((campaign, cell)) = campaign else { return Vec::new() };
-        let unused = campaign.open.values().filter(|a| a.holder == holder && cell.never_installed(epoch, a.number));
+        let unused =
+            campaign.open.values().filter(|a| a.holder == holder && cell.tokens().never_installed(epoch, a.number));
         let shrink = |allowance: &Arc<Allowance>| proto::Shrink {
             campaign: key,
             incarnation: campaign.incarnation,
@@ -461,21 +464,21 @@ impl Children {
         let failures = self.failures.entry(key).or_default();
         match failures.record(now_ms, settings.max_restarts, settings.restart_window_ms) {
             AfterFailure::RestartAt(at) => {
-                cell.set_life(Life::Failed);
+                cell.tokens().set_state(HolderState::Failed);
                 self.restart_at.insert(key, at);
                 self.wake_at(key, at);
             }
             AfterFailure::Quarantine => {
-                cell.set_life(Life::Quarantined);
+                cell.tokens().set_state(HolderState::Quarantined);
                 self.quarantined.insert(key, version);
-                self.args.shard.side.set_quarantined(key, true);
+                self.args.shard.local.set_quarantined(key, true);
                 self.args.metrics.actors_quarantined.inc();
                 tracing::error!(shard = %self.args.shard.id, campaign = %cell.view().settings.name, "campaign quarantined: its actor failed too often; pause and resume the campaign to restart it");
             }
         }
     }
 
-    /// The campaign is due at this moment even without traffic, node time.
+    /// Ticks the campaign's actor at this UTC time even if it has no traffic.
     pub(super) fn wake_at(&mut self, key: u64, at_ms: u64) {
         self.wakes.set(key, at_ms);
     }
@@ -490,7 +493,7 @@ impl Children {
         self.failures.remove(&key);
         self.restart_at.remove(&key);
         if self.quarantined.remove(&key).is_some() {
-            self.args.shard.side.set_quarantined(key, false);
+            self.args.shard.local.set_quarantined(key, false);
             self.args.metrics.actors_quarantined.dec();
         }
     }

@@ -1,40 +1,24 @@
-//! Actors own campaigns, cells serve scores.
+//! The actors of a node, in three levels of supervision.
 //!
-//! - [`node`]: the node's supervisor and its one ticker.
-//! - [`supervisor`]: one per shard. Its `children` are the campaigns' actors: started, restarted, quarantined, as
-//!   many at a tick as its `quota` allows. Its `tick_proposer` makes one log entry per tick.
-//! - [`campaign`]: one actor per active campaign; installs its allowances in its cell.
-//! - [`cell`], [`block`], [`traffic`]: what the score path reads and writes, without messages; on every node, wherever the
-//!   campaign's actor is. [`side`]: what the cells of a shard have in common on one node.
-//! - [`role`], `takeover`: what a shard does on this node when its leader changes.
-//! - [`shard`]: the book and the cells of a shard, and the book as the cluster's machine.
-//! - [`proposer`]: batches outcomes into log entries. Settling needs no actor.
-//! - [`supervision`], [`clock`]: when to restart an actor, and the node's time.
+//! - `node` supervises the shards and has the node's only ticker.
+//! - `supervisor` supervises one shard. Its `children` start, tick, park, restart and quarantine the campaigns' actors,
+//!   within a `quota` for each tick and by the policy in `supervision`. Its `tick_proposer` writes their requests to
+//!   the log, and `takeover` serves the campaigns of a new leader until their actors have started.
+//! - `campaign` is the actor of one campaign. It runs the campaign's controller through an [`Executor`].
 
-mod agenda;
-pub mod block;
-pub mod campaign;
-pub mod cell;
+mod campaign;
 mod child;
 mod children;
-pub mod clock;
-pub mod node;
-pub mod proposer;
+mod executor;
+mod former_paths;
+pub(crate) mod node;
 mod quota;
-pub mod role;
-pub mod shard;
-pub mod side;
-pub mod stranded;
-pub mod supervision;
-pub mod supervisor;
+mod supervision;
+pub(crate) mod supervisor;
 mod takeover;
 mod tick_proposer;
-pub mod traffic;
-mod upcoming;
+mod timer_queue;
 
-pub use cell::{Bid, Cell, Life, ScoreQuery, TakeRefused, Taken, track_key};
-pub use clock::NodeClock;
-pub(crate) use proposer::known_status;
-pub use proposer::{Proposer, SettleResult};
-pub use role::Role;
-pub use shard::{BookMachine, BookObserver, CellObserver, Shard, ShardTable};
+pub use executor::Executor;
+pub use former_paths::*;
+pub use timer_queue::TimerQueue;

@@ -9,17 +9,13 @@ use andante_cluster::host::Host;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::time::{Duration, MissedTickBehavior, interval};
 
-use super::{
-    clock::NodeClock,
-    shard::Shard,
-    supervisor::{ShardArgs, ShardMessage, ShardSupervisor},
-};
-use crate::metrics::Metrics;
+use super::supervisor::{ShardArgs, ShardMessage, ShardSupervisor};
+use crate::{clock::NodeClock, metrics::Metrics, shard::Shard};
 use andante_campaign::proto::Holder;
 
 /// Messages to the node's supervisor.
 #[derive(Debug)]
-pub enum NodeMessage {
+pub(crate) enum NodeMessage {
     /// Tick the shards that need it.
     Tick,
     /// Make a campaign's actor panic; replies with its holder, if it was running.
@@ -41,10 +37,10 @@ pub enum NodeMessage {
 }
 
 /// The supervisor.
-pub struct NodeSupervisor;
+pub(crate) struct NodeSupervisor;
 
 /// State of the node's supervisor.
-pub struct NodeState {
+pub(crate) struct NodeState {
     shards: Vec<ShardArgs>,
     supervisors: Vec<Option<ActorRef<ShardMessage>>>,
     positions: HashMap<ActorId, usize>,
@@ -167,7 +163,8 @@ impl NodeState {
 
 /// Followers need no ticks: only the log changes their cells.
 fn needs_tick(shard: &Shard, now_ms: u64, monotonic_ms: u64) -> bool {
-    shard.scores() && (shard.side.has_turns(monotonic_ms) || shard.is_due_dirty() || now_ms >= shard.next_due_ms())
+    shard.hosts_actors()
+        && (shard.local.needs_tick(monotonic_ms) || shard.is_due_dirty() || now_ms >= shard.next_due_ms())
 }
 
 /// Sends ticks until the node's supervisor ends. Missed ticks are skipped.

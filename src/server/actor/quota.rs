@@ -1,8 +1,8 @@
 //! How many actors a shard's supervisor gives work at one tick.
 //!
-//! A cell whose actor or supervisor is two ticks late suspends itself. A node that took on more than it can do in a tick would
-//! therefore hand out nothing at all. So the work of a tick is measured, and what is too much waits: its cells go on with the
-//! weights and tokens that they have.
+//! A cell suspends itself when its actor or supervisor is two ticks late. A node that started more work than fits into
+//! a tick would therefore issue no tokens at all. The supervisor measures the work of each tick and postpones the
+//! excess. The cells of postponed actors keep their weights and tokens.
 
 /// Actors per tick, however slow the node is.
 const ACTORS_MIN: usize = 32;
@@ -11,7 +11,8 @@ const ACTORS_AT_FIRST: usize = 128;
 /// Actors per tick, however quick it is: their grants fit into one entry.
 const ACTORS_MAX: usize = 4_096;
 
-/// Shrinks quickly while the work of a tick takes more than half of it, and grows slowly while it is too small.
+/// The number of actors that get work at one tick. It falls quickly while their work takes more than half a tick, and
+/// rises slowly while actors have to wait.
 pub(super) struct Quota {
     actors: usize,
     tick_ms: u64,
@@ -39,12 +40,12 @@ impl Quota {
         self.actors
     }
 
-    /// The tick that began at this moment has given out work.
+    /// Records that the tick that began at this time has sent its messages.
     pub(super) fn given(&mut self, begun_ms: u64, was_limited: bool) {
         self.open = Some(Work { begun_ms, was_limited });
     }
 
-    /// All its actors have answered.
+    /// Records that all actors of the tick have answered.
     pub(super) fn done(&mut self, monotonic_ms: u64) {
         match self.open.take() {
             Some(work) if monotonic_ms > work.begun_ms + self.tick_ms / 2 => self.shrink(),

@@ -9,13 +9,13 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 
 /// Failures of one campaign's actor.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Failures {
+pub(crate) struct Failures {
     recent_ms: VecDeque<u64>,
 }
 
 /// What to do after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AfterFailure {
+pub(crate) enum AfterFailure {
     /// Restart the actor, not before this moment.
     RestartAt(u64),
     /// It failed too often: no placements until the campaign is changed, for example resumed.
@@ -24,7 +24,7 @@ pub enum AfterFailure {
 
 impl Failures {
     /// Records a failure and decides: `max` failures within `window_ms` mean quarantine.
-    pub fn record(&mut self, now_ms: u64, max: u32, window_ms: u64) -> AfterFailure {
+    pub(crate) fn record(&mut self, now_ms: u64, max: u32, window_ms: u64) -> AfterFailure {
         while self.recent_ms.front().is_some_and(|at| at + window_ms <= now_ms) {
             self.recent_ms.pop_front();
         }

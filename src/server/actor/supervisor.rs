@@ -6,8 +6,8 @@
 //! | this node becomes leader | a session begins; active campaigns' cells get allowances, then actors ([`takeover`]) |
 //! | this node becomes leader again, in a new term | the same; running actors stay and keep their allowances |
 //! | this node gets its quorum back, in the same term | it proposes again |
-//! | no leader is known | cells hand out the allowances they have for some seconds, nothing is proposed |
-//! | another node leads | actors end; cells hand out the allowances they have, as holders beside the new owners |
+//! | no leader is known | cells issue their remaining tokens for some seconds, and nothing is proposed |
+//! | another node leads | actors end, and the cells keep their allowances as followers |
 
 use std::sync::Arc;
 
@@ -18,16 +18,16 @@ use tokio::{sync::watch, task::JoinHandle, time::Duration};
 use super::{
     campaign::ActorRequest,
     children::{Children, Ended},
-    clock::NodeClock,
-    role::Role,
-    shard::Shard,
     takeover,
     tick_proposer::{EntryOutcome, EntryResult, TickProposer},
 };
 use crate::{
+    cell::HolderState,
+    clock::NodeClock,
     feature,
     metrics::Metrics,
     settings::{Settings, SettingsInForce},
+    shard::{Role, Shard},
 };
 use andante_campaign::{
     book::CampaignState,
@@ -36,7 +36,7 @@ use andante_campaign::{
 
 /// Messages to a shard's supervisor.
 #[derive(Debug)]
-pub enum ShardMessage {
+pub(crate) enum ShardMessage {
     /// The node's tick.
     Tick,
     /// A request of a campaign's actor.
@@ -67,31 +67,31 @@ pub enum ShardMessage {
 
 /// Arguments of a shard's supervisor.
 #[derive(Clone)]
-pub struct ShardArgs {
+pub(crate) struct ShardArgs {
     /// The shard.
-    pub shard: Arc<Shard>,
+    pub(crate) shard: Arc<Shard>,
     /// Its log.
-    pub host: Arc<Host>,
+    pub(crate) host: Arc<Host>,
     /// Its leadership.
-    pub leadership: watch::Receiver<Leadership>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
     /// Node time.
-    pub clock: Arc<NodeClock>,
+    pub(crate) clock: Arc<NodeClock>,
     /// The node's settings.
-    pub settings: Arc<Settings>,
-    /// The cluster's.
-    pub cluster_settings: SettingsInForce,
+    pub(crate) settings: Arc<Settings>,
+    /// The settings on which all nodes agree.
+    pub(crate) cluster_settings: SettingsInForce,
     /// Metrics.
-    pub metrics: Arc<Metrics>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 /// How long draining waits for a leader that applies the shrinks: an election takes a second or two.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The supervisor.
-pub struct ShardSupervisor;
+pub(crate) struct ShardSupervisor;
 
 /// State of a shard's supervisor.
-pub struct ShardState {
+pub(crate) struct ShardState {
     args: ShardArgs,
     children: Children,
     proposer: TickProposer,
@@ -130,11 +130,11 @@ impl Actor for ShardSupervisor {
     async fn pre_start(&self, myself: ActorRef<Self::Msg>, args: ShardArgs) -> Result<ShardState, ActorProcessingErr> {
         args.shard.set_next_due(0);
         let mut proposer = TickProposer::new(&args);
-        // Unissued tokens of an earlier supervisor's cells.
+        // Return the unissued tokens that an earlier supervisor left in the cells.
         for cell in args.shard.cells() {
-            proposer.add_shrinks(cell.take_shrinks());
+            proposer.add_shrinks(cell.tokens().take_shrinks());
         }
-        // An earlier supervisor may have set another role: nothing is handed out until this one learns that it leads.
+        // An earlier supervisor may have set another role. This one must first learn that it leads.
         args.shard.set_role(Role::Following, args.clock.monotonic_ms());
         Ok(ShardState {
             children: Children::new(args.clone()),
@@ -196,14 +196,14 @@ impl ShardState {
     async fn tick(&mut self, myself: &ActorRef<ShardMessage>) {
         let now_ms = self.args.clock.now_ms();
         self.args.metrics.ticks.inc();
-        if self.args.shard.side.see_takes(self.args.clock.monotonic_ms()) {
+        if self.args.shard.local.supervisor_ticked(self.args.clock.monotonic_ms()) {
             self.args.metrics.cells_suspended.inc();
         }
         if self.args.shard.take_time_set() {
-            let shrinks = self.children.start_anew();
+            let shrinks = self.children.restart_all();
             self.proposer.add_shrinks(shrinks);
         }
-        let starting = !self.draining && self.args.shard.role().scores();
+        let starting = !self.draining && self.args.shard.role().hosts_actors();
         self.children.tick(myself, now_ms, starting).await;
         self.args.shard.update_stale_weights();
         self.proposer.maybe_close(myself, now_ms);
@@ -212,7 +212,7 @@ impl ShardState {
 
     fn actor_request(&mut self, myself: &ActorRef<ShardMessage>, key: u64, request: ActorRequest) {
         self.proposer.add_shrinks(request.shrinks);
-        // If the actor has ended, its grant is dropped: no other holder may hand it out.
+        // The grants of an actor that has ended are dropped, because no other holder may use them.
         if self.children.is_running(key, request.epoch) {
             if let Some(checkpoint) = request.checkpoint {
                 self.proposer.add_checkpoint(key, checkpoint);
@@ -279,7 +279,7 @@ impl ShardState {
                 self.term = *term;
                 self.lead(myself);
             }
-            // In the same term, so that no other node was leader meanwhile.
+            // The term is the same, so no other node was leader meanwhile.
             (Role::Leading, _) if before == Role::Isolated => {
                 tracing::info!(shard = %self.args.shard.id, term = self.term, "the quorum is back");
                 self.args.shard.set_role(role, now_ms);
@@ -289,13 +289,13 @@ impl ShardState {
                 tracing::info!(
                     shard = %self.args.shard.id,
                     term = self.term,
-                    "the quorum is lost: cells hand out what they have for some seconds, nothing is proposed"
+                    "lost the quorum; this node issues its remaining tokens for a few seconds and proposes nothing"
                 );
                 self.args.shard.set_role(role, now_ms);
                 self.proposer.isolate();
             }
             (Role::Following, _) if before != Role::Following => {
-                tracing::info!(shard = %self.args.shard.id, term = self.term, ?leadership, "stepped down: actors end");
+                tracing::info!(shard = %self.args.shard.id, term = self.term, ?leadership, "stepped down as leader; stopping the actors of the shard");
                 self.args.shard.set_role(role, now_ms);
                 self.proposer.follow();
                 let stay = !self.draining && feature::level(&self.args.host.directory().borrow()) >= feature::HOLDERS;
@@ -325,7 +325,7 @@ impl ShardState {
             requested = grants.len();
             children.interim_holders.request(&grants);
             self.proposer.add_interim_grants(grants);
-            // Proposed first, because tokens wait for this entry.
+            // Propose this entry first, because the cells have no tokens until it is applied.
             self.proposer.maybe_propose(myself);
         }
         tracing::info!(shard = %shard.id, term = self.term, requested, "became leader");
@@ -343,10 +343,10 @@ impl ShardState {
         myself.send_after(DRAIN_TIMEOUT, || ShardMessage::GiveUp);
         let shrinks = self.children.interim_holders.give_up();
         self.proposer.add_shrinks(shrinks);
-        // Also what it holds for owners on other nodes.
+        // This includes the allowances that the cells hold as followers.
         for cell in self.args.shard.cells() {
-            cell.end_holder();
-            self.proposer.add_shrinks(cell.take_shrinks());
+            cell.tokens().end_current(HolderState::Dormant);
+            self.proposer.add_shrinks(cell.tokens().take_shrinks());
         }
         self.children.retire_all();
         self.maybe_propose(myself);

@@ -1,35 +1,33 @@
-//! How a new leader hands out tokens within moments: cells first, their actors later.
+//! Lets a new leader issue tokens at once, before it has started the campaigns' actors.
 //!
-//! One entry requests an allowance for every campaign that was active recently, each for a new holder. When it is
-//! applied, the cells hand out at once, and their actors are started at a bounded rate.
+//! One entry requests an allowance for every recently active campaign, each for a new holder. The cells issue tokens as
+//! soon as it is applied. Their actors are then started at a bounded rate.
 //!
-//! No actor, no placement: until a campaign's actor takes its cell over, the shard's supervisor is the cell's *interim
-//! holder*. All cells suspend themselves if their supervisor hangs; a guard seals the
-//! cell when the supervisor ends. The campaign's actor inherits holder and allowance and continues the same counter in
-//! the same cell. The supervisor holds at most [`GRANTS_MAX`] cells, for as many ticks as starting their actors takes.
+//! Until a campaign's actor has started, the shard's supervisor is the cell's *interim holder*, so no cell issues
+//! tokens unsupervised. The cells suspend themselves if the supervisor hangs, and a guard seals them if it ends. The
+//! actor inherits the holder, the allowance and its sequence counter. The supervisor holds at most [`GRANTS_MAX`]
+//! cells.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
-use super::{
-    block::Block,
-    campaign::SealGuard,
-    cell::{Cell, Life},
+use super::campaign::SealGuard;
+use crate::{
+    cell::{Block, Cell, HolderState},
     shard::Shard,
 };
 use andante_campaign::{
     book::{Book, CampaignState},
-    holder::{grant, holds},
-    pacing::StepInput,
+    controller::take_over,
     proto::{self, Holder},
 };
 
 /// Grants in the entry of a takeover. Other campaigns get theirs a tick or two after their next score.
 pub(super) const GRANTS_MAX: usize = 4_096;
-/// A campaign counts as active for this long after the end of its latest allowance: an actor without traffic lives as
-/// long.
+/// A campaign counts as active for this long after its latest allowance ends. An actor without traffic becomes idle
+/// after the same time.
 const ACTIVE_MS: u64 = 120_000;
 
 /// The supervisor as the holder of one cell.
@@ -43,7 +41,7 @@ impl InterimHolder {
         self.guard.epoch
     }
 
-    /// Number of the allowance that the cell hands out.
+    /// The number of the cell's allowance.
     pub(super) fn allowance(&self) -> u32 {
         self.allowance
     }
@@ -54,7 +52,7 @@ impl InterimHolder {
 
     /// The campaign's actor holds the cell from now on.
     pub(super) fn hand_over(mut self) {
-        self.guard.life = None;
+        self.guard.end_state = None;
     }
 }
 
@@ -84,8 +82,7 @@ impl InterimHolders {
         self.holders.is_empty()
     }
 
-    /// The entry was applied: cells hand out the allowances that were granted. Returns the grants that are not needed
-    /// any more.
+    /// Installs the granted allowances after the entry was applied. Returns the grants that are no longer needed.
     pub(super) fn granted(&mut self, shard: &Shard, grants: Vec<proto::Grant>) -> Vec<proto::Grant> {
         let book = shard.book();
         let mut unused = Vec::new();
@@ -101,16 +98,16 @@ impl InterimHolders {
             if let Some(allowance) = allowance.filter(|allowance| Some(allowance.holder) == grant.holder)
                 && let Some(cell) = shard.cell(key)
             {
-                cell.begin(epoch);
-                cell.install(Block::new(allowance));
-                let guard = SealGuard { cell, epoch, life: Some(Life::Failed) };
+                cell.tokens().begin(epoch);
+                cell.tokens().install(Block::new(allowance));
+                let guard = SealGuard { cell, epoch, end_state: Some(HolderState::Failed) };
                 self.holders.insert(key, InterimHolder { guard, allowance: grant.number });
             }
         }
         unused
     }
 
-    /// The entry was not applied, or its result is unknown: nothing is handed out.
+    /// Forgets the requests of an entry that failed or whose result is unknown.
     pub(super) fn not_granted(&mut self, grants: &[proto::Grant]) {
         for grant in grants {
             if self.requested.get(&grant.campaign) == Some(&epoch(grant)) {
@@ -144,11 +141,11 @@ impl InterimHolders {
         self.holders.remove(&key)
     }
 
-    /// Another node leads: the cells go on with the allowances that they have, as holders with epochs of their own.
+    /// Lets the cells keep their allowances as followers, each under a new epoch, because another node leads.
     pub(super) fn outlive(&mut self, next_epoch: impl Fn() -> u64) {
         for mut holder in std::mem::take(&mut self.holders).into_values() {
-            holder.guard.life = None;
-            holder.guard.cell.outlive_actor(next_epoch());
+            holder.guard.end_state = None;
+            holder.guard.cell.tokens().outlive_actor(next_epoch());
         }
     }
 
@@ -158,10 +155,10 @@ impl InterimHolders {
         self.queue.clear();
         let mut given_up = Vec::new();
         for mut holder in std::mem::take(&mut self.holders).into_values() {
-            holder.guard.life = Some(Life::Dormant);
+            holder.guard.end_state = Some(HolderState::Dormant);
             let cell = holder.guard.cell.clone();
             drop(holder);
-            given_up.extend(cell.take_shrinks());
+            given_up.extend(cell.tokens().take_shrinks());
         }
         given_up
     }
@@ -171,7 +168,7 @@ fn epoch(grant: &proto::Grant) -> u64 {
     grant.holder.map_or(0, |holder| holder.cell_epoch)
 }
 
-/// The shrinks that give back whole allowances: none of their tokens was or will be handed out.
+/// The shrinks that return whole allowances, of which no token was or will be issued.
 pub(super) fn give_back(grants: Vec<proto::Grant>) -> Vec<proto::Shrink> {
     let shrink = |grant: proto::Grant| proto::Shrink {
         campaign: grant.campaign,
@@ -183,15 +180,14 @@ pub(super) fn give_back(grants: Vec<proto::Grant>) -> Vec<proto::Shrink> {
     grants.into_iter().map(shrink).collect()
 }
 
-/// Whether the actor of this `node` that requested this allowance for itself ended before it could install it: no token was
-/// or will be handed out.
+/// Whether this grant was for an actor on this `node` that ended before it could install the allowance.
 pub(super) fn never_installed(shard: &Shard, node: Holder, grant: &proto::Grant) -> bool {
     let own = |holder: Holder| (holder.node_id, holder.boot_id) == (node.node_id, node.boot_id);
     if !grant.holder.is_some_and(own) {
         return false;
     }
     let cell = shard.cell(grant.campaign).filter(|cell| cell.incarnation == grant.incarnation);
-    cell.is_some_and(|cell| cell.never_installed(epoch(grant), grant.number))
+    cell.is_some_and(|cell| cell.tokens().never_installed(epoch(grant), grant.number))
 }
 
 /// Grants for recently active campaigns, most recent first, with new holders. Publishes the weights that their
@@ -207,26 +203,19 @@ pub(super) fn grants(
     // Shard time may be ahead of this node's clock: the book counts from the later one.
     let now_ms = now_ms.max(book.shard_time_ms());
     let mut grants = Vec::new();
-    // Below, no other lock is taken, and the book's not a second time.
+    // The loop takes no other lock, and does not take the book's lock again.
     for campaign in active(&book, now_ms).into_iter().filter(|campaign| !skip(campaign)).take(GRANTS_MAX) {
-        let mut pacer = shard.next_pacer(campaign);
-        let weights = pacer.step(&StepInput {
-            now_ms,
-            settled_micros: campaign.ledger.settled_micros(),
-            open_micros: campaign.ledger.open_micros(),
-            holds: holds(campaign, std::iter::empty()),
-            ..StepInput::default()
-        });
+        let holder = Holder { cell_epoch: shard.next_epoch(), ..node };
+        let (weights, grant) = take_over(now_ms, campaign, shard.next_pacer(campaign), holder, life_max_ms);
         if let Some(cell) = shard.cell(campaign.key) {
             cell.publish_weights(weights);
         }
-        let holder = Holder { cell_epoch: shard.next_epoch(), ..node };
-        grants.extend(grant(&pacer, holder, 1.0, campaign, now_ms, life_max_ms));
+        grants.extend(grant);
     }
     grants
 }
 
-/// Campaigns whose allowances were handed out recently, most recently granted first.
+/// The campaigns that recently had an allowance, most recently granted first.
 fn active(book: &Book, now_ms: u64) -> Vec<&CampaignState> {
     let mut active: Vec<(u64, &CampaignState)> = Vec::new();
     for campaign in book.unpacked().filter(|campaign| campaign.is_eligible(now_ms)) {

@@ -21,19 +21,15 @@ use prost::Message;
 use ractor::ActorRef;
 use tokio::time::{Duration, Instant};
 
-use super::{
-    clock::NodeClock,
-    role::Role,
-    shard::Shard,
-    supervisor::{ShardArgs, ShardMessage},
-    upcoming::AHEAD_MS,
-};
+use super::supervisor::{ShardArgs, ShardMessage};
 use crate::{
+    clock::NodeClock,
     feature,
     metrics::Metrics,
     settings::{ClusterSettings, Settings, SettingsInForce},
+    shard::{Role, Shard},
 };
-use andante_campaign::proto;
+use andante_campaign::{controller::GRANT_AHEAD_MS, proto};
 
 /// Grants per entry; the rest waits for the next one. This and the limits below keep an entry far under its size limit.
 const GRANTS_PER_ENTRY: usize = 4_096;
@@ -50,7 +46,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 
 /// The outcome of proposing an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EntryOutcome {
+pub(crate) enum EntryOutcome {
     /// Applied.
     Applied,
     /// Surely not applied.
@@ -63,17 +59,17 @@ pub enum EntryOutcome {
 
 /// The outcome of a tick's entry, with its content.
 #[derive(Debug)]
-pub struct EntryResult {
+pub(crate) struct EntryResult {
     /// The session in which it was proposed.
-    pub session: u64,
+    pub(crate) session: u64,
     /// Whether it was applied.
-    pub outcome: EntryOutcome,
+    pub(crate) outcome: EntryOutcome,
     /// Grants that actors requested.
-    pub grants: Vec<proto::Grant>,
+    pub(crate) grants: Vec<proto::Grant>,
     /// Grants for interim holders.
-    pub interim_grants: Vec<proto::Grant>,
+    pub(crate) interim_grants: Vec<proto::Grant>,
     /// Shrinks.
-    pub shrinks: Vec<proto::Shrink>,
+    pub(crate) shrinks: Vec<proto::Shrink>,
 }
 
 /// Removes the first `count` from a map.
@@ -92,9 +88,9 @@ pub(super) struct TickProposer {
     metrics: Arc<Metrics>,
     role: Role,
     session: u64,
-    /// The node stops: nothing is given back any more.
+    /// The node is stopping and no longer tries to return tokens.
     given_up: bool,
-    /// Those of a campaign have consecutive numbers.
+    /// The grants of one campaign have consecutive numbers.
     grants: BTreeMap<u64, Vec<proto::Grant>>,
     interim_grants: BTreeMap<u64, proto::Grant>,
     shrinks: BTreeMap<(u64, u32, u32), proto::Shrink>,
@@ -174,7 +170,8 @@ impl TickProposer {
         self.in_flight.take().unwrap_or_default()
     }
 
-    /// The node stops, and no leader took its shrinks in time: closings return the money later.
+    /// Drops the pending shrinks, because the node is stopping and no leader took them in time. Closings return the
+    /// money later.
     pub(super) fn give_up(&mut self) {
         self.given_up = true;
         self.shrinks.clear();
@@ -187,12 +184,12 @@ impl TickProposer {
     }
 
     pub(super) fn add_grants(&mut self, key: u64, grants: Vec<proto::Grant>) {
-        if self.role.scores() && !grants.is_empty() {
+        if self.role.hosts_actors() && !grants.is_empty() {
             self.grants.insert(key, grants);
         }
     }
 
-    /// The actor ended: no other holder may hand out its grant.
+    /// Drops the grants of an actor that has ended, because no other holder may use them.
     pub(super) fn drop_grant(&mut self, key: u64) {
         self.grants.remove(&key);
     }
@@ -204,7 +201,7 @@ impl TickProposer {
     }
 
     pub(super) fn add_checkpoint(&mut self, key: u64, checkpoint: proto::Checkpoint) {
-        if self.role.scores() && !self.given_up {
+        if self.role.hosts_actors() && !self.given_up {
             self.checkpoints.insert(key, checkpoint);
         }
     }
@@ -223,7 +220,7 @@ impl TickProposer {
 
     /// Proposes all pending requests as one entry, in id order, unless one is in flight.
     pub(super) fn maybe_propose(&mut self, supervisor: &ActorRef<ShardMessage>) {
-        // Each grant leads to more entries. Money comes back all the same, and campaigns can be deleted.
+        // A full disk stops grants, because each one causes further entries. Shrinks and deletions still go through.
         let grants_per_entry = if self.host.disk_full() { 0 } else { GRANTS_PER_ENTRY };
         let no_grants = grants_per_entry == 0 || self.grants.is_empty() && self.interim_grants.is_empty();
         let nothing = no_grants && self.shrinks.is_empty() && self.checkpoints.is_empty();
@@ -246,7 +243,7 @@ impl TickProposer {
             grants: grants.into_values().flatten().collect(),
             checkpoints: feature::checkpoints(level, checkpoints),
             freezes_terms: level >= feature::FROZEN_TERMS,
-            ahead_ms: if level >= feature::GRANTS_AHEAD { AHEAD_MS } else { 0 },
+            ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
         };
         let (host, shard, metrics) = (self.host.clone(), self.shard.id, self.metrics.clone());
         let (supervisor, session, leading) = (supervisor.clone(), self.session, self.role == Role::Leading);

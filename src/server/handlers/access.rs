@@ -11,8 +11,8 @@ use tonic::{Request, Response, Status};
 use super::{call::Api, error::ApiError};
 use crate::{
     access::{AccessError, Grant, NewToken, Role, Roles, TokenInfo},
+    campaigns::WriteError,
     node::RotateError,
-    router::WriteError,
     rpc::Method,
 };
 use andante_api::v1;

@@ -9,9 +9,9 @@ use tonic::{Request, Response, Status};
 
 use super::{access::caller, call::Api, error::ApiError, server::hexadecimal};
 use crate::{
+    campaigns::WriteError,
     node::{BackedUp, BackupReport, RestoreError},
     peer,
-    router::WriteError,
     rpc::Method,
 };
 use andante_api::v1;
@@ -57,7 +57,7 @@ impl v1::backup_service_server::BackupService for BackupHandler {
             if shard >= shards {
                 return Err(ApiError::invalid("shard", format!("must be less than {shards}, the number of shards")));
             }
-            let parts = api.node.router().back_up(ShardId(shard), false, deadline).await?;
+            let parts = api.node.campaigns().back_up(ShardId(shard), false, deadline).await?;
             Ok(parts.map(|part| part.map(shown)).boxed())
         })
         .await

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{call::Api, error::ApiError, import, mask, page, spec, validate, warnings::warnings, watch};
 use crate::{
-    router::{CampaignView, ListFilter, WriteError},
+    campaigns::{CampaignView, ListFilter, WriteError},
     rpc::Method,
 };
 use andante_api::v1;
@@ -42,7 +42,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
             let spec = new_spec(wire, api.node.agreed_ms())?;
             let warnings = warnings(&spec);
             let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)) };
-            let view = api.node.router().create(asked, spec, deadline).await?;
+            let view = api.node.campaigns().create(asked, spec, deadline).await?;
             Ok(v1::CreateCampaignResponse { campaign: Some(shown(api, &view)), warnings })
         })
         .await
@@ -57,7 +57,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let v1::GetCampaignRequest { name, deleted } = &request;
         api.answer(Method::GetCampaign, &metadata, "", |deadline| async move {
             validate::name(name).map_err(ApiError::Invalid)?;
-            let found = api.node.router().find(name, deadline).await?;
+            let found = api.node.campaigns().find(name, deadline).await?;
             let view = if *deleted {
                 found.deleted.ok_or_else(|| ApiError::NoSuchSubject(format!("deleted campaign {name:?}")))?
             } else {
@@ -78,7 +78,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         api.answer(Method::ListCampaigns, &metadata, "", |deadline| async move {
             let limit = validate::list(request).map_err(ApiError::Invalid)?;
             let after = page::after(request)?;
-            let (views, more) = api.node.router().list(&filter(request), &after, limit, deadline).await?;
+            let (views, more) = api.node.campaigns().list(&filter(request), &after, limit, deadline).await?;
             let campaigns: Vec<v1::Campaign> = views.iter().map(|view| shown(api, view)).collect();
             let last = campaigns.last().and_then(|c| c.spec.as_ref()).filter(|_| more);
             let next_page_token = last.map_or(String::new(), |spec| page::next(request, &spec.name));
@@ -217,7 +217,7 @@ async fn update(
     let mut tries = 0;
     loop {
         tries += 1;
-        let found = api.node.router().find(&new.name, deadline).await?;
+        let found = api.node.campaigns().find(&new.name, deadline).await?;
         let Some(view) = found.campaign else {
             if request.request_id.is_empty() {
                 return Err(missing(&new.name, found.deleted.as_ref()));
@@ -225,7 +225,7 @@ async fn update(
             // The book knows whether it applied this request before the campaign was deleted. It refuses settings
             // without a billable kind, so that this question changes nothing.
             let nothing = proto::Spec { name: new.name.clone(), ..proto::Spec::default() };
-            match api.node.router().update(asked, nothing, expected, deadline).await {
+            match api.node.campaigns().update(asked, nothing, expected, deadline).await {
                 Err(WriteError::Refused { refusal: proto::Refusal::Invalid, .. }) if tries < UPDATE_TRIES => continue,
                 answered => return Ok(repeated(api, &answered?.0)),
             }
@@ -238,7 +238,7 @@ async fn update(
         validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
         let (warnings, changes) = (warnings(&spec), mask::changes(&spec::to_wire(old), &spec::to_wire(&spec)));
         let from = if expected == Version::ANY { Version::of(&view.campaign) } else { expected };
-        match api.node.router().update(asked, spec, from, deadline).await {
+        match api.node.campaigns().update(asked, spec, from, deadline).await {
             Ok((view, true)) => return Ok(repeated(api, &view)),
             Ok((view, false)) => {
                 return Ok(v1::UpdateCampaignResponse { campaign: Some(shown(api, &view)), warnings, changes });
@@ -277,7 +277,7 @@ impl Change {
             let expected = validate::state_change(name, etag, request_id).map_err(ApiError::Invalid)?;
             // There is nothing more to ask for than the state.
             let asked = Asked { id: request_id, content: Some(Content::default()) };
-            let view = api.node.router().set_state(asked, name, *state, expected, deadline).await?;
+            let view = api.node.campaigns().set_state(asked, name, *state, expected, deadline).await?;
             Ok(view.as_ref().map(|view| shown(api, view)))
         })
         .await

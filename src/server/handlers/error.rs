@@ -15,7 +15,7 @@ use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 
 use crate::{
     access::Denied,
-    router::{ReadError, WriteError},
+    campaigns::{ReadError, WriteError},
 };
 use andante_campaign::{proto, version::Version};
 

@@ -15,7 +15,7 @@ use super::{
     error::{ApiError, budget_too_low},
     mask, spec, warnings,
 };
-use crate::router::{CampaignView, ReadError, WriteError};
+use crate::campaigns::{CampaignView, ReadError, WriteError};
 use andante_api::v1::{self, CampaignPhase, FieldChange};
 use andante_campaign::{
     proto,
@@ -148,7 +148,7 @@ async fn import_part(
     let records = part.into_iter().map_while(|record| record.map_err(|status| ended = Err(status)).ok());
     let records: Vec<Record> = records.collect();
     let names: Vec<&str> = records.iter().map(Record::name).collect();
-    let there = api.node.router().campaigns(&names, deadline.min(Instant::now() + try_for(api))).await;
+    let there = api.node.campaigns().campaigns(&names, deadline.min(Instant::now() + try_for(api))).await;
     let mut created = if writes { create(api, &records, &there, deadline).await } else { HashMap::new() };
     let imported = stream::iter(records.into_iter().zip(there).enumerate()).map(|(position, (record, there))| {
         let created = created.remove(&position);
@@ -187,7 +187,7 @@ async fn create(
     let mut results = HashMap::new();
     for tries in 1.. {
         let until = deadline.min(Instant::now() + try_for(api));
-        let created = api.node.router().create_many(&campaigns, until).await;
+        let created = api.node.campaigns().create_many(&campaigns, until).await;
         let may_repeat = tries < TRIES && Instant::now() < deadline;
         let mut wait_ms = 0;
         let mut again = (Vec::new(), Vec::new());
@@ -291,7 +291,7 @@ async fn try_import(
     deadline: Instant,
 ) -> Result<Option<Imported>, ApiError> {
     use proto::Refusal::{AlreadyExists, NotFound, StaleRevision};
-    let router = api.node.router();
+    let campaigns = api.node.campaigns();
     let now_ms = api.node.agreed_ms();
     let try_for = try_for(api);
     let unset = v1::CampaignSpec::default();
@@ -300,7 +300,7 @@ async fn try_import(
     let request_id = &api.node.new_request_id();
 
     // Existing campaigns come first: their flight may be over, which the checks of new settings refuse.
-    let read = |until| router.campaign(&wire.name, until);
+    let read = |until| campaigns.campaign(&wire.name, until);
     let there = match there {
         Some(there) => there,
         None => repeat(read, |error| Some(wait_to_read_ms(error)), try_for, deadline).await?,
@@ -310,7 +310,7 @@ async fn try_import(
         if !writes {
             return Ok(Some(Imported::Created));
         }
-        let create = |until| router.create(request_id, spec.clone(), until);
+        let create = |until| campaigns.create(request_id, spec.clone(), until);
         return match repeat(create, wait_to_write_ms, try_for, deadline).await {
             Ok(_) => Ok(Some(Imported::Created)),
             Err(WriteError::Refused { refusal: AlreadyExists, .. }) => Ok(None),
@@ -324,7 +324,7 @@ async fn try_import(
     };
     if writes {
         let from = Version::of(&there.campaign);
-        let update = |until| router.update(request_id, (*new).clone(), from, until);
+        let update = |until| campaigns.update(request_id, (*new).clone(), from, until);
         match repeat(update, wait_to_write_ms, try_for, deadline).await {
             Ok(_) => {}
             Err(WriteError::Refused { refusal: StaleRevision | NotFound, .. }) => return Ok(None),

@@ -7,7 +7,7 @@ use andante_cluster::{
 use tonic_types::FieldViolation;
 
 use super::{error::ApiError, validate::Violations};
-use crate::router::{ReadError, WriteError};
+use crate::campaigns::{ReadError, WriteError};
 use andante_api::v1::{self, OperationKind};
 use andante_campaign::limits::REQUEST_ID_BYTES_MAX;
 

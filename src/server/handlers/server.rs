@@ -5,7 +5,7 @@ use std::{fmt::Write as _, sync::Arc};
 use tonic::{Request, Response, Status};
 
 use super::{call::Api, error::ApiError};
-use crate::{node::ConfirmClockError, router::WriteError, rpc::Method, settings::Settings};
+use crate::{campaigns::WriteError, node::ConfirmClockError, rpc::Method, settings::Settings};
 use andante_api::{CANDIDATES_MAX, EVENTS_MAX, MESSAGE_BYTES_MAX, PAGE_SIZE_MAX, v1};
 use andante_campaign::limits::{HOLD_MAX_MS, HOLD_MIN_MS, MICROS_MAX, TRACKS_MAX};
 

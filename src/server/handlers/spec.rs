@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use tonic_types::FieldViolation;
 
 use super::validate::Violations;
-use crate::router::CampaignView;
+use crate::campaigns::CampaignView;
 use andante_api::v1;
 use andante_campaign::{
     limits::{

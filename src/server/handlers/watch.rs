@@ -15,7 +15,7 @@ use super::{
     error::ApiError,
     spec, validate,
 };
-use crate::router::PacingView;
+use crate::campaigns::PacingView;
 use andante_api::v1;
 use andante_campaign::proto;
 
@@ -41,7 +41,7 @@ pub(super) async fn start(
         return Err(ApiError::Draining);
     }
     let permit = Arc::clone(&api.watches).try_acquire_owned().map_err(|_| ApiError::Overloaded("pacing watches"))?;
-    let found = api.node.router().find(&request.name, deadline).await?;
+    let found = api.node.campaigns().find(&request.name, deadline).await?;
     if found.campaign.is_none() {
         return Err(campaign::missing(&request.name, found.deleted.as_ref()));
     }
@@ -70,7 +70,7 @@ impl Watch {
             _ = draining.wait_for(|draining| *draining) => return Some(Err(ApiError::Draining.into())),
         }
         let deadline = Instant::now() + Duration::from_millis(self.api.node.settings().report_deadline_ms);
-        let pacing = match self.api.node.router().pacing(&self.name, deadline).await {
+        let pacing = match self.api.node.campaigns().pacing(&self.name, deadline).await {
             Ok(Some(pacing)) => pacing,
             // The stream ends without an error when the campaign is deleted.
             Ok(None) => return None,

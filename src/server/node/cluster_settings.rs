@@ -24,8 +24,8 @@ use crate::{
     directory_setting,
     feature::CLUSTER_SETTINGS,
     metrics::Metrics,
-    router::Router,
     settings::{ClusterSettings, SettingsError, SettingsInForce, VersionedSettings},
+    topology::Topology,
 };
 
 /// Name of the directory's setting.
@@ -139,7 +139,7 @@ fn overruled(configured: &Configured, in_force: ClusterSettings) -> Option<Strin
 /// configuration.
 pub(super) fn start(
     host: Arc<Host>,
-    router: Arc<Router>,
+    topology: Arc<Topology>,
     metrics: Arc<Metrics>,
     in_force: SettingsInForce,
     configured: Configured,
@@ -148,14 +148,14 @@ pub(super) fn start(
         let mut directory = host.directory();
         let mut confirmed = std::pin::pin!(until_current(&host));
         loop {
-            apply(&host, &router, &metrics, &in_force, &directory.borrow_and_update().clone());
+            apply(&host, &topology, &metrics, &in_force, &directory.borrow_and_update().clone());
             tokio::select! {
                 changed = directory.changed() => if changed.is_err() {
                     return;
                 },
                 () = &mut confirmed, if !in_force.confirmed() => {
                     // Missed changes have arrived by now.
-                    apply(&host, &router, &metrics, &in_force, &directory.borrow_and_update().clone());
+                    apply(&host, &topology, &metrics, &in_force, &directory.borrow_and_update().clone());
                     in_force.confirm();
                     if let Some(overruled) = overruled(&configured, in_force.get()) {
                         tracing::warn!("the cluster's settings overrule this node's configuration: {overruled}");
@@ -177,7 +177,7 @@ async fn until_current(host: &Host) {
 /// Obeys the directory's settings from now on, if they are newer.
 pub(super) fn apply(
     host: &Host,
-    router: &Router,
+    topology: &Topology,
     metrics: &Metrics,
     in_force: &SettingsInForce,
     directory: &Directory,
@@ -190,7 +190,7 @@ pub(super) fn apply(
             metrics.set_cluster_settings(&in_force);
             host.set_heal_after(in_force.heal_after());
             // Due times depend on them.
-            router.shards().for_each(|shard| shard.mark_due_dirty());
+            topology.shards.iter().for_each(|shard| shard.mark_due_dirty());
         }
         Ok(_) => {}
         Err(error) => tracing::error!(

@@ -24,7 +24,7 @@ use tokio::{
 
 use super::records::{TokenKey, TokenKeySet};
 use crate::{
-    actor::NodeClock,
+    clock::NodeClock,
     router::Router,
     settings::{ClusterSettings, KEY_LEAD_MS, Settings, SettingsInForce},
 };

@@ -31,7 +31,7 @@ use tokio::{
 };
 
 use super::records;
-use crate::{actor::NodeClock, directory_setting, router::Router, weeks::MarketWeeks};
+use crate::{clock::NodeClock, directory_setting, router::Router, weeks::MarketWeeks};
 
 /// Names of the directory's settings begin with this; the market follows.
 const PREFIX: &str = "market_week.";

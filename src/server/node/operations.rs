@@ -176,7 +176,7 @@ impl Node {
             Subject::Campaign(name) => {
                 // The other half of the time is for the nodes' reports.
                 let half = deadline.saturating_duration_since(Instant::now()) / 2;
-                let pacing = match self.router.campaign(name, Instant::now() + half.min(NODE_TIMEOUT)).await {
+                let pacing = match self.campaigns.campaign(name, Instant::now() + half.min(NODE_TIMEOUT)).await {
                     Ok(view) => match view?.explanation {
                         nothing if nothing.is_empty() => "nothing is known to hold it up".to_owned(),
                         why => why,

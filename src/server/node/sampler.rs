@@ -12,12 +12,13 @@ use tokio::{
     time::{Duration, Instant, MissedTickBehavior, interval, sleep},
 };
 
-use super::{backups::furthest_behind, condition::OwnCondition, status::replication_factor};
+use super::{backup_schedules::furthest_behind, condition::OwnCondition, status::replication_factor};
 use crate::{
-    actor::{NodeClock, Role},
+    clock::NodeClock,
     metrics::{Metrics, ShardMoney, TOP_STRANDED},
-    router::Router,
+    shard::Role,
     status::{self, Condition, Reports},
+    topology::Topology,
 };
 
 const EVERY: Duration = Duration::from_secs(1);
@@ -35,7 +36,7 @@ const SYNCS_MIN: f64 = 3.0;
 /// What is looked at.
 pub(super) struct Sampled {
     pub(super) host: Arc<Host>,
-    pub(super) router: Arc<Router>,
+    pub(super) topology: Arc<Topology>,
     pub(super) clock: Arc<NodeClock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) condition: OwnCondition,
@@ -51,7 +52,7 @@ pub(super) fn start(sampled: Sampled) -> JoinHandle<()> {
 }
 
 async fn sample(sampled: &Sampled) {
-    let Sampled { host, router, clock, metrics, condition, client_port } = sampled;
+    let Sampled { host, topology, clock, metrics, condition, client_port } = sampled;
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = LogStats::default();
@@ -68,25 +69,25 @@ async fn sample(sampled: &Sampled) {
         metrics.refused_copies.set(refused_copies.len() as i64);
         condition.set(Condition {
             client_port: *client_port,
-            clock_untrusted: !clock.trusted() || router.shards().any(|shard| shard.time_ahead()),
+            clock_untrusted: !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead()),
             sync_micros,
             records_wait_ms: records_wait.as_millis() as u64,
             refused_copies,
-            restoring: router.shards().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
+            restoring: topology.shards.iter().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
             disk_full: host.disk_full(),
             cpu_micros: 0,
         });
         metrics.transport.follow(&host.peer_stats());
         metrics.disk_low.set(host.disk_low().into());
         metrics.disk_full.set(host.disk_full().into());
-        metrics.leading_shards.set(router.shards().filter(|shard| shard.role() == Role::Leading).count() as i64);
+        metrics.leading_shards.set(topology.shards.iter().filter(|shard| shard.role() == Role::Leading).count() as i64);
         let directory = host.directory().borrow().clone();
         operations(&directory, clock.now_ms(), metrics);
         backups(&directory, clock.now_ms(), metrics);
-        metrics.catalog_campaigns.set(router.catalog().campaigns() as i64);
-        metrics.catalog_tracks.set(router.catalog().tracks() as i64);
-        lag(router, metrics);
-        money(router, metrics);
+        metrics.catalog_campaigns.set(topology.catalog.campaigns() as i64);
+        metrics.catalog_tracks.set(topology.catalog.tracks() as i64);
+        lag(topology, metrics);
+        money(topology, metrics);
     }
 }
 
@@ -150,17 +151,17 @@ fn log(metrics: &Metrics, before: &LogStats, now: &LogStats) {
     metrics.log_sync_micros.inc_by(now.sync_micros - before.sync_micros);
 }
 
-fn lag(router: &Router, metrics: &Metrics) {
-    for (shard, lag) in router.catalog_lag() {
+fn lag(topology: &Topology, metrics: &Metrics) {
+    for (shard, lag) in topology.catalog_lag() {
         metrics.set_catalog_lag(shard.0, lag);
     }
 }
 
 /// Books and actors keep the sums: it costs the same with any number of campaigns.
-fn money(router: &Router, metrics: &Metrics) {
+fn money(topology: &Topology, metrics: &Metrics) {
     let shown = |micros: u128| u64::try_from(micros).unwrap_or(u64::MAX);
     let mut stranded = Vec::new();
-    for shard in router.shards() {
+    for shard in topology.shards.iter() {
         let totals = shard.book().totals();
         let money = ShardMoney {
             settled_micros: shown(totals.settled_micros),
@@ -175,7 +176,7 @@ fn money(router: &Router, metrics: &Metrics) {
         .into_iter()
         .filter_map(|(micros, key, shard)| Some((shard.cell(key)?.view().settings.name.to_string(), micros)));
     metrics.set_campaign_stranded(&named.take(TOP_STRANDED).collect::<Vec<_>>());
-    metrics.cells.set(router.shards().map(|shard| shard.cell_count() as i64).sum());
+    metrics.cells.set(topology.shards.iter().map(|shard| shard.cell_count() as i64).sum());
 }
 
 #[cfg(test)]

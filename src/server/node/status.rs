@@ -59,7 +59,7 @@ impl Node {
         let is_current = self.catch_up(answered).await;
         let (reports, catalogs, conditions) = tokio::join!(
             self.host.reports(answered),
-            self.router.catalog_lags(answered),
+            self.topology.catalog_lags(answered),
             self.condition.and_others(&self.host, answered)
         );
         // A node that has just started may not have had links at the first try.

@@ -12,9 +12,9 @@ use anyhow::Context;
 use serde::Serialize;
 
 use crate::{
-    actor::{BookMachine, Shard},
-    router::Catalog,
     settings::Settings,
+    shard::{BookMachine, Shard},
+    topology::Catalog,
 };
 
 /// A hash over a shard's state.

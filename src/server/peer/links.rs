@@ -243,7 +243,7 @@ impl Links {
         .await
     }
 
-    /// Tells the owners of campaigns on a node what this node's cells saw, and asks what they decided.
+    /// Sends the reports of this node's cells to a leader, and returns its answers.
     ///
     /// # Errors
     /// See [`CallError`].

@@ -1,6 +1,6 @@
-//! Calls between the routers of a cluster's nodes (`andante.peer.v1`): the messages and the client.
+//! Calls between a cluster's nodes (`andante.peer.v1`): the messages and the client.
 //!
-//! The server is `router::serve`. Both sides belong to one cluster, and their builds are at most one feature level
+//! The server is `node::peer_service`. Both sides belong to one cluster, and their builds are at most one feature level
 //! apart. The host secures the connections.
 
 mod links;

@@ -1,9 +1,9 @@
 //! The part of a score request that other nodes answer: tokens for winners whose campaigns have none here, one call per
 //! node, round by round, under the deadline.
 //!
-//! Before that, nodes are asked for offers whose shards this node can't score: those of a cluster that still has nodes of
-//! feature level 2, and those without a known leader. No token is given back or taken twice: a token whose reply is lost
-//! stays on hold until it expires.
+//! Before that, nodes are asked for offers whose shards this node can't score: those of a cluster that still has nodes
+//! of feature level 2, and those without a known leader. No token is given back or taken twice: a token whose reply is
+//! lost stays on hold until it expires.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -17,14 +17,13 @@ use tokio::time::{Duration, Instant};
 
 use super::{
     Router,
-    catalog::{Entry, TrackEntries},
     place::{Placing, placement},
     score::{Found, Lookup, PartialScore, ShardCoverage, offer},
-    shards::{Route, ShardSet},
 };
 use crate::{
-    actor::{Bid, ScoreQuery},
+    cell::{Bid, ScoreQuery},
     peer::{CallError, v1 as peer},
+    topology::{Entry, Route, ShardSet, TrackEntries},
 };
 use andante_api::v1::{self, MissingReason};
 use andante_campaign::{explain::LostReason, key_hash::KeyState, merge::Offer};
@@ -135,7 +134,7 @@ impl<'a> FanOut<'a> {
         let router = self.router;
         async move {
             let request = std::mem::take(&mut part.request);
-            let result = router.links.score(node, request, until).await;
+            let result = router.topology.links.score(node, request, until).await;
             NodeReply { node, part, result }
         }
     }
@@ -173,7 +172,7 @@ impl<'a> FanOut<'a> {
                 for unanswered in &response.silent {
                     let shard = ShardId(unanswered.shard);
                     if part.shards.has(shard) {
-                        self.router.metrics.stale_routes.inc();
+                        self.router.topology.metrics.stale_routes.inc();
                         let leader = (unanswered.leader != 0).then_some(unanswered.leader);
                         self.retry(shard, node, leader, MissingReason::NoLeader, next);
                     }
@@ -185,7 +184,7 @@ impl<'a> FanOut<'a> {
                     // If the node can't be reached, another one may lead by now. Retries after a deadline or an
                     // overload would only add load.
                     if error == CallError::Unreachable {
-                        let leads = self.router.shards.leader(shard).is_some();
+                        let leads = self.router.topology.shards.leader(shard).is_some();
                         let reason = if leads { MissingReason::Unreachable } else { MissingReason::NoLeader };
                         self.retry(shard, node, None, reason, next);
                     } else {
@@ -206,8 +205,8 @@ impl<'a> FanOut<'a> {
         reason: MissingReason,
         next: &mut NodeShards,
     ) {
-        let me = self.router.me;
-        let route = next_route(self.router.route(shard, self.router.clock.monotonic_ms()), called, leader, me);
+        let me = self.router.topology.me;
+        let route = next_route(self.router.route(shard, self.router.topology.clock.monotonic_ms()), called, leader, me);
         if self.retried.has(shard) || route == Route::NoLeader {
             return self.coverage.set_missing(shard, reason);
         }
@@ -249,12 +248,12 @@ impl<'a> FanOut<'a> {
         loop {
             let is_remote = |entry: &Entry| matches!(self.route(entry), Route::Remote(_));
             placing.take_here(self.router, self.request, &self.query, self.lookup, is_remote);
-            if !placing.waits_for_owners() {
+            if !placing.waits_for_leaders() {
                 break;
             }
             let mut calls: BTreeMap<NodeId, Vec<Offer>> = BTreeMap::new();
-            for offer in std::mem::take(&mut placing.at_owners) {
-                match self.owner(&offer).filter(|node| !unresponsive.contains(node)) {
+            for offer in std::mem::take(&mut placing.at_leaders) {
+                match self.issuer(&offer).filter(|node| !unresponsive.contains(node)) {
                     Some(node) => calls.entry(node).or_default().push(offer),
                     None => placing.selection.refuse(&offer),
                 }
@@ -276,12 +275,12 @@ impl<'a> FanOut<'a> {
         placing.placements
     }
 
-    /// The node that hands out the tokens for a winner that this node has none for.
-    fn owner(&self, offer: &Offer) -> Option<NodeId> {
+    /// The node to ask for the token of a winner for which this node has none.
+    fn issuer(&self, offer: &Offer) -> Option<NodeId> {
         let entry = self.lookup.entry(offer)?;
         match self.route(entry) {
             Route::Remote(node) => Some(node),
-            Route::Local => self.router.owner(&entry.cell),
+            Route::Local => self.router.topology.remote_leader(entry.shard()),
             Route::NoLeader => None,
         }
     }
@@ -299,7 +298,7 @@ impl<'a> FanOut<'a> {
             hold_ms: self.request.hold_ms,
             campaigns: offers.iter().map(|offer| offer.campaign).collect(),
         };
-        let result = self.router.links.take(node, request, until).await;
+        let result = self.router.topology.links.take(node, request, until).await;
         (node, offers, result)
     }
 
@@ -312,8 +311,8 @@ impl<'a> FanOut<'a> {
                     placing.placements.push(placement(self.request, &offer, entry.name(), token, expires_ms));
                 }
                 _ => {
-                    // Its owner has counted it as lost.
-                    self.router.metrics.takes_refused.inc();
+                    // The leader has counted the lost placement.
+                    self.router.topology.metrics.takes_refused.inc();
                     placing.selection.refuse(&offer);
                 }
             }
@@ -337,7 +336,7 @@ impl<'a> FanOut<'a> {
         }
         for ((node, is_shared), campaigns) in remote {
             let lost = if is_shared { LostReason::SharedTrack } else { placing.lost };
-            self.router.links.lost(node, lost, campaigns);
+            self.router.topology.links.lost(node, lost, campaigns);
         }
     }
 

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Router;
-use crate::actor::SettleResult;
+use crate::shard::SettleResult;
 use andante_api::v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus};
 use andante_campaign::{
     proto::{self, Kind},
@@ -36,7 +36,7 @@ impl Router {
             };
             match keys.open(&event.token) {
                 Ok(token) => {
-                    let group = groups.entry(self.host.shard_of(token.campaign)).or_default();
+                    let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
                     group.outcomes.push(proto::Outcome {
                         campaign: token.campaign,
@@ -77,7 +77,7 @@ impl Router {
             }
         }
         for result in &results {
-            self.metrics.outcome(result.status());
+            self.topology.metrics.outcome(result.status());
         }
         results
     }

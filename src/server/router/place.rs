@@ -1,13 +1,11 @@
-//! Takes tokens for the winners of a request: from this node's cells, and where they have none, from the campaigns' owners.
+//! Takes tokens for the winners of a request from this node's cells, and notes the winners for which a leader must be
+//! asked.
 
-use andante_cluster::NodeId;
-
-use super::{
-    Router,
-    catalog::{Entry, TrackEntries},
-    score::Lookup,
+use super::{Router, score::Lookup};
+use crate::{
+    cell::{Cell, ScoreQuery, TakeRefused, Taken},
+    topology::{Entry, TrackEntries},
 };
-use crate::actor::{Cell, ScoreQuery, TakeRefused, Taken};
 use andante_api::v1;
 use andante_campaign::{
     explain::LostReason,
@@ -22,8 +20,8 @@ pub(super) struct Placing {
     /// Why the other offers lose.
     pub(super) lost: LostReason,
     pub(super) placements: Vec<v1::Placement>,
-    /// Winners whose tokens only the campaigns' owners have.
-    pub(super) at_owners: Vec<Offer>,
+    /// The winners for which only the leader may have a token.
+    pub(super) at_leaders: Vec<Offer>,
 }
 
 impl Placing {
@@ -34,11 +32,11 @@ impl Placing {
         let beyond_share = placements_max < request.slots as usize;
         let lost = if beyond_share { LostReason::PromotedShare } else { LostReason::NoSlot };
         let selection = Selection::new(candidates, offers, placements_max);
-        Self { selection, lost, placements: Vec::new(), at_owners: Vec::new() }
+        Self { selection, lost, placements: Vec::new(), at_leaders: Vec::new() }
     }
 
-    /// Takes tokens for the best offers, one per candidate; a refused take falls to the next best. Campaigns that another
-    /// node has scored (`is_remote`) have no cell here that could hand out.
+    /// Takes tokens for the best offers, one per candidate; a refused take falls to the next best. Campaigns that
+    /// another node has scored (`is_remote`) have no cell here that could issue a token.
     pub(super) fn take_here<L: AsRef<[Entry]>>(
         &mut self,
         router: &Router,
@@ -56,7 +54,7 @@ impl Placing {
                 // The request holds on to what it has found in the catalog, so that the entries of all offers exist.
                 let Some(entry) = lookup.entry(&offer) else { continue };
                 if is_remote(entry) {
-                    self.at_owners.push(offer);
+                    self.at_leaders.push(offer);
                     continue;
                 }
                 let cell = &entry.cell;
@@ -65,16 +63,16 @@ impl Placing {
                         let campaign = cell.view().settings.name.to_string();
                         self.placements.push(placement(request, &offer, campaign, bytes.to_vec(), expires_ms));
                     }
-                    Err(TakeRefused::AtOwner) => self.at_owners.push(offer),
+                    Err(TakeRefused::AtLeader) => self.at_leaders.push(offer),
                     Err(_) => self.selection.refuse(&offer),
                 }
             }
         }
     }
 
-    /// Whether owners on other nodes must be asked for tokens.
-    pub(super) fn waits_for_owners(&self) -> bool {
-        !self.at_owners.is_empty()
+    /// Whether leaders on other nodes must be asked for tokens.
+    pub(super) fn waits_for_leaders(&self) -> bool {
+        !self.at_leaders.is_empty()
     }
 
     /// Tells the campaigns of this node's cells which of their offers were lost: pacing and explanations need it.
@@ -93,27 +91,16 @@ impl Placing {
 }
 
 impl Router {
-    /// Takes one token from a cell of this node; counts a refusal, unless the campaign's owner may have one.
+    /// Takes one token from a cell of this node. A refusal is counted, unless the leader may still have a token.
     pub(super) fn take_token(&self, query: &ScoreQuery, cell: &Cell, hold_ms: u64) -> Result<Token, TakeRefused> {
         match cell.take(query) {
             Ok(taken) => Ok(self.mint(query, cell, taken, hold_ms)),
-            Err(TakeRefused::AtOwner) => Err(TakeRefused::AtOwner),
+            Err(TakeRefused::AtLeader) => Err(TakeRefused::AtLeader),
             Err(refused) => {
-                self.refused(cell);
+                self.topology.metrics.takes_refused.inc();
                 Err(refused)
             }
         }
-    }
-
-    /// Counts a take that was refused.
-    pub(super) fn refused(&self, cell: &Cell) {
-        self.metrics.takes_refused.inc();
-        cell.traffic().lost(LostReason::NoAllowance);
-    }
-
-    /// The node that has the owner of a cell's campaign; `None`: no other one is known.
-    pub(super) fn owner(&self, cell: &Cell) -> Option<NodeId> {
-        self.shards.leader(cell.side.id).filter(|leader| *leader != self.me)
     }
 
     fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, hold_ms: u64) -> Token {

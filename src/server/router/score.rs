@@ -1,18 +1,16 @@
-//! Scores a request: look up the campaigns, read their cells, merge the offers. It needs no await and no message, and no lock
-//! except a cell's own for an instant. [`super::place`] takes tokens for the winners, and [`super::fanout`] asks other nodes
-//! for what is not here.
+//! Scores a request: look up the campaigns, read their cells, merge the offers. It needs no await and no message, and
+//! no lock except a cell's own for an instant. [`super::place`] takes tokens for the winners, and [`super::fanout`]
+//! asks other nodes for what is not here.
 
 use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
 
-use super::{
-    Router,
-    catalog::{Entry, TrackEntries},
-    place::Placing,
-    shards::{Route, ShardSet},
+use super::{Router, place::Placing};
+use crate::{
+    cell::{Bid, Cell, ScoreQuery, track_key},
+    topology::{Entry, Route, ShardSet, TrackEntries},
 };
-use crate::actor::{Bid, Cell, ScoreQuery, track_key};
 use andante_api::v1::{self, MissingReason};
 use andante_campaign::{
     merge::{Offer, best_per_candidate, chance},
@@ -42,7 +40,7 @@ pub(super) struct PartialScore {
 pub(super) enum Found {
     /// The offers of this node: others score some of the shards.
     Offers(Vec<Offer>),
-    /// All scores, and the winners so far: owners on other nodes have the tokens for some.
+    /// All scores, and the winners so far. Some winners need a token from their leader.
     Winners(Vec<v1::CandidateScore>, Placing),
 }
 
@@ -131,14 +129,14 @@ impl Router {
             seed: self.sources.seed(listener),
             ..self.score_query(listener, surface, request.market.as_bytes(), request.slots > 0)
         };
-        let catalog = self.catalog.pin();
+        let catalog = self.topology.catalog.pin();
         let mut coverage = ShardCoverage::default();
-        for shard in self.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
+        for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
             coverage.set_missing(shard, MissingReason::Catalog);
         }
         let tracks: Vec<u64> = request.candidates.iter().map(|candidate| track_key(&candidate.track_id)).collect();
         let lookup = Lookup { lists: tracks.iter().map(|track| catalog.entries(*track)).collect(), tracks };
-        if self.catalog.campaigns() > CACHED_CAMPAIGNS {
+        if self.topology.catalog.campaigns() > CACHED_CAMPAIGNS {
             let entries = lookup.lists.iter().flatten().flat_map(|list| list.as_ref());
             Cell::preload(&entries.map(|entry| &*entry.cell).collect::<Vec<_>>());
         }
@@ -161,7 +159,7 @@ impl Router {
         let scores = lookup.scores(request, &offers);
         let mut placing = Placing::new(self, request, if query.placing { offers } else { Vec::new() });
         placing.take_here(self, request, &query, &lookup, |_| false);
-        if placing.waits_for_owners() {
+        if placing.waits_for_leaders() {
             return partial(query, lookup, coverage, Found::Winners(scores, placing));
         }
         placing.report_losses(&lookup);
@@ -169,12 +167,12 @@ impl Router {
     }
 
     /// The node that scores a shard. Without a known leader this is the latest one, if it can be reached: its cells
-    /// still hand out the tokens of their open allowances.
+    /// still issue the tokens of their open allowances.
     pub(super) fn route(&self, shard: ShardId, monotonic_ms: u64) -> Route {
-        match self.shards.route(shard, self.me, monotonic_ms) {
+        match self.topology.shards.route(shard, self.topology.me, monotonic_ms) {
             Route::NoLeader => {
-                let last = self.shards.last_leader(shard).filter(|node| *node != self.me);
-                last.filter(|node| self.host.away(*node).is_none()).map_or(Route::NoLeader, Route::Remote)
+                let last = self.topology.shards.last_leader(shard).filter(|node| *node != self.topology.me);
+                last.filter(|node| self.topology.host.away(*node).is_none()).map_or(Route::NoLeader, Route::Remote)
             }
             known => known,
         }
@@ -183,8 +181,8 @@ impl Router {
     /// The query of a request, with the time now. Its source is not known yet.
     pub(super) fn score_query(&self, listener: u64, surface: u16, market: &[u8], placing: bool) -> ScoreQuery {
         ScoreQuery {
-            now_ms: self.clock.now_ms(),
-            monotonic_ms: self.clock.monotonic_ms(),
+            now_ms: self.topology.clock.now_ms(),
+            monotonic_ms: self.topology.clock.monotonic_ms(),
             listener,
             surface,
             market: market.try_into().unwrap_or_default(),
@@ -203,13 +201,13 @@ impl Router {
     ) -> v1::ScoreResponse {
         // Placements of later rounds may have higher scores than those of earlier ones.
         placements.sort_by(|a, b| b.score.total_cmp(&a.score));
-        self.metrics.candidates.inc_by(scores.len() as u64);
-        self.metrics.promotable.inc_by(scores.iter().filter(|score| score.score > 0.0).count() as u64);
-        self.metrics.placements.inc_by(placements.len() as u64);
+        self.topology.metrics.candidates.inc_by(scores.len() as u64);
+        self.topology.metrics.promotable.inc_by(scores.iter().filter(|score| score.score > 0.0).count() as u64);
+        self.topology.metrics.placements.inc_by(placements.len() as u64);
         let mut missing: Vec<_> = coverage
             .reasons
             .iter()
-            .inspect(|(_, reason)| self.metrics.missing_shard(*reason))
+            .inspect(|(_, reason)| self.topology.metrics.missing_shard(*reason))
             .map(|(shard, reason)| v1::MissingShard { shard: shard.0, reason: (*reason).into() })
             .collect();
         missing.sort_unstable_by_key(|missing| missing.shard);

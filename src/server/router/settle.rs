@@ -22,8 +22,8 @@ use tonic::Code;
 
 use super::Router;
 use crate::{
-    actor::{SettleResult, known_status},
     peer::v1::{self, question, settle_response},
+    shard::{SettleResult, known_status},
     telemetry::{CallSpan, continue_trace},
 };
 use andante_campaign::proto;
@@ -41,10 +41,10 @@ impl Router {
         outcomes: Vec<proto::Outcome>,
         deadline: Instant,
     ) -> SettleResult {
-        let Some(proposer) = self.shards.proposer(shard) else {
+        let Some(proposer) = self.proposer(shard) else {
             return SettleResult::NotApplied("there is no such shard".into());
         };
-        let mut leadership = self.host.leadership(shard);
+        let mut leadership = self.topology.host.leadership(shard);
         let now = *leadership.borrow_and_update();
         let Leadership::Follower { leader: Some(leader) } = now else {
             return proposer.settle(outcomes, deadline).await;
@@ -74,17 +74,20 @@ impl Router {
         deadline: Instant,
     ) -> SettleResult {
         let timeout_micros = deadline.saturating_duration_since(Instant::now()).as_micros() as u64;
-        let begun = self.clock.monotonic_micros();
+        let begun = self.topology.clock.monotonic_micros();
         let span = CallSpan::to_node(SETTLE, node);
         let ask = async {
             let mut trace: HashMap<String, String> = HashMap::new();
             continue_trace(&mut trace);
             let settle = v1::SettleRequest { shard: shard.0, outcomes: outcomes.to_vec(), timeout_micros, trace };
             let question = v1::Question { question: Some(question::Question::Settle(settle)) };
-            self.host.ask(node, Bytes::from(question.encode_to_vec()), deadline).await
+            self.topology.host.ask(node, Bytes::from(question.encode_to_vec()), deadline).await
         };
         let answer = span.around(ask).await;
-        self.metrics.settle_elsewhere.observe_micros(self.clock.monotonic_micros().saturating_sub(begun));
+        self.topology
+            .metrics
+            .settle_elsewhere
+            .observe_micros(self.topology.clock.monotonic_micros().saturating_sub(begun));
         let result = match answer {
             Ok(answer) => settle_result(&answer, outcomes.len()),
             Err(AskError::NotAsked) => SettleResult::NotApplied("the leader can't be reached".into()),
@@ -147,11 +150,11 @@ impl Answerer for PeerAnswerer {
     }
 
     fn reads(&self, shard: ShardId) -> u64 {
-        self.0.upgrade().and_then(|router| Some(router.shards.get(shard)?.opportunities())).unwrap_or_default()
+        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.opportunities())).unwrap_or_default()
     }
 
     fn writes(&self, shard: ShardId) -> Option<u64> {
-        self.0.upgrade().and_then(|router| Some(router.shards.get(shard)?.writes()))
+        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.writes()))
     }
 }
 
@@ -159,7 +162,7 @@ impl Router {
     async fn settle_for_peer(self: Arc<Self>, settle: v1::SettleRequest, now: Instant) -> SettleResult {
         let deadline = now + Duration::from_micros(settle.timeout_micros).min(TIMEOUT_MAX);
         let span = CallSpan::of_node(SETTLE, &settle.trace);
-        let result = match self.shards.proposer(ShardId(settle.shard)) {
+        let result = match self.proposer(ShardId(settle.shard)) {
             // If another node leads by now, the proposer forwards them.
             Some(proposer) => proposer.settle(settle.outcomes, deadline).await,
             None => SettleResult::NotApplied("there is no such shard".into()),

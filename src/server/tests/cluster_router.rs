@@ -13,11 +13,11 @@ use andante_campaign::{
 };
 use andante_cluster::{ShardId, host::Leadership};
 use andante_server::{
-    actor::Role,
+    campaigns::ListFilter,
     feature::HOLDERS,
     peer::v1::{ScoreRequest, router_service_client::RouterServiceClient},
-    router::ListFilter,
     settings::Settings,
+    shard::Role,
 };
 use andante_testkit::{
     campaign::spec,
@@ -31,8 +31,8 @@ use tonic_types::StatusExt as _;
 
 const SHARDS: u32 = 6;
 
-/// A cluster of nodes that ask the leaders of shards for offers, as those of feature level 2 do: while it is upgraded, new
-/// programs do so, too.
+/// A cluster of nodes that ask the leaders of shards for offers, as those of feature level 2 do: while it is upgraded,
+/// new programs do so, too.
 async fn older(settings: Settings) -> Trio {
     Trio::of_level(HOLDERS - 1, SHARDS, Settings { tick_ms: 20, ..settings }).await
 }
@@ -49,8 +49,8 @@ fn names(trio: &Trio) -> Vec<String> {
 /// Creates the campaigns, each through another node, and waits until every node lists them all.
 async fn create(trio: &Trio, names: &[String]) {
     for (i, name) in names.iter().enumerate() {
-        let router = trio.node(i % NODES).router();
-        router.create(&format!("create {name}"), spec(name), trio.deadline()).await.expect("creates");
+        let campaigns = trio.node(i % NODES).campaigns();
+        campaigns.create(&format!("create {name}"), spec(name), trio.deadline()).await.expect("creates");
     }
     until_listed(trio, names.len()).await;
 }
@@ -78,24 +78,29 @@ async fn every_node_scores_settles_writes_and_reads_what_the_others_lead() {
                 trio.node((i + 2) % NODES).router().report(&streamed(&placement.token), trio.deadline()).await;
             assert_eq!(results[0].status(), OutcomeStatus::Duplicate, "{:?}", results[0]);
 
-            let view = trio.node(i).router().campaign(name, trio.deadline()).await.expect("reads").expect("is there");
+            let view =
+                trio.node(i).campaigns().campaign(name, trio.deadline()).await.expect("reads").expect("is there");
             assert_eq!(view.campaign.settled_micros, 1_000 * (i as u64 + 1), "a read sees what was acknowledged");
-            let pacing = trio.node(i).router().pacing(name, trio.deadline()).await.expect("reads").expect("is there");
+            let pacing =
+                trio.node(i).campaigns().pacing(name, trio.deadline()).await.expect("reads").expect("is there");
             assert_eq!(pacing.view.campaign.settled_micros, view.campaign.settled_micros);
         }
-        let state =
-            trio.node(n % NODES).router().set_state("pause", name, State::Paused, Version::ANY, trio.deadline()).await;
+        let state = trio
+            .node(n % NODES)
+            .campaigns()
+            .set_state("pause", name, State::Paused, Version::ANY, trio.deadline())
+            .await;
         assert_eq!(state.expect("pauses").expect("is there").explanation, "paused");
     }
     for i in 0..NODES {
-        let router = trio.node(i).router();
-        let (views, more) = router.list(&ListFilter::default(), "", 4, trio.deadline()).await.expect("lists");
+        let campaigns = trio.node(i).campaigns();
+        let (views, more) = campaigns.list(&ListFilter::default(), "", 4, trio.deadline()).await.expect("lists");
         let listed: Vec<_> = views.iter().map(|v| v.campaign.spec.as_ref().expect("settings").name.clone()).collect();
         let mut sorted = names.clone();
         sorted.sort();
         assert_eq!((listed, more), (sorted[..4].to_vec(), true));
         assert!(views.iter().all(|view| view.campaign.state() == State::Paused));
-        assert!(router.campaign("nobody", trio.deadline()).await.expect("reads").is_none());
+        assert!(campaigns.campaign("nobody", trio.deadline()).await.expect("reads").is_none());
     }
 }
 
@@ -156,7 +161,8 @@ async fn a_leader_that_died_is_missed_until_another_one_leads() {
     let counted = results[0].status() == OutcomeStatus::Billed
         || (results[0].status() == OutcomeStatus::Duplicate && results[0].retried);
     assert!(counted, "{:?}", results[0]);
-    let view = trio.node(asked).router().campaign(&names[0], trio.deadline()).await.expect("reads").expect("is there");
+    let view =
+        trio.node(asked).campaigns().campaign(&names[0], trio.deadline()).await.expect("reads").expect("is there");
     assert_eq!(view.campaign.settled_micros, 1_000);
     trio.place(asked, &names[0]).await;
 }
@@ -410,25 +416,25 @@ async fn a_node_follows_the_shards_that_it_has_no_replica_of() {
     for i in trio.running() {
         let missing = names.iter().find(|name| lacks(&trio, i, name)).expect("it lacks one");
         assert_eq!(trio.place(i, missing).await.campaign, *missing);
-        let view = trio.node(i).router().campaign(missing, trio.deadline()).await.expect("reads");
+        let view = trio.node(i).campaigns().campaign(missing, trio.deadline()).await.expect("reads");
         assert!(view.is_some(), "reads go to the leader");
         let (views, _) =
-            trio.node(i).router().list(&ListFilter::default(), "", 100, trio.deadline()).await.expect("lists");
+            trio.node(i).campaigns().list(&ListFilter::default(), "", 100, trio.deadline()).await.expect("lists");
         assert_eq!(views.len(), names.len());
     }
     // Changes arrive as they happen: a new campaign, other tracks, a removed campaign.
     let new = (0..).map(|i| format!("new-{i}")).find(|name| lacks(&trio, fourth, name)).expect("names without an end");
-    let router = trio.node(0).router();
-    router.create("new", spec(&new), trio.deadline()).await.expect("creates");
+    let campaigns = trio.node(0).campaigns();
+    campaigns.create("new", spec(&new), trio.deadline()).await.expect("creates");
     until_listed(&trio, names.len() + 1).await;
     trio.place(fourth, &new).await;
     let moved = proto::Spec { tracks: vec!["track-moved".into()], ..spec(&new) };
-    router.update("move", moved, Version::ANY, trio.deadline()).await.expect("updates");
+    campaigns.update("move", moved, Version::ANY, trio.deadline()).await.expect("updates");
     trio.place(fourth, "moved").await;
     let gone =
         (0..).map(|i| format!("gone-{i}")).find(|name| lacks(&trio, fourth, name)).expect("names without an end");
-    router.create("gone", spec(&gone), trio.deadline()).await.expect("creates");
+    campaigns.create("gone", spec(&gone), trio.deadline()).await.expect("creates");
     until_listed(&trio, names.len() + 2).await;
-    router.set_state("go", &gone, State::Deleting, Version::ANY, trio.deadline()).await.expect("deletes");
+    campaigns.set_state("go", &gone, State::Deleting, Version::ANY, trio.deadline()).await.expect("deletes");
     until_listed(&trio, names.len() + 1).await;
 }

@@ -1,5 +1,4 @@
-//! Every node hands out campaigns whose owners are on other nodes: without calls, through the death of a leader, and only
-//! while it hears of the owners.
+//! Followers issue tokens without a call, keep doing so when the leader dies, and stop when no leader answers.
 
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use andante_campaign::{
     token::campaign_key,
     version::Version,
 };
-use andante_server::{actor::side::OWNER_SILENCE_MS, metrics::PeerCall, settings::Settings};
+use andante_server::{cell::LEADER_SILENCE_MS, metrics::PeerCall, settings::Settings};
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, PATIENCE, Trio, not_used, request, streamed},
@@ -28,7 +27,7 @@ async fn start(change: impl Fn(&mut Spec)) -> (Trio, Position) {
 async fn with_campaign(trio: Trio, change: impl Fn(&mut Spec)) -> (Trio, Position) {
     let mut spec = spec(CAMPAIGN);
     change(&mut spec);
-    trio.node(0).router().create("create", spec, trio.deadline()).await.expect("creates");
+    trio.node(0).campaigns().create("create", spec, trio.deadline()).await.expect("creates");
     let shard = trio.node(0).host().shard_of(campaign_key(CAMPAIGN));
     trio.until("the shard has a leader for good, and every node knows the campaign", |trio| {
         let knows = |node: Position| trio.node(node).metrics().encode().contains("andante_catalog_campaigns 1\n");
@@ -98,7 +97,7 @@ async fn nothing_stops_when_a_leader_dies() {
     let (mut trio, leader) = start(|spec| spec.hold_ms = 300_000).await;
     let other = (leader + 1) % NODES;
     until_it_holds_some(&trio, other).await;
-    // The next owner goes on from what this one has learned.
+    // The next leader continues from what this one has learned.
     let has_learned = || {
         let shard = trio.node(other).host().shard_of(campaign_key(CAMPAIGN));
         let book = trio.node(other).shard(shard).expect("all shards are there").book();
@@ -116,7 +115,7 @@ async fn nothing_stops_when_a_leader_dies() {
         placed += usize::from(place(&trio, other).await.is_some());
         sleep(Duration::from_millis(10)).await;
     }
-    // The new owner may refuse some while it takes over; an election without holders would cost a third.
+    // The new leader may refuse some while it takes over. Without holders, the election would cost a third.
     assert!(10 * placed >= 9 * asked, "{placed} of {asked}");
 }
 
@@ -130,7 +129,8 @@ async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() 
     trio.wires.isolate(far, (0..NODES).filter(|node| *node != far));
     let cut_off = Instant::now();
     assert!(place(&trio, far).await.is_some(), "it has tokens");
-    let paused = trio.node(leader).router().set_state("pause", CAMPAIGN, State::Paused, Version::ANY, trio.deadline());
+    let paused =
+        trio.node(leader).campaigns().set_state("pause", CAMPAIGN, State::Paused, Version::ANY, trio.deadline());
     paused.await.expect("pauses").expect("is there");
     trio.until("the pause arrives", |trio| {
         let shard = trio.node(near).host().shard_of(campaign_key(CAMPAIGN));
@@ -139,8 +139,8 @@ async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() 
     })
     .await;
     assert!(place(&trio, near).await.is_none());
-    // Who hears of no owner stops by itself.
-    let silence = Duration::from_millis(OWNER_SILENCE_MS);
+    // A node that gets no answer from a leader stops by itself.
+    let silence = Duration::from_millis(LEADER_SILENCE_MS);
     let stops = async {
         while trio.node(far).router().score(&request(CAMPAIGN, 1), trio.deadline()).await.placements.len() == 1 {
             sleep(Duration::from_millis(10)).await;
@@ -165,7 +165,7 @@ async fn a_leader_that_is_cut_off_stops_by_itself_and_says_so() {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    let placements = timeout(Duration::from_millis(3 * OWNER_SILENCE_MS), stops).await.expect("it stops");
+    let placements = timeout(Duration::from_millis(3 * LEADER_SILENCE_MS), stops).await.expect("it stops");
     assert_eq!(placements, []);
     trio.wires.heal();
 }
@@ -228,8 +228,8 @@ async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
     until_it_holds_some(&trio, other).await;
     let (id, key) = (trio.node(other).info().node_id, campaign_key(CAMPAIGN));
     trio.crash(other).await;
-    let owner = trio.node(leader);
-    let shard = owner.shard(owner.host().shard_of(key)).expect("all shards are there");
+    let node = trio.node(leader);
+    let shard = node.shard(node.host().shard_of(key)).expect("all shards are there");
     let held = || {
         let book = shard.book();
         let open = book.campaign(key).expect("it is there").open.values();

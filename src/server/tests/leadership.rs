@@ -2,7 +2,7 @@
 
 use andante_api::v1::OutcomeStatus;
 use andante_campaign::{proto::State, token::campaign_key, version::Version};
-use andante_server::actor::Role;
+use andante_server::shard::Role;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, request, streamed},
@@ -16,7 +16,7 @@ const PRICE_MICROS: u64 = 1_000;
 async fn started() -> (Trio, Position) {
     let trio = Trio::start(2).await;
     let leader = leader(&trio, |_| true).await;
-    trio.node(leader).router().create("r1", spec(CAMPAIGN), trio.deadline()).await.expect("creates");
+    trio.node(leader).campaigns().create("r1", spec(CAMPAIGN), trio.deadline()).await.expect("creates");
     (trio, leader)
 }
 
@@ -57,9 +57,13 @@ async fn until_equal(trio: &Trio) {
 /// Waits until only these tokens are set aside for the campaign.
 async fn until_set_aside(trio: &Trio, i: Position, tokens: u64) {
     // The leader of a paused campaign gives back what it holds itself.
-    trio.node(i).router().set_state("", CAMPAIGN, State::Paused, Version::ANY, trio.deadline()).await.expect("pauses");
+    trio.node(i)
+        .campaigns()
+        .set_state("", CAMPAIGN, State::Paused, Version::ANY, trio.deadline())
+        .await
+        .expect("pauses");
     trio.until("only what was handed out is set aside", |trio| {
-        let view = trio.node(i).router().campaign_here(CAMPAIGN).expect("it is there");
+        let view = trio.node(i).campaigns().campaign_here(CAMPAIGN).expect("it is there");
         view.campaign.open_micros == tokens * PRICE_MICROS
     })
     .await;

@@ -8,7 +8,10 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::{Machine, ShardId};
-use andante_server::actor::{BookMachine, Cell, CellObserver, Shard};
+use andante_server::{
+    cell::Cell,
+    shard::{BookMachine, CellObserver, Shard},
+};
 use prost::Message;
 
 struct NoObserver;

@@ -8,7 +8,7 @@ use andante_campaign::{
     proto::{self, State},
     version::Version,
 };
-use andante_server::router::WriteError;
+use andante_server::campaigns::WriteError;
 use fixture::{Fixture, events, request, spec};
 
 #[tokio::test]
@@ -30,7 +30,7 @@ async fn a_placement_bills_once() {
     for (kind, stream_ms, expected) in reports {
         assert_eq!(fixture.report(&placement.token, kind, stream_ms).await, expected, "{kind:?} {stream_ms}");
     }
-    let campaign = fixture.node.router().campaign_here("c1").expect("it is there").campaign;
+    let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
     assert_eq!(campaign.settled_micros, 1_000);
     assert_eq!(campaign.counters.map(|c| (c.billed, c.saves, c.short_streams)), Some((1, 1, 0)));
 }
@@ -101,7 +101,7 @@ async fn a_campaign_whose_actor_fails_again_and_again_is_quarantined_and_its_sib
         tokio::task::yield_now().await;
     }
     assert!(fixture.score(&request("track-c1", 1)).await.placements.is_empty());
-    let explanation = fixture.node.router().campaign_here("c1").expect("it is there").explanation;
+    let explanation = fixture.node.campaigns().campaign_here("c1").expect("it is there").explanation;
     assert!(explanation.contains("quarantined"), "{explanation}");
     fixture.place(&request("track-c2", 1)).await;
 
@@ -134,7 +134,7 @@ async fn a_crash_loses_no_acknowledged_outcome_and_bills_none_twice() {
         tokens.push(placement.token);
     }
     let fixture = fixture.crash().await;
-    let campaign = fixture.node.router().campaign_here("c1").expect("it is there").campaign;
+    let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
     assert_eq!(campaign.settled_micros, 20_000);
     for token in &tokens {
         assert_eq!(fixture.report(token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Duplicate);
@@ -154,7 +154,7 @@ async fn the_budget_is_never_exceeded_however_many_ask() {
             }
         }
         fixture.tick_after(ticks).await;
-        let campaign = fixture.node.router().campaign_here("c1").expect("it is there").campaign;
+        let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
         assert!(campaign.settled_micros + campaign.open_micros <= 10_000);
     }
     assert!(billed <= 10, "{billed}");
@@ -213,16 +213,16 @@ async fn targeting_is_respected() {
 #[tokio::test]
 async fn writes_are_idempotent_by_request_id_and_refused_with_reasons() {
     let fixture = Fixture::start().await;
-    let router = fixture.node.router().clone();
+    let campaigns = fixture.node.campaigns().clone();
     let deadline = fixture.deadline();
-    let first = router.create("r1", spec("c1"), deadline).await.expect("creates");
-    let again = router.create("r1", spec("c1"), deadline).await.expect("a retry answers the same");
+    let first = campaigns.create("r1", spec("c1"), deadline).await.expect("creates");
+    let again = campaigns.create("r1", spec("c1"), deadline).await.expect("a retry answers the same");
     assert_eq!(first.campaign.incarnation, again.campaign.incarnation);
-    let other = router.create("r2", spec("c1"), deadline).await;
+    let other = campaigns.create("r2", spec("c1"), deadline).await;
     assert!(matches!(other, Err(WriteError::Refused { refusal: proto::Refusal::AlreadyExists, .. })), "{other:?}");
-    let stale = router.update("r3", spec("c1"), Version { incarnation: 0, revision: 99 }, deadline).await;
+    let stale = campaigns.update("r3", spec("c1"), Version { incarnation: 0, revision: 99 }, deadline).await;
     assert!(matches!(stale, Err(WriteError::Refused { refusal: proto::Refusal::StaleRevision, .. })), "{stale:?}");
-    let missing = router.set_state("r4", "nobody", State::Paused, Version::ANY, deadline).await;
+    let missing = campaigns.set_state("r4", "nobody", State::Paused, Version::ANY, deadline).await;
     assert!(matches!(missing, Err(WriteError::Refused { refusal: proto::Refusal::NotFound, .. })), "{missing:?}");
 }
 
@@ -233,16 +233,16 @@ async fn lists_are_in_name_order_filtered_and_paged() {
         let owner = if i % 2 == 0 { "even" } else { "odd" };
         fixture.create(proto::Spec { owner: owner.into(), ..spec(&format!("c{i}")) }).await;
     }
-    let names = |views: &[andante_server::router::CampaignView]| -> Vec<String> {
+    let names = |views: &[andante_server::campaigns::CampaignView]| -> Vec<String> {
         views.iter().map(|view| view.campaign.spec.clone().expect("it has settings").name).collect()
     };
-    let router = fixture.node.router();
-    let (page, more) = router.list(&Default::default(), "", 2, fixture.deadline()).await.expect("lists");
+    let campaigns = fixture.node.campaigns();
+    let (page, more) = campaigns.list(&Default::default(), "", 2, fixture.deadline()).await.expect("lists");
     assert_eq!((names(&page), more), (vec!["c1".into(), "c2".into()], true));
-    let (page, more) = router.list(&Default::default(), "c2", 10, fixture.deadline()).await.expect("lists");
+    let (page, more) = campaigns.list(&Default::default(), "c2", 10, fixture.deadline()).await.expect("lists");
     assert_eq!((names(&page), more), (vec!["c3".into(), "c4".into(), "c5".into()], false));
-    let odd = andante_server::router::ListFilter { owner: Some("odd".into()), ..Default::default() };
-    let (page, _) = router.list(&odd, "", 10, fixture.deadline()).await.expect("lists");
+    let odd = andante_server::campaigns::ListFilter { owner: Some("odd".into()), ..Default::default() };
+    let (page, _) = campaigns.list(&odd, "", 10, fixture.deadline()).await.expect("lists");
     assert_eq!(names(&page), ["c1", "c3", "c5"]);
 }
 
@@ -297,7 +297,7 @@ async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
     // Fewer crashes than lead to quarantine, spread over the run.
     for share in 1..4 {
         let billed =
-            || fixture.node.router().campaign_here("c1").map_or(0, |view| view.campaign.settled_micros / 1_000);
+            || fixture.node.campaigns().campaign_here("c1").map_or(0, |view| view.campaign.settled_micros / 1_000);
         while billed() < (CALLERS * PLACEMENTS * share / 5) as u64 {
             tokio::task::yield_now().await;
         }
@@ -309,7 +309,7 @@ async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
             assert!(tokens.insert(token), "a token was handed out twice");
         }
     }
-    let campaign = fixture.node.router().campaign_here("c1").expect("it is there").campaign;
+    let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
     assert_eq!(campaign.settled_micros, (CALLERS * PLACEMENTS) as u64 * 1_000);
 }
 
@@ -328,7 +328,7 @@ async fn on_real_stores_a_restart_finds_the_state_it_left() {
     let node = start().await;
     for i in 0..20 {
         let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(10);
-        node.router().create(&format!("r{i}"), spec(&format!("c{i}")), deadline).await.expect("creates");
+        node.campaigns().create(&format!("r{i}"), spec(&format!("c{i}")), deadline).await.expect("creates");
     }
     node.drain().await;
     let before = node.digests().await.expect("digests");
@@ -363,7 +363,7 @@ async fn an_allowance_past_its_promise_is_closed_and_its_money_comes_back() {
         }
     };
     tokio::time::timeout(std::time::Duration::from_secs(30), forgotten).await.expect("it is forgotten");
-    let campaign = fixture.node.router().campaign_here("c1").expect("it is there").campaign;
+    let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
     assert_eq!((campaign.settled_micros, campaign.open_micros), (0, 0));
 }
 
@@ -399,10 +399,10 @@ async fn a_deleted_campaign_goes_when_its_last_allowance_closes_and_purges_take_
     }
     fixture.set_state("c1", State::Deleting).await.expect("is being deleted");
     fixture.set_state("c2", State::Ended).await.expect("ends");
-    fixture.pass_until("the deleted one goes", || fixture.node.router().campaign_here("c1").is_none()).await;
-    assert!(fixture.node.router().campaign_here("c2").is_some(), "an ended one stays readable");
+    fixture.pass_until("the deleted one goes", || fixture.node.campaigns().campaign_here("c1").is_none()).await;
+    assert!(fixture.node.campaigns().campaign_here("c2").is_some(), "an ended one stays readable");
     fixture.clock.pass(91 * 24 * 3_600_000);
-    fixture.until("the ended one is purged", |node| node.router().campaign_here("c2").is_none()).await;
+    fixture.until("the ended one is purged", |node| node.campaigns().campaign_here("c2").is_none()).await;
 }
 
 #[tokio::test]
@@ -438,14 +438,14 @@ async fn a_tight_budget_survives_crashes_without_overspend() {
                 }
             }
             fixture.tick_after(ticks).await;
-            let campaign = fixture.node.router().campaign_here("c1").expect("it is there").campaign;
+            let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
             assert!(campaign.settled_micros + campaign.open_micros <= BUDGET, "round {round}");
         }
         fixture = fixture.crash().await;
         // The tokens of the lost process return when their allowances close.
         fixture.clock.pass(60_000);
     }
-    let campaign = fixture.node.router().campaign_here("c1").expect("it is there").campaign;
+    let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
     assert_eq!(campaign.settled_micros, billed.len() as u64 * 1_000);
     for token in &billed {
         let again = fixture.report(token, OutcomeKind::Stream, 30_000).await;

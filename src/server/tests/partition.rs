@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use andante_api::v1::{OutcomeStatus, Placement};
-use andante_server::router::CampaignView;
+use andante_server::campaigns::CampaignView;
 use andante_testkit::{
     campaign::spec,
     trio::{NODES, Trio, request, streamed},
@@ -30,7 +30,7 @@ struct Cut {
 /// A cluster with a campaign that is placing, and its leader.
 async fn placing() -> Cut {
     let trio = Trio::start(2).await;
-    let created = trio.node(0).router().create("create", spec(CAMPAIGN), trio.deadline()).await;
+    let created = trio.node(0).campaigns().create("create", spec(CAMPAIGN), trio.deadline()).await;
     created.expect("creates");
     let mut before = Vec::new();
     for _ in 0..5 {
@@ -86,7 +86,7 @@ async fn whole_again(cut: Cut, settled: &[Placement]) {
     };
     tokio::time::timeout(andante_testkit::trio::PATIENCE, equal).await.expect("equal digests");
     let view: CampaignView =
-        trio.node(0).router().campaign(CAMPAIGN, trio.deadline()).await.expect("answers").expect("is there");
+        trio.node(0).campaigns().campaign(CAMPAIGN, trio.deadline()).await.expect("answers").expect("is there");
     let campaign = &view.campaign;
     assert_eq!(campaign.settled_micros, settled.len() as u64 * 1_000);
     let budget_micros = campaign.spec.as_ref().expect("it has settings").budget_micros;

@@ -1,56 +1,47 @@
-//! A market offline: campaigns of all sizes, some with the same tracks, compete for listeners. They run on the cluster's own
-//! pacing, scores and ledger; only the network and the log are missing.
+//! Simulates a market in which campaigns of all sizes compete for listeners. Some of them promote the same tracks.
 //!
-//! Callers send a hundred candidates a request, from surfaces with relevance on scales of their own, and use three promoted
-//! placements. Outcomes come late, and some never.
+//! The campaigns run on a node's own book, cells and controller, with its tick and with the delays of reports and
+//! grants. Callers send a hundred candidates in each request and use up to ten promoted placements. Each surface has
+//! its own scale of relevance. Outcomes arrive late, and some never arrive.
 
-mod promoter;
+mod cluster;
 mod report;
 mod world;
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use andante_campaign::{
-    book::Book,
     explain::LostReason,
     guardrails::max_placements,
     markets::typical_shape,
     merge::{Offer, Selection, chance},
-    proto::{Command, Kind, Outcome, Settle, Tick, command},
+    proto::Kind,
     relevance::SourceScale,
-    score::scattered,
     traffic::HOUR_MS,
 };
+use andante_server::cell::{Bid, ScoreQuery, track_key};
 
 use crate::{
     backtest::KnownWeek,
     chance::uniform,
     week::{self, Calendar},
 };
-use promoter::Promoter;
+use cluster::Cluster;
+use report::Tally;
 pub use report::{HourShare, Lost, Report, SizeClass};
-use world::{Request, World};
+use world::{Plan, Request, World};
 
 /// Start of the market: a Monday, 00:00 UTC.
 pub const START_MS: u64 = 1_704_067_200_000;
 
-/// Time between two ticks. Longer than a cluster's, which changes nothing at some requests a second.
-const TICK_MS: u64 = 1_000;
-
-/// Cluster's settings: skew margin, retry window, and age at which ended campaigns are purged.
-const MARGIN_MS: u64 = 5_000;
-const RETRY_WINDOW_MS: u64 = 600_000;
-const PURGE_AFTER_MS: u64 = u64::MAX / 4;
+/// The time after the flights in which the last outcomes arrive and the last allowances close.
+const AFTER_FLIGHT_MS: u64 = 4 * HOUR_MS;
 
 /// Promoted placements that a caller uses of a reply.
 const SLOTS: u32 = 10;
 
-/// What becomes of a placement: the shares that the caller gives back at once, that nobody reports, and that are heard to a
-/// billable length. The rest is skipped.
+/// The shares of placements that the caller releases at once, never reports, and reports as billable streams. The rest
+/// are skipped.
 const NOT_USED: f64 = 0.1;
 const NEVER_REPORTED: f64 = 0.05;
 const HEARD: f64 = 0.65;
@@ -73,7 +64,7 @@ pub struct Options {
     pub known_week: KnownWeek,
     /// From the middle on, callers' relevance is this many times higher.
     pub rescale: f64,
-    /// Nodes to which callers send their requests, by turns; the first one has the campaigns' actors.
+    /// The number of nodes. Each request goes to a random one, and the first one runs the campaigns' actors.
     pub nodes: usize,
     /// Seed of everything.
     pub seed: u64,
@@ -93,17 +84,7 @@ impl Default for Options {
     }
 }
 
-/// An outcome under way.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Pending {
-    due_ms: u64,
-    promoter: usize,
-    number: u32,
-    sequence: u32,
-    kind: i32,
-}
-
-/// Plays a market.
+/// Plays a market. The same options always give the same report.
 pub fn run(options: &Options) -> Report {
     Market::new(options).run()
 }
@@ -111,13 +92,14 @@ pub fn run(options: &Options) -> Report {
 struct Market<'a> {
     options: &'a Options,
     world: World,
-    book: Book,
-    promoters: Vec<Promoter>,
-    sources: BTreeMap<usize, SourceScale>,
-    pending: BinaryHeap<Reverse<Pending>>,
-    /// Campaigns with candidates since the last tick.
-    touched: Vec<usize>,
-    /// Requests per hour.
+    cluster: Cluster,
+    /// The key of each track, as cells know it.
+    track_keys: Vec<u64>,
+    /// The scale of relevance that each node has learned for each surface.
+    sources: BTreeMap<(usize, usize), SourceScale>,
+    /// What each campaign saw and won.
+    tallies: Vec<Tally>,
+    /// The requests in each hour.
     hours: Vec<u64>,
 }
 
@@ -128,61 +110,44 @@ impl<'a> Market<'a> {
             KnownWeek::Typical => typical_shape(&["GB"]),
             KnownWeek::Learned => week::real(),
         });
-        let mut book = Book::new();
-        let promoters = world.campaigns.iter().map(|campaign| {
-            let create = command::Kind::Create(campaign.create());
-            let created = book.apply(&Command { kind: Some(create) }).campaign;
-            Promoter::new(&created.expect("the settings are valid"), known_week.clone(), options.nodes)
-        });
-        let promoters = promoters.collect();
+        let cluster = Cluster::new(options.nodes, world.campaigns.iter().map(Plan::create), known_week);
+        let track_keys = (0..world.promoted.len()).map(|track| track_key(&track.to_string())).collect();
+        let tallies = (0..world.campaigns.len()).map(|campaign| Tally::new(cluster.cell(0, campaign).key)).collect();
         let hours = vec![0; 24 * options.days as usize + 1];
-        let (sources, pending, touched) = Default::default();
-        Market { options, world, book, promoters, sources, pending, touched, hours }
+        Market { options, world, cluster, track_keys, sources: BTreeMap::new(), tallies, hours }
     }
 
     fn run(mut self) -> Report {
         let end_ms = START_MS + self.options.days * 24 * HOUR_MS;
         let calendar = Calendar::new(week::real(), START_MS, end_ms);
-        let mut tick_ms = START_MS;
         for i in 0..self.options.requests {
             let now_ms = calendar.at_ms((i as f64 + 0.5) / self.options.requests as f64);
-            while tick_ms + TICK_MS <= now_ms {
-                tick_ms += TICK_MS;
-                self.tick(tick_ms);
-            }
+            self.cluster.advance(now_ms);
             self.hours[((now_ms - START_MS) / HOUR_MS) as usize] += 1;
             let request = self.world.request(i, now_ms);
             self.serve(&request);
         }
-        // The last outcomes come after the flight, and the last allowances close.
-        while tick_ms < end_ms + 4 * HOUR_MS {
-            tick_ms += 60 * TICK_MS;
-            self.tick(tick_ms);
-        }
-        Report::new(&self.world, &self.book, &self.promoters, &self.hours)
+        self.cluster.advance(end_ms + AFTER_FLIGHT_MS);
+        Report::new(&self.world, self.cluster.book(), &self.tallies, self.cluster.lost(), &self.hours)
     }
 
+    /// Scores a request on a random node, and places its winners.
     fn serve(&mut self, request: &Request) {
-        let relevances = request.candidates.iter().map(|(_, relevance)| *relevance);
-        let typical = self.sources.entry(request.surface).or_default().learn(relevances);
         let seed = chance(request.number, self.options.seed);
         let node = (chance(seed, NODE) % self.options.nodes as u64) as usize;
-        let mut offers = Vec::new();
-        for (position, (track, relevance)) in request.candidates.iter().enumerate() {
-            for at in &self.world.promoted[*track] {
-                let promoter = &mut self.promoters[*at];
-                if promoter.touch() {
-                    self.touched.push(*at);
-                }
-                let random = chance(seed ^ *track as u64, promoter.key) as f64 / 2f64.powi(64);
-                let value = scattered(relevance / typical, random);
-                if let Some(score) = promoter.offer(node, request.now_ms, *relevance, value) {
-                    let (campaign, price_micros) = (*at as u64, promoter.price_micros);
-                    let chance = chance(seed, promoter.key);
-                    offers.push(Offer { candidate: position as u32, campaign, score, price_micros, chance });
-                }
-            }
-        }
+        let relevances = request.candidates.iter().map(|(_, relevance)| *relevance);
+        // The campaigns have no targeting and no frequency cap, so listener, surface and market do not matter.
+        let query = ScoreQuery {
+            now_ms: request.now_ms,
+            monotonic_ms: request.now_ms,
+            listener: 0,
+            surface: 0,
+            market: *b"GB",
+            placing: true,
+            typical_relevance: self.sources.entry((node, request.surface)).or_default().learn(relevances),
+            seed,
+        };
+        let offers = self.offers(node, request, &query);
         let placements = max_placements(SLOTS, request.candidates.len(), 1.0);
         let mut selection = Selection::new(request.candidates.len(), offers, placements);
         loop {
@@ -191,88 +156,55 @@ impl<'a> Market<'a> {
                 break;
             }
             for offer in winners {
-                let (track, relevance) = request.candidates[offer.candidate as usize];
-                match self.promoters[offer.campaign as usize].take(node, request.now_ms, relevance / typical) {
-                    Some((number, sequence)) => self.outcome(request, track, offer.campaign as usize, number, sequence),
-                    None => selection.refuse(&offer),
+                let (campaign, (track, relevance)) =
+                    (offer.campaign as usize, request.candidates[offer.candidate as usize]);
+                let Some(token) = self.cluster.take(node, campaign, &query) else {
+                    selection.refuse(&offer);
+                    continue;
+                };
+                self.tallies[campaign].taken.push((relevance / query.typical_relevance) as f32);
+                self.tallies[campaign].taken_ms.push(request.now_ms);
+                if let Some((kind, delay_ms)) = self.outcome(request, track) {
+                    self.cluster.report_at(request.now_ms + delay_ms, campaign, token, kind);
                 }
             }
         }
         for offer in selection.losers() {
             let reason = if selection.is_shared(offer) { LostReason::SharedTrack } else { LostReason::NoSlot };
-            self.promoters[offer.campaign as usize].lost(node, reason);
+            self.cluster.cell(node, offer.campaign as usize).traffic().lost(reason);
         }
     }
 
-    /// Decides what becomes of a placement.
-    fn outcome(&mut self, request: &Request, track: usize, promoter: usize, number: u32, sequence: u32) {
+    /// The bids of one node's cells. An offer names its campaign by position.
+    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery) -> Vec<Offer> {
+        let mut offers = Vec::new();
+        for (candidate, &(track, relevance)) in (0..).zip(&request.candidates) {
+            for &campaign in &self.world.promoted[track] {
+                let (cell, track) = (self.cluster.cell(node, campaign), self.track_keys[track]);
+                self.tallies[campaign].seen.push(query.value(cell.key, track, relevance) as f32);
+                if let Some(Bid { score, price_micros }) = cell.offer(query, track, relevance) {
+                    let (campaign, chance) = (campaign as u64, chance(query.seed, cell.key));
+                    offers.push(Offer { candidate, campaign, score, price_micros, chance });
+                }
+            }
+        }
+        offers
+    }
+
+    /// The outcome of a placement and its delay. Returns `None` if the caller never reports one.
+    fn outcome(&self, request: &Request, track: usize) -> Option<(Kind, u64)> {
         let row = request.number ^ (track as u64) << 40;
         let fate = uniform(self.options.seed, row, FATE);
         let delay = uniform(self.options.seed, row, DELAY);
-        let (kind, delay_ms) = if fate < NOT_USED {
-            (Kind::NotUsed, 1_000)
+        if fate < NOT_USED {
+            Some((Kind::NotUsed, 1_000))
         } else if fate < NOT_USED + NEVER_REPORTED {
-            return;
+            None
         } else if fate < NOT_USED + NEVER_REPORTED + HEARD {
-            // At the track's end; some clients send them with the whole slate.
-            (Kind::Stream, if delay < 0.2 { 1_800_000 } else { 60_000 + (delay * 240_000.0) as u64 })
+            // Most clients report at the end of the track. Some wait for the end of the whole playlist.
+            Some((Kind::Stream, if delay < 0.2 { 1_800_000 } else { 60_000 + (delay * 240_000.0) as u64 }))
         } else {
-            (Kind::Skip, 20_000)
-        };
-        let due_ms = request.now_ms + delay_ms;
-        self.pending.push(Reverse(Pending { due_ms, promoter, number, sequence, kind: kind.into() }));
-    }
-
-    fn tick(&mut self, now_ms: u64) {
-        let mut outcomes = Vec::new();
-        while self.pending.peek().is_some_and(|Reverse(pending)| pending.due_ms <= now_ms)
-            && let Some(Reverse(pending)) = self.pending.pop()
-        {
-            let promoter = &self.promoters[pending.promoter];
-            outcomes.push(Outcome {
-                campaign: promoter.key,
-                incarnation: promoter.incarnation,
-                number: pending.number,
-                sequence: pending.sequence,
-                kind: pending.kind,
-                stream_ms: 60_000,
-                listener: 0,
-            });
+            Some((Kind::Skip, 20_000))
         }
-        if !outcomes.is_empty() {
-            self.apply(command::Kind::Settle(Settle { outcomes, one_play: true, now_ms }));
-        }
-        if self
-            .book
-            .next_maintenance_due_ms(MARGIN_MS, RETRY_WINDOW_MS, PURGE_AFTER_MS)
-            .is_some_and(|due| due <= now_ms)
-        {
-            self.apply(command::Kind::CloseExpired(andante_campaign::proto::CloseExpired {
-                now_ms,
-                skew_margin_ms: MARGIN_MS,
-                retry_window_ms: RETRY_WINDOW_MS,
-                purge_after_ms: PURGE_AFTER_MS,
-            }));
-        }
-        let mut tick = Tick { now_ms, freezes_terms: true, ..Tick::default() };
-        let touched = std::mem::take(&mut self.touched).into_iter();
-        let (touched, later): (Vec<_>, _) = touched.partition(|at| self.promoters[*at].is_due(now_ms));
-        self.touched = later;
-        for at in &touched {
-            let promoter = &mut self.promoters[*at];
-            let campaign = self.book.campaign(promoter.key).expect("campaigns stay");
-            promoter.step(now_ms, campaign, &mut tick);
-        }
-        if !tick.grants.is_empty() || !tick.shrinks.is_empty() {
-            self.apply(command::Kind::Tick(tick));
-            for at in touched {
-                let promoter = &mut self.promoters[at];
-                promoter.install(self.book.campaign(promoter.key).expect("campaigns stay"));
-            }
-        }
-    }
-
-    fn apply(&mut self, kind: command::Kind) {
-        self.book.apply(&Command { kind: Some(kind) });
     }
 }

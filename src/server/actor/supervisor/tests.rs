@@ -14,11 +14,13 @@ use tonic::service::Routes;
 
 use super::*;
 use crate::{
-    actor::{BookMachine, Cell, ScoreQuery, Taken, cell::TakeRefused},
-    router::Catalog,
+    cell::{Cell, ScoreQuery, TakeRefused, Taken, track_key},
     settings::{ClusterSettings, VersionedSettings},
+    shard::BookMachine,
+    topology::Catalog,
 };
 use andante_campaign::{
+    controller::schedule::Moment,
     proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Shrink, Spec, command},
     token::campaign_key,
 };
@@ -176,9 +178,16 @@ impl Stage {
         self.until("actors are parked", are_parked).await;
     }
 
+    /// Returns when the supervisor has handled all messages that were sent to it before.
+    async fn until_handled(&self) {
+        let no_campaign = 0;
+        let reply = self.supervisor.call(|reply| ShardMessage::Crash(no_campaign, reply), None).await;
+        assert!(reply.expect("it runs").is_success());
+    }
+
     /// Its cells give back what they have left, as if the node stopped.
     async fn give_back(&self) {
-        let shrink = |cell: Arc<Cell>| cell.report(OTHER, (0, 0), None::<fn() -> u64>).1;
+        let shrink = |cell: Arc<Cell>| cell.follower().final_report(OTHER, Moment { now_ms: 0, monotonic_ms: 0 }).1;
         let shrinks = self.shard.cells().into_iter().flat_map(shrink).collect();
         self.apply(command::Kind::Tick(andante_campaign::proto::Tick { shrinks, ..Default::default() })).await;
     }
@@ -194,10 +203,10 @@ async fn a_new_leader_hands_out_for_active_campaigns_before_their_actors_start()
     let stage = Stage::start().await;
     let active = [stage.campaign("a1", true).await, stage.campaign("a2", true).await];
     let dormant = stage.campaign("d1", false).await;
-    assert_eq!(stage.take(active[0]), Err(TakeRefused::AtOwner), "a follower has nothing to hand out");
+    assert_eq!(stage.take(active[0]), Err(TakeRefused::AtLeader), "a follower has nothing to hand out");
 
     stage.lead(1).await;
-    stage.until("cells hand out", || active.iter().all(|key| stage.cell(*key).block().is_some())).await;
+    stage.until("cells hand out", || active.iter().all(|key| stage.cell(*key).tokens().block().is_some())).await;
     let first = stage.take(active[0]).expect("hands out");
     assert_eq!(stage.metrics.actors_alive.get(), 0);
 
@@ -231,7 +240,7 @@ async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed
         for _ in 0..20 {
             stage.tick();
         }
-        assert!(stage.supervisor.call(|reply| ShardMessage::Crash(0, reply), None).await.is_ok(), "ticks were handled");
+        stage.until_handled().await;
         // A closing would stand in the log before this.
         stage.apply(command::Kind::Tick(andante_campaign::proto::Tick::default())).await;
         assert!(stage.shard.book().campaign(key).expect("it is there").open.contains_key(&1), "{why}");
@@ -256,7 +265,7 @@ async fn a_supervisor_that_ends_seals_the_cells_it_holds() {
     stage.until("it hands out", || stage.take(key).is_ok()).await;
     stage.supervisor.kill();
     stage.until("it hands out nothing", || stage.take(key).is_err()).await;
-    assert_eq!(stage.cell(key).take_shrinks().len(), 1, "for its successor to give back");
+    assert_eq!(stage.cell(key).tokens().take_shrinks().len(), 1, "for its successor to give back");
 }
 
 #[tokio::test]
@@ -268,7 +277,7 @@ async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
     stage.tick();
     stage.until("actors are started", || stage.metrics.actors_alive.get() == 2).await;
     // One more that was granted an allowance in the next term, and has no actor yet.
-    assert!(stage.cell(without).block().is_some());
+    assert!(stage.cell(without).tokens().block().is_some());
     for key in [with_actor, without] {
         stage.take(key).expect("hands out");
         assert!(stage.open_micros(key) > others + PRICE_MICROS);
@@ -276,14 +285,14 @@ async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
 
     stage.leadership.send_replace(ANOTHER);
     stage.until("actors end", || stage.metrics.actors_alive.get() == 0).await;
-    assert!(!stage.shard.scores());
+    assert!(!stage.shard.hosts_actors());
     for key in [with_actor, without] {
         assert_eq!(stage.take(key).expect("hands out").sequence, 1, "the same allowance");
     }
     stage.give_back().await;
     for key in [with_actor, without] {
-        assert_eq!(stage.open_micros(key), others + 2 * PRICE_MICROS, "only what was handed out is set aside");
-        assert_eq!(stage.take(key), Err(TakeRefused::AtOwner));
+        assert_eq!(stage.open_micros(key), others + 2 * PRICE_MICROS, "only what was handed out is reserved");
+        assert_eq!(stage.take(key), Err(TakeRefused::AtLeader));
     }
 }
 
@@ -297,13 +306,13 @@ async fn a_leader_without_a_quorum_hands_out_what_it_has_and_proposes_nothing() 
 
     stage.leadership.send_replace(NO_LEADER);
     stage.until("it is isolated", || stage.shard.role() == Role::Isolated).await;
-    assert!(stage.shard.scores());
+    assert!(stage.shard.hosts_actors());
     let applied = stage.host.status(SHARD).applied;
     let before = stage.take(key).expect("hands out");
     for _ in 0..20 {
         stage.tick();
     }
-    assert!(stage.supervisor.call(|reply| ShardMessage::Crash(0, reply), None).await.is_ok(), "ticks were handled");
+    stage.until_handled().await;
     assert_eq!(stage.host.status(SHARD).applied, applied);
 
     for term in [1, 2] {
@@ -325,7 +334,7 @@ async fn leading_again_and_again_leaves_nothing_behind_and_repeats_no_token() {
     for term in 1..60 {
         stage.leadership.send_replace(LEADER(term));
         if term % 3 > 0 {
-            stage.until("it hands out", || stage.cell(keys[0]).block().is_some()).await;
+            stage.until("it hands out", || stage.cell(keys[0]).tokens().block().is_some()).await;
         }
         for key in keys {
             if let Ok(token) = stage.take(key) {
@@ -347,7 +356,7 @@ async fn leading_again_and_again_leaves_nothing_behind_and_repeats_no_token() {
     for key in keys {
         let handed_out = taken.iter().filter(|(campaign, ..)| *campaign == key).count() as u64;
         let left = others + handed_out * PRICE_MICROS;
-        stage.until("only what was handed out is set aside", || stage.open_micros(key) == left).await;
+        stage.until("only what was handed out is reserved", || stage.open_micros(key) == left).await;
     }
     assert!(taken.len() > 20, "{}", taken.len());
 }
@@ -362,7 +371,7 @@ async fn a_drained_follower_has_nothing_to_give_back() {
     stage.supervisor.call(ShardMessage::Drain, None).await.expect("drains");
     stage.leadership.send_replace(LEADER(2));
     stage.until("it leads, and starts nothing any more", || stage.shard.role() == Role::Leading).await;
-    assert!(stage.cell(key).block().is_none());
+    assert!(stage.cell(key).tokens().block().is_none());
 }
 
 #[tokio::test]
@@ -391,7 +400,7 @@ async fn a_takeover_grants_nothing_to_a_campaign_in_quarantine() {
     stage.tick();
     stage.take(good).expect("hands out");
     assert_eq!(stage.take(bad), Err(TakeRefused::NotServing));
-    assert_eq!(stage.cell(bad).life(), crate::actor::Life::Quarantined);
+    assert_eq!(stage.cell(bad).state(), HolderState::Quarantined);
 
     stage.leadership.send_replace(ANOTHER);
     stage.until("its quarantine is forgotten", || stage.metrics.actors_quarantined.get() == 0).await;
@@ -416,7 +425,7 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
             typical_relevance: 1.0,
             seed: 0,
         };
-        stage.cell(key).offer(&query, crate::actor::track_key("track"), 1.0);
+        stage.cell(key).offer(&query, track_key("track"), 1.0);
         stage.tick();
         for _ in 0..round {
             tokio::task::yield_now().await;
@@ -426,7 +435,7 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
     }
     stage.until("actors end", || stage.metrics.actors_alive.get() == 0).await;
     stage.give_back().await;
-    stage.until("nothing is set aside", || stage.open_micros(key) == 0).await;
+    stage.until("nothing is reserved", || stage.open_micros(key) == 0).await;
     assert!(stage.shard.book().campaign(key).expect("it is there").next_allowance > 1, "some were granted");
 }
 
@@ -438,7 +447,7 @@ async fn a_campaign_has_tokens_when_its_flight_begins_and_not_before() {
     let later = stage.campaign_from("later", false, start_ms + HOUR_MS / 2).await;
     stage.lead(1).await;
     stage.tick();
-    stage.until("it has an allowance", || stage.cell(soon).block().is_some()).await;
+    stage.until("it has an allowance", || stage.cell(soon).tokens().block().is_some()).await;
     assert_eq!(stage.take_at(soon, start_ms - 1), Err(TakeRefused::NotServing));
     assert_eq!(stage.take_at(soon, start_ms).expect("hands out").sequence, 0);
     assert!(!stage.cell(later).was_used());
@@ -453,12 +462,12 @@ async fn a_campaign_that_is_asked_for_now_wakes_before_a_crowd_that_waits() {
     }
     let last = keys.pop_last().expect("there are some");
     stage.lead(1).await;
-    keys.iter().for_each(|key| stage.cell(*key).touch());
+    keys.iter().for_each(|key| stage.cell(*key).schedule().wake());
     stage.tick();
     stage.until("some wake", || stage.metrics.actors_alive.get() > 0).await;
-    stage.cell(last).touch();
+    stage.cell(last).schedule().wake();
     stage.tick();
-    stage.until("it has an actor", || stage.cell(last).life() == crate::actor::Life::Live).await;
+    stage.until("it has an actor", || stage.cell(last).state() == HolderState::Running).await;
     assert!(stage.metrics.actors_alive.get() < 500);
     stage.until_parked(1_000).await;
 }
@@ -472,20 +481,24 @@ async fn actors_that_are_due_at_once_take_turns_while_all_cells_hand_out() {
     }
     stage.lead(1).await;
     stage.until_parked(1_000).await;
+    // A slow supervisor may still have ticks in its mailbox, and each of them would step more actors.
+    stage.until_handled().await;
     let shrink = Shrink { holder: Some(OTHER), ..Shrink::default() };
     for key in &keys {
         stage.cell(*key).traffic().taken(PRICE_MICROS);
         // With something to pass on it is due now.
-        stage.cell(*key).add_shrinks(vec![shrink]);
+        stage.cell(*key).tokens().add_shrinks(vec![shrink]);
     }
     let waiting = || keys.iter().filter(|key| stage.cell(**key).traffic().takes() > 0).copied().collect::<Vec<_>>();
     stage.tick();
-    stage.until("some step", || waiting().len() < keys.len()).await;
-    // Those that got a tick owe an answer until they have stepped. The others owe none, however long they wait.
+    stage.until_handled().await;
+    // A cell hangs after a minute only if its actor has a pending tick. Once none would, all ticked actors have
+    // stepped.
     let long_after_ms = stage.clock.monotonic_ms() + 60_000;
-    let none_hangs = || waiting().iter().all(|key| stage.cell(*key).has_tokens(long_after_ms));
-    stage.until("who waits does not hang", none_hangs).await;
-    assert!(!waiting().is_empty(), "one tick is not for all of them");
+    let none_hangs = || waiting().iter().all(|key| stage.cell(*key).tokens().can_issue(long_after_ms));
+    stage.until("the cells of waiting actors issue tokens", none_hangs).await;
+    // The quota is at least 32. However fast the machine is, starting 1,000 actors raises it from 128 to less than 300.
+    assert!((700..=968).contains(&waiting().len()), "{} wait after one tick", waiting().len());
     let all_step = || {
         stage.tick();
         waiting().is_empty()
@@ -501,7 +514,7 @@ async fn a_parked_actor_stays_the_holder_and_fails_and_retires_as_any_other() {
     stage.lead(1).await;
     stage.until_parked(2).await;
     let first = stage.take(good).expect("hands out");
-    stage.cell(good).touch_now();
+    stage.cell(good).schedule().wake_now();
     let has_stepped = || {
         stage.tick();
         stage.cell(good).traffic().takes() == 0
@@ -513,7 +526,7 @@ async fn a_parked_actor_stays_the_holder_and_fails_and_retires_as_any_other() {
 
     stage.supervisor.call(|reply| ShardMessage::Crash(bad, reply), None).await.expect("crashes");
     stage.until("it is quarantined", || stage.metrics.actors_quarantined.get() == 1).await;
-    assert!(stage.cell(bad).block().is_none());
+    assert!(stage.cell(bad).tokens().block().is_none());
     stage.supervisor.call(ShardMessage::Drain, None).await.expect("drains");
     assert_eq!((stage.open_micros(good), stage.shard.stranded.total_micros()), (others + 2 * PRICE_MICROS, 0));
 }
@@ -524,9 +537,9 @@ async fn a_supervisor_that_ends_seals_the_cells_of_parked_actors() {
     let key = stage.campaign("long", true).await;
     stage.lead(1).await;
     stage.until_parked(1).await;
-    assert!(stage.cell(key).block().is_some());
+    assert!(stage.cell(key).tokens().block().is_some());
     stage.supervisor.kill();
-    stage.until("it is sealed", || stage.cell(key).block().is_none()).await;
+    stage.until("it is sealed", || stage.cell(key).tokens().block().is_none()).await;
 }
 
 #[tokio::test]
@@ -534,7 +547,7 @@ async fn new_guardrails_hold_at_once_with_and_without_an_actor() {
     let stage = Stage::start().await;
     let keys = [stage.campaign("a1", true).await, stage.campaign("d1", false).await];
     stage.lead(1).await;
-    stage.until("one hands out", || stage.cell(keys[0]).block().is_some()).await;
+    stage.until("one hands out", || stage.cell(keys[0]).tokens().block().is_some()).await;
     for key in keys {
         let before = stage.shard.book().campaign(key).expect("it is there").spec.clone();
         let spec = Some(Spec { boost_cap: 0.25, relevance_floor: 0.5, ..(*before).clone() });

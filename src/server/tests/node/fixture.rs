@@ -19,8 +19,8 @@ use andante_cluster::{
     storage::memory::MemoryStores,
 };
 use andante_server::{
+    campaigns::{CampaignView, WriteError},
     node::{Node, NodeConfig},
-    router::{CampaignView, WriteError},
     settings::Settings,
 };
 use andante_testkit::campaign;
@@ -117,11 +117,11 @@ impl Fixture {
 
     pub(crate) async fn create(&self, spec: proto::Spec) -> CampaignView {
         let id = format!("create {}", spec.name);
-        self.node.router().create(&id, spec, self.deadline()).await.expect("creates")
+        self.node.campaigns().create(&id, spec, self.deadline()).await.expect("creates")
     }
 
     pub(crate) async fn set_state(&self, name: &str, state: State) -> Result<Option<CampaignView>, WriteError> {
-        self.node.router().set_state("", name, state, Version::ANY, self.deadline()).await
+        self.node.campaigns().set_state("", name, state, Version::ANY, self.deadline()).await
     }
 
     pub(crate) async fn score(&self, request: &v1::ScoreRequest) -> v1::ScoreResponse {
@@ -153,7 +153,7 @@ impl Fixture {
 
     /// Money set aside in open allowances.
     pub(crate) fn open_micros(&self, name: &str) -> u64 {
-        self.node.router().campaign_here(name).expect("it is there").campaign.open_micros
+        self.node.campaigns().campaign_here(name).expect("it is there").campaign.open_micros
     }
 
     /// Waits for a condition on the node.
@@ -171,8 +171,8 @@ impl Fixture {
         self.node.metrics().ticks.get()
     }
 
-    /// Lets time pass until a tick after the first `ticks`. One comes only if a shard had a request since then, and the less
-    /// it had the later.
+    /// Lets time pass until a tick after the first `ticks`. One comes only if a shard had a request since then, and the
+    /// less it had the later.
     pub(crate) async fn tick_after(&self, ticks: u64) {
         let ticked = |node: &Node| {
             self.clock.pass(200);

@@ -1,0 +1,60 @@
+//! The money in a campaign's issued tokens, and the size of the leader's next grant.
+
+use crate::{
+    allowance::grant_size,
+    book::CampaignState,
+    limits::{CLOSED_ALLOWANCES_MAX, OPEN_ALLOWANCES_MAX},
+    pacing::{Holds, Pacer},
+    proto::{Grant, Holder},
+};
+
+/// The allowance that a holder currently issues tokens from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Current {
+    /// Its number.
+    pub number: u32,
+    /// Tokens issued so far.
+    pub issued: u32,
+}
+
+/// Sums the money of the tokens that were issued from open allowances. `currents` are the allowances that are still
+/// being issued from. Of every other open allowance, all tokens count as issued.
+pub(super) fn holds(campaign: &CampaignState, currents: impl Iterator<Item = Current> + Clone) -> Holds {
+    let mut holds = Holds::default();
+    for (number, allowance) in &campaign.open {
+        let current = currents.clone().find(|current| current.number == *number);
+        let issued = current.map_or(allowance.n, |current| current.issued);
+        holds.issued_micros += u64::from(issued) * allowance.price_micros;
+        holds.settled_micros += u64::from(allowance.settled_count) * allowance.price_micros;
+        holds.released_micros += u64::from(allowance.released_count) * allowance.price_micros;
+    }
+    holds
+}
+
+/// The grant for the leader's cell, sized for its `share` of the traffic. Returns `None` if the book would refuse any
+/// grant.
+pub(super) fn grant(
+    pacer: &Pacer,
+    holder: Holder,
+    share: f64,
+    campaign: &CampaignState,
+    now_ms: u64,
+    life_max_ms: u64,
+) -> Option<Grant> {
+    let spec = &campaign.spec;
+    let full = campaign.open.len() >= OPEN_ALLOWANCES_MAX || campaign.closed.len() >= CLOSED_ALLOWANCES_MAX;
+    if !campaign.is_eligible(now_ms) || full {
+        return None;
+    }
+    let life_ms = pacer.life_ms_for(1.0, now_ms).min(life_max_ms);
+    let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
+    let n = grant_size(campaign.ledger.free_micros(), spec.price_micros, tokens);
+    (n > 0).then(|| Grant {
+        campaign: campaign.key,
+        incarnation: campaign.incarnation,
+        number: campaign.next_allowance,
+        n,
+        holder: Some(holder),
+        issue_until_ms: now_ms + life_ms,
+    })
+}

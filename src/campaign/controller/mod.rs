@@ -1,0 +1,377 @@
+//! The rules of a campaign's actor, as one pure function: [`Controller::step`].
+//!
+//! A step takes the time, the campaign and what its cells observed. It returns the weights to score with, the grants to
+//! propose, a checkpoint and the time of the next wake-up. A node's actors and `andante market` both run it.
+//!
+//! | question | answered by |
+//! |---|---|
+//! | Which candidates does the campaign bid for? | the [`Pacer`] |
+//! | When does the leader request an allowance? When is the actor idle? When is a checkpoint due? | this file |
+//! | How large is the leader's allowance, and how long does it last? | [`grants`] |
+//! | Which other nodes get allowances, and how large are they? | [`sharing`] |
+//! | When does traffic make the next step due? | [`schedule`] |
+//!
+//! The caller has these duties:
+//! 1. Call [`Controller::step`] when [`schedule`] says that a step is due, and at [`Decision::wake_ms`].
+//! 2. Publish the weights and propose the grants and the checkpoint.
+//! 3. Call [`Controller::entry_done`] when the entry with the grants was applied or has failed.
+//! 4. Issue tokens only from allowances that the book contains, never from a proposed grant.
+
+pub mod grants;
+pub mod schedule;
+pub mod sharing;
+
+use std::sync::Arc;
+
+use crate::{
+    book::CampaignState,
+    explain::LostReason,
+    pacing::{Pacer, Settings, StepInput},
+    proto::{Checkpoint, Control, Counters, Grant, Holder},
+    score::Weights,
+    traffic::Shape,
+};
+use grants::{Current, grant, holds};
+use schedule::FIRST_STEP_THRESHOLD;
+use sharing::{Report, Sharing};
+
+/// A campaign may get an allowance this long before its flight, so that its first request finds tokens. The time is
+/// long enough for a full shard whose flights all begin at once.
+pub const GRANT_AHEAD_MS: u64 = 60_000;
+
+/// Shortest time between two checkpoints of the pacing state.
+const CHECKPOINT_EVERY_MS: u64 = 30_000;
+/// A campaign's first checkpoint comes this soon, because a new leader would otherwise have nothing to start from.
+const FIRST_CHECKPOINT_MS: u64 = 1_000;
+/// With fewer new opportunities than this, a checkpoint waits for [`CHECKPOINT_MAX_MS`].
+const CHECKPOINT_OPPORTUNITIES: u64 = 100;
+/// The same limit for a campaign's first checkpoint.
+const FIRST_CHECKPOINT_OPPORTUNITIES: u64 = FIRST_STEP_THRESHOLD;
+/// Longest time between two checkpoints of a campaign that has traffic.
+const CHECKPOINT_MAX_MS: u64 = 900_000;
+/// After an opportunity, the next one is expected for this many times the usual gap between two. During that time a
+/// campaign with rare traffic keeps its actor and a standby allowance.
+const EXPECTED_GAPS: f64 = 10.0;
+/// Upper limit of that time: one day.
+const EXPECTED_MAX_MS: u64 = 86_400_000;
+/// Size limit of a standby allowance, so that a large budget is not reserved for a few candidates.
+const STANDBY_TOKENS: u32 = 20;
+/// An actor is idle after this time without an opportunity, unless one is still expected.
+const IDLE_MS: u64 = 120_000;
+/// Shortest time between two updates of the [`PacingStatus`].
+const STATUS_EVERY_MS: u64 = 1_000;
+
+/// The time of a step, in UTC milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct StepTime {
+    /// The leader's clock.
+    pub now_ms: u64,
+    /// The book's time. The book checks a grant against the later of the two.
+    pub shard_time_ms: u64,
+}
+
+/// The allowance in the leader's cell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OwnAllowance {
+    /// Its number, and how many of its tokens were issued.
+    pub current: Current,
+    /// Its tokens may be issued until this time.
+    pub issue_until_ms: u64,
+    /// Whether the cell has stopped issuing from it.
+    pub is_sealed: bool,
+}
+
+/// What the campaign's cells observed since the previous step.
+#[derive(Clone, Debug, Default)]
+pub struct Observation {
+    /// The traffic that the leader's cell counted.
+    pub traffic: StepInput,
+    /// The allowance in the leader's cell.
+    pub allowance: Option<OwnAllowance>,
+    /// Whether that allowance will soon be used up or expire. See [`schedule::Outlook::runs_out`].
+    pub runs_out: bool,
+    /// The reports of cells on other nodes, at most one for each node.
+    pub reports: Vec<Report>,
+    /// When the cell's [`PacingStatus`] was last updated, in UTC milliseconds.
+    pub status_at_ms: u64,
+}
+
+/// The result of a step.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Decision {
+    /// The weights that all cells score with until the next step.
+    pub weights: Weights,
+    /// Whether the leader's cell must seal its allowance and return the unissued tokens.
+    pub seal: bool,
+    /// The grants to propose in one entry. Their numbers are consecutive, and the leader's own grant comes first.
+    pub grants: Vec<Grant>,
+    /// The pacing state to store in the book.
+    pub checkpoint: Option<Checkpoint>,
+    /// When to step again even without traffic, in UTC milliseconds.
+    pub wake_ms: u64,
+    /// Whether the actor can end, because the campaign holds no allowance and expects no traffic.
+    pub idle: bool,
+    /// A new status for operators, if one is due.
+    pub status: Option<PacingStatus>,
+    /// The traffic of all nodes that this step learned from.
+    pub traffic: StepInput,
+}
+
+/// A campaign's pacing, as operators see it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PacingStatus {
+    /// The multiplier.
+    pub mu: f64,
+    /// The learned probability that a placement is billed.
+    pub billable_share: f64,
+    /// Reserved money that is not expected to be billed.
+    pub stranded_micros: u64,
+    /// Why the campaign does not deliver as planned. Empty if it does.
+    pub explanation: &'static str,
+    /// The time of the step that computed this status.
+    pub at_ms: u64,
+}
+
+/// The state that a campaign's actor keeps between steps.
+#[derive(Clone, Debug)]
+pub struct Controller {
+    campaign: u64,
+    incarnation: u32,
+    /// The leader's cell, as grants name it.
+    holder: Holder,
+    life_max_ms: u64,
+    pacer: Pacer,
+    sharing: Sharing,
+    /// The revision of the campaign that the pacer's settings come from.
+    revision: u64,
+    /// The outcomes that the pacer has learned from.
+    counters: Counters,
+    /// The pacer has learned from the allowances that closed up to this shard time.
+    closed_until_ms: u64,
+    /// Grants were returned, and their entry is not done yet.
+    grants_in_flight: bool,
+    last_traffic_ms: u64,
+    last_checkpoint_ms: u64,
+    /// Opportunities since the last checkpoint.
+    unsaved: u64,
+}
+
+impl Controller {
+    /// Starts to control a campaign for the leader's cell `holder`. No allowance will last longer than `life_max_ms`.
+    pub fn new(time: StepTime, campaign: &CampaignState, pacer: Pacer, holder: Holder, life_max_ms: u64) -> Self {
+        let control = campaign.control.as_deref();
+        Self {
+            campaign: campaign.key,
+            incarnation: campaign.incarnation,
+            holder,
+            life_max_ms,
+            pacer,
+            sharing: Sharing::default(),
+            revision: campaign.revision,
+            // The first step learns from the outcomes since the checkpoint.
+            counters: control.and_then(|control| control.learned).unwrap_or(campaign.counters),
+            closed_until_ms: time.shard_time_ms,
+            grants_in_flight: false,
+            last_traffic_ms: time.now_ms,
+            last_checkpoint_ms: match control {
+                Some(_) => time.now_ms,
+                None => (time.now_ms + FIRST_CHECKPOINT_MS).saturating_sub(CHECKPOINT_EVERY_MS),
+            },
+            unsaved: 0,
+        }
+    }
+
+    /// The leader's cell, as grants name it.
+    pub fn holder(&self) -> Holder {
+        self.holder
+    }
+
+    /// Learns from what the cells observed and from the campaign's ledger, and decides what happens next.
+    pub fn step(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> Decision {
+        let now_ms = time.now_ms;
+        let traffic = self.learn_traffic(now_ms, campaign, seen);
+        let weights = self.pace(time, campaign, seen.allowance, traffic);
+        let has_traffic = traffic.opportunities > 0;
+        let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
+        let idle_at_ms = self.expected_until_ms().max(self.last_traffic_ms + IDLE_MS);
+        let need = Need { has_traffic, has_allowance: usable.is_some(), runs_out: seen.runs_out };
+        Decision {
+            weights,
+            seal: seen.allowance.is_some() && usable.is_none(),
+            grants: self.plan_grants(time, campaign, need),
+            checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
+            wake_ms: usable.map_or(idle_at_ms, |allowance| allowance.issue_until_ms + 1),
+            idle: now_ms >= idle_at_ms && usable.is_none(),
+            status: (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms)),
+            traffic,
+        }
+    }
+
+    /// Records that the entry with the latest grants was applied or has failed. Until then steps return no grants.
+    pub fn entry_done(&mut self) {
+        self.grants_in_flight = false;
+    }
+
+    /// The checkpoint to store when the actor ends, if the pacer has seen traffic since the previous one.
+    pub fn final_checkpoint(&mut self, now_ms: u64) -> Option<Checkpoint> {
+        (self.unsaved > 0).then(|| self.checkpoint(now_ms))
+    }
+
+    /// Adds up the traffic of all nodes, and updates each node's share of it.
+    fn learn_traffic(&mut self, now_ms: u64, campaign: &CampaignState, seen: &Observation) -> StepInput {
+        let mut traffic = self.sharing.learn(seen.traffic, &seen.reports);
+        self.sharing.forget_lost(campaign);
+        if traffic.opportunities > 0 {
+            self.unsaved += traffic.opportunities;
+            self.last_traffic_ms = now_ms;
+        }
+        if campaign.ledger.free_micros() < campaign.spec.price_micros {
+            // A cell only knows that it had no token. The ledger shows why.
+            traffic.lost[LostReason::NothingFree] = std::mem::take(&mut traffic.lost[LostReason::NoAllowance]);
+        }
+        traffic
+    }
+
+    /// Gives the pacer the traffic, the new outcomes and the ledger, and returns its weights.
+    fn pace(
+        &mut self,
+        time: StepTime,
+        campaign: &CampaignState,
+        own: Option<OwnAllowance>,
+        traffic: StepInput,
+    ) -> Weights {
+        if campaign.revision != self.revision {
+            self.revision = campaign.revision;
+            self.pacer.set(Settings::from(campaign));
+        }
+        let (before, after) = (std::mem::replace(&mut self.counters, campaign.counters), campaign.counters);
+        self.pacer.learn_quality(&after);
+        let expired = if after.expired > before.expired { self.expired(campaign) } else { 0 };
+        self.closed_until_ms = time.shard_time_ms;
+        if time.now_ms < campaign.spec.start_ms {
+            // The pacer must not take the silence before the flight for low traffic.
+            return self.pacer.weights();
+        }
+        let currents = own.map(|own| own.current).into_iter().chain(self.sharing.currents());
+        self.pacer.step(&StepInput {
+            now_ms: time.now_ms,
+            billed: after.billed.saturating_sub(before.billed),
+            unbilled: after.released.saturating_sub(before.released) + expired,
+            settled_micros: campaign.ledger.settled_micros(),
+            open_micros: campaign.ledger.open_micros(),
+            holds: holds(campaign, currents),
+            ..traffic
+        })
+    }
+
+    /// Counts the issued tokens that expired since the previous step.
+    ///
+    /// Only allowances of running processes count, because these returned their unissued tokens before the closing. An
+    /// allowance of a lost process closes with all its tokens, whether they were issued or not.
+    fn expired(&self, campaign: &CampaignState) -> u64 {
+        let Holder { node_id, boot_id, .. } = self.holder;
+        let runs =
+            |holder: &Holder| (holder.node_id, holder.boot_id) == (node_id, boot_id) || self.sharing.knows(holder);
+        let closed = campaign.closed.values().filter(|a| a.closed_ms > self.closed_until_ms && runs(&a.holder));
+        closed.map(|allowance| u64::from(allowance.outstanding())).sum()
+    }
+
+    fn plan_grants(&mut self, time: StepTime, campaign: &CampaignState, need: Need) -> Vec<Grant> {
+        if self.grants_in_flight {
+            return Vec::new();
+        }
+        let book_now_ms = time.now_ms.max(time.shard_time_ms);
+        let own = self.own_grant(time.now_ms, book_now_ms, campaign, need);
+        let mut grants = Vec::from_iter(own);
+        grants.extend(self.sharing.grants(&self.pacer, campaign, own.as_ref(), book_now_ms, self.life_max_ms));
+        self.grants_in_flight = !grants.is_empty();
+        grants
+    }
+
+    /// The grant for the leader's own cell. It needs one for current traffic, for the start of the flight, or as a
+    /// standby for rare traffic.
+    fn own_grant(&self, now_ms: u64, book_now_ms: u64, campaign: &CampaignState, need: Need) -> Option<Grant> {
+        let start_ms = campaign.spec.start_ms;
+        let starts_soon = book_now_ms < start_ms && campaign.is_eligible_within(book_now_ms, GRANT_AHEAD_MS);
+        let wanted = if need.has_allowance {
+            need.has_traffic && need.runs_out
+        } else {
+            need.has_traffic || starts_soon || now_ms < self.expected_until_ms()
+        };
+        if !wanted {
+            return None;
+        }
+        let from_ms = if starts_soon { start_ms } else { book_now_ms };
+        let grant = grant(&self.pacer, self.holder, self.sharing.own_share(), campaign, from_ms, self.life_max_ms)?;
+        let is_standby = !need.has_traffic && !starts_soon;
+        Some(if is_standby { Grant { n: grant.n.min(STANDBY_TOKENS), ..grant } } else { grant })
+    }
+
+    /// Until when the next opportunity is expected.
+    fn expected_until_ms(&self) -> u64 {
+        let gap_ms = self.pacer.usual_ms_between_opportunities().unwrap_or(0.0);
+        self.last_traffic_ms + ((EXPECTED_GAPS * gap_ms) as u64).min(EXPECTED_MAX_MS)
+    }
+
+    fn is_checkpoint_due(&self, now_ms: u64, campaign: &CampaignState) -> bool {
+        let enough = if campaign.control.is_some() { CHECKPOINT_OPPORTUNITIES } else { FIRST_CHECKPOINT_OPPORTUNITIES };
+        let interval_ms = if self.unsaved >= enough { CHECKPOINT_EVERY_MS } else { CHECKPOINT_MAX_MS };
+        now_ms >= self.last_checkpoint_ms + interval_ms
+    }
+
+    fn checkpoint(&mut self, now_ms: u64) -> Checkpoint {
+        (self.last_checkpoint_ms, self.unsaved) = (now_ms, 0);
+        let control = Control { learned: Some(self.counters), ..self.pacer.checkpoint() };
+        Checkpoint { campaign: self.campaign, incarnation: self.incarnation, control: Some(control) }
+    }
+
+    fn status(&self, now_ms: u64) -> PacingStatus {
+        PacingStatus {
+            mu: self.pacer.mu(),
+            billable_share: self.pacer.billable_share(),
+            stranded_micros: self.pacer.stranded_micros(),
+            explanation: self.pacer.explanation(now_ms),
+            at_ms: now_ms,
+        }
+    }
+}
+
+/// The facts that decide whether the leader's cell needs a grant.
+#[derive(Clone, Copy)]
+struct Need {
+    has_traffic: bool,
+    has_allowance: bool,
+    runs_out: bool,
+}
+
+/// Restores a campaign's pacer from its latest checkpoint. `week` is the expected shape of its traffic.
+pub fn restore_pacer(campaign: &CampaignState, week: Arc<Shape>) -> Pacer {
+    let settings = Settings::from(campaign);
+    let mut pacer = match &campaign.control {
+        Some(control) => Pacer::restore(settings, week, control),
+        None => Pacer::new(settings, week),
+    };
+    pacer.learn_quality(&campaign.counters);
+    pacer
+}
+
+/// The weights and the grant with which a new leader serves a campaign until it has started the campaign's actor.
+pub fn take_over(
+    now_ms: u64,
+    campaign: &CampaignState,
+    mut pacer: Pacer,
+    holder: Holder,
+    life_max_ms: u64,
+) -> (Weights, Option<Grant>) {
+    let weights = pacer.step(&StepInput {
+        now_ms,
+        settled_micros: campaign.ledger.settled_micros(),
+        open_micros: campaign.ledger.open_micros(),
+        holds: holds(campaign, std::iter::empty()),
+        ..StepInput::default()
+    });
+    (weights, grant(&pacer, holder, 1.0, campaign, now_ms, life_max_ms))
+}
+
+#[cfg(test)]
+mod tests;

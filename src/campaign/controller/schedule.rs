@@ -1,0 +1,253 @@
+//! When traffic makes a cell's next step due.
+//!
+//! On the leader, a step runs the controller. On another node, a step sends a report to the leader. A step costs the
+//! same however little it learns, so a campaign with little traffic steps seldom. The cost of many campaigns therefore
+//! follows their traffic and not their number.
+
+use crate::pacing::SAMPLES;
+
+/// A flight that has traffic throughout gets at least this many steps.
+const STEPS_MIN: u64 = 1_000;
+/// Longest interval between two steps of a cell that has reached its step threshold.
+pub const BUSY_INTERVAL_MAX_MS: u64 = 1_000;
+/// Longest interval of a cell below its threshold. It grows in proportion to the threshold.
+const QUIET_INTERVAL_MAX_MS: u64 = 30_000;
+/// The step threshold of a new campaign. The pacer learns this many values in one step.
+pub const FIRST_STEP_THRESHOLD: u64 = SAMPLES as u64;
+/// The leader requests the next allowance when the current one lasts for this many ticks. A grant takes two.
+pub const LOOKAHEAD_TICKS: u64 = 3;
+/// Other nodes request it this early, so that their tokens outlast an election if the leader dies.
+const FOLLOWER_LOOKAHEAD_MS: u64 = 3_000;
+/// A follower without an allowance repeats its request after this many ticks, as long as the leader has tokens.
+const TICKS_BETWEEN_REQUESTS: u64 = 2;
+
+/// One moment, read from both clocks of a node.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// UTC milliseconds, for flights and allowances.
+    pub now_ms: u64,
+    /// Monotonic milliseconds, for intervals.
+    pub monotonic_ms: u64,
+}
+
+/// The node that a cell is on.
+#[derive(Clone, Copy, Debug)]
+pub struct Site {
+    /// The time between two ticks.
+    pub tick_ms: u64,
+    /// Whether the node runs the campaign's actor.
+    pub is_leader: bool,
+}
+
+impl Site {
+    /// How long before the end of an allowance the next one is requested.
+    #[inline]
+    fn lookahead_ms(self) -> u64 {
+        if self.is_leader { LOOKAHEAD_TICKS * self.tick_ms } else { FOLLOWER_LOOKAHEAD_MS }
+    }
+}
+
+/// How many new opportunities justify a step, after the pacer has learned from `learned` of them. The more the pacer
+/// knows, the less a few new ones change.
+#[inline]
+pub fn step_threshold(learned: u64) -> u64 {
+    (2 * learned).clamp(FIRST_STEP_THRESHOLD, 4 * FIRST_STEP_THRESHOLD)
+}
+
+/// How often a cell steps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Cadence {
+    /// The monotonic time of the previous step.
+    pub last_step_ms: u64,
+    /// The longest time until the next step, if there is traffic. It is 0 before the first step.
+    pub interval_ms: u64,
+    /// The opportunities that the pacer has learned from. It stays 0 on a follower, because reports are cheap.
+    pub learned: u64,
+}
+
+impl Cadence {
+    /// The cadence after a step that found `opportunities` new ones. The new interval is the time that is expected to
+    /// pass until the step threshold is reached again.
+    pub fn after_step(self, site: Site, monotonic_ms: u64, opportunities: u64, flight_ms: u64) -> Self {
+        let learned = if site.is_leader { self.learned + opportunities } else { 0 };
+        let threshold = step_threshold(learned);
+        let quiet_max_ms = QUIET_INTERVAL_MAX_MS * threshold / FIRST_STEP_THRESHOLD;
+        let elapsed_ms = monotonic_ms.saturating_sub(self.last_step_ms);
+        let interval_ms = match opportunities {
+            // The first step cannot measure a rate.
+            _ if self.interval_ms == 0 => site.tick_ms,
+            // A busy cell steps at every tick at first, and then less and less often.
+            _ if opportunities >= threshold => (2 * self.interval_ms).min(BUSY_INTERVAL_MAX_MS),
+            0 => quiet_max_ms,
+            few => (elapsed_ms.saturating_mul(threshold) / few).clamp(self.interval_ms.min(quiet_max_ms), quiet_max_ms),
+        };
+        let interval_ms = interval_ms.max(site.tick_ms).min(flight_ms / STEPS_MIN);
+        Self { last_step_ms: monotonic_ms, interval_ms, learned }
+    }
+}
+
+/// What is left of a cell's allowance.
+#[derive(Clone, Copy, Debug)]
+pub struct Supply {
+    /// Tokens that are not issued yet.
+    pub tokens: u32,
+    /// They may be issued until this time, in UTC milliseconds.
+    pub issue_until_ms: u64,
+}
+
+/// The facts that show how long a cell's allowance will last.
+#[derive(Clone, Copy, Debug)]
+pub struct Outlook {
+    /// The node that the cell is on.
+    pub site: Site,
+    /// How often the cell steps.
+    pub cadence: Cadence,
+    /// Tokens issued since the previous step.
+    pub takes: u64,
+    /// The cell's allowance, if it has one.
+    pub supply: Option<Supply>,
+}
+
+/// The work that waits for a cell's next step.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backlog {
+    /// Opportunities since the previous step, including those that other nodes have reported.
+    pub opportunities: u64,
+    /// Unissued tokens wait to be returned, or another node has asked for an allowance.
+    pub is_urgent: bool,
+    /// The cell is on a follower that may hold an allowance, and the leader had tokens when it last answered.
+    pub may_request: bool,
+}
+
+impl Outlook {
+    /// Whether the allowance will be used up within the lookahead, at the rate of takes since the previous step.
+    #[inline]
+    pub fn is_used_up_soon(&self, monotonic_ms: u64) -> bool {
+        let left = self.supply.map_or(0, |supply| u64::from(supply.tokens));
+        let elapsed_ms = monotonic_ms.saturating_sub(self.cadence.last_step_ms).max(self.site.tick_ms);
+        left == 0 || self.takes.saturating_mul(self.site.lookahead_ms()) >= left.saturating_mul(elapsed_ms)
+    }
+
+    /// Whether the cell has no allowance, or one that will be used up or expire within the lookahead.
+    pub fn runs_out(&self, at: Moment) -> bool {
+        let expires_soon = |supply: Supply| supply.issue_until_ms <= at.now_ms + self.site.lookahead_ms();
+        self.supply.is_none_or(expires_soon) || self.is_used_up_soon(at.monotonic_ms)
+    }
+
+    /// The monotonic time at which the next step is due.
+    pub fn due_ms(&self, at: Moment, backlog: Backlog) -> u64 {
+        let Self { site, cadence, takes, supply } = *self;
+        // Without new takes, a grant that was just refused is not requested again.
+        let is_used_up = takes > 0 && self.is_used_up_soon(at.monotonic_ms);
+        if backlog.is_urgent || supply.is_some_and(|supply| is_used_up || at.now_ms > supply.issue_until_ms) {
+            return at.monotonic_ms;
+        }
+        // A follower that issues tokens reports often, so that it soon learns when the actor has failed.
+        let is_busy = supply.is_none()
+            || takes > 0 && !site.is_leader
+            || backlog.opportunities >= step_threshold(cadence.learned);
+        let interval_ms = if is_busy { cadence.interval_ms.min(BUSY_INTERVAL_MAX_MS) } else { cadence.interval_ms };
+        let regular_ms = cadence.last_step_ms + interval_ms;
+        match supply {
+            Some(supply) => {
+                let expires_ms = at.monotonic_ms + supply.issue_until_ms.saturating_sub(at.now_ms);
+                let renews_ms = expires_ms.saturating_sub(site.lookahead_ms());
+                // One step requests the next allowance in time. If that fails, the next step comes after the expiry.
+                regular_ms.min(if cadence.last_step_ms < renews_ms { renews_ms } else { expires_ms + 1 })
+            }
+            None if backlog.may_request => regular_ms.min(cadence.last_step_ms + TICKS_BETWEEN_REQUESTS * site.tick_ms),
+            None => regular_ms,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+    const LEADER: Site = Site { tick_ms: 100, is_leader: true };
+    const FOLLOWER: Site = Site { tick_ms: 100, is_leader: false };
+
+    /// The first intervals of a follower's cell with this many opportunities a second.
+    fn intervals(a_second: f64, flight_ms: u64) -> [u64; 6] {
+        let mut cadence = Cadence::default();
+        [(); 6].map(|()| {
+            // A step needs at least one opportunity.
+            let elapsed_ms = cadence.interval_ms.max((1_000.0 / a_second) as u64);
+            let opportunities = (a_second * elapsed_ms as f64 / 1_000.0).round() as u64;
+            cadence = cadence.after_step(FOLLOWER, cadence.last_step_ms + elapsed_ms, opportunities, flight_ms);
+            cadence.interval_ms
+        })
+    }
+
+    #[test]
+    fn a_campaign_that_has_learned_much_waits_for_more_opportunities() {
+        let interval_ms = |opportunities, learned_after: u64| {
+            let before = Cadence { last_step_ms: 0, interval_ms: 100, learned: learned_after - opportunities };
+            before.after_step(LEADER, 8_000, opportunities, 7 * DAY_MS).interval_ms
+        };
+        assert_eq!([8, 16, 32, 1_000].map(|learned| interval_ms(8, learned)), [16_000, 32_000, 64_000, 64_000]);
+        assert_eq!([1, 64].map(|opportunities| interval_ms(opportunities, 1_000)), [120_000, 200]);
+    }
+
+    #[test]
+    fn steps_come_seldom_with_little_traffic_and_often_with_much_of_it_or_in_a_short_flight() {
+        assert_eq!(intervals(0.2, DAY_MS), [100, 30_000, 30_000, 30_000, 30_000, 30_000]);
+        assert_eq!(intervals(10.0, DAY_MS), [100, 1_600, 1_000, 1_600, 1_000, 1_600]);
+        assert_eq!(intervals(1_000.0, DAY_MS), [100, 200, 400, 800, 1_000, 1_000]);
+        assert_eq!(intervals(0.2, 600_000), [100, 600, 600, 600, 600, 600]);
+        assert_eq!(intervals(1_000.0, 20_000), [20; 6], "a flight of seconds steps at every tick");
+    }
+
+    #[test]
+    fn the_next_step_is_due_when_the_table_says() {
+        // The previous step was at 10,000, the interval is 30 s, and it is 10,100 now.
+        let cadence = Cadence { last_step_ms: 10_000, interval_ms: 30_000, learned: 0 };
+        let at = Moment { now_ms: 10_100, monotonic_ms: 10_100 };
+        let supply = |tokens, issue_until_ms| Some(Supply { tokens, issue_until_ms });
+        let calm = Backlog::default();
+        let busy = Backlog { opportunities: FIRST_STEP_THRESHOLD, ..calm };
+        for (case, site, takes, supply, backlog, due_ms) in [
+            ("little traffic", LEADER, 1, supply(100, 99_000), calm, 40_000),
+            ("the threshold is reached", LEADER, 1, supply(100, 99_000), busy, 11_000),
+            ("tokens to return", LEADER, 0, supply(100, 99_000), Backlog { is_urgent: true, ..calm }, 10_100),
+            ("tokens for three more ticks", LEADER, 1, supply(3, 99_000), calm, 10_100),
+            ("tokens for four more ticks", LEADER, 1, supply(4, 99_000), calm, 40_000),
+            ("used up, and the last grant was refused", LEADER, 0, supply(0, 99_000), calm, 40_000),
+            ("expires before the regular step", LEADER, 0, supply(100, 20_000), calm, 19_700),
+            ("the renewal was requested already", LEADER, 0, supply(100, 10_200), calm, 10_201),
+            ("expired", LEADER, 0, supply(100, 10_099), calm, 10_100),
+            ("no allowance", LEADER, 0, None, calm, 11_000),
+            ("a follower renews earlier", FOLLOWER, 0, supply(100, 20_000), calm, 17_000),
+            ("a follower that issues tokens", FOLLOWER, 1, supply(100, 99_000), calm, 11_000),
+            ("a follower that may request", FOLLOWER, 0, None, Backlog { may_request: true, ..calm }, 10_200),
+        ] {
+            assert_eq!(Outlook { site, cadence, takes, supply }.due_ms(at, backlog), due_ms, "{case}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_step_is_never_due_later_than_its_interval_or_the_end_of_the_allowance(
+            is_leader: bool,
+            interval_ms in 0..200_000u64,
+            elapsed_ms in 0..200_000u64,
+            (takes, tokens, opportunities) in (0..50u64, 0..500u32, 0..100u64),
+            life_left_ms in 0..100_000u64,
+        ) {
+            let at = Moment { now_ms: DAY_MS, monotonic_ms: 1_000 + elapsed_ms };
+            let outlook = Outlook {
+                site: Site { tick_ms: 100, is_leader },
+                cadence: Cadence { last_step_ms: 1_000, interval_ms, learned: 0 },
+                takes,
+                supply: Some(Supply { tokens, issue_until_ms: DAY_MS + life_left_ms }),
+            };
+            let due_ms = outlook.due_ms(at, Backlog { opportunities, ..Backlog::default() });
+            prop_assert!(due_ms <= at.monotonic_ms.max(1_000 + interval_ms));
+            prop_assert!(due_ms <= at.monotonic_ms + life_left_ms + 1);
+        }
+    }
+}

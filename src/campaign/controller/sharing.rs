@@ -1,0 +1,308 @@
+//! Divides a campaign's money between the leader and the holders on other nodes, in proportion to their traffic.
+//!
+//! A holder issues its tokens without a call to another node, and returns the rest when its allowance ends. If a
+//! campaign has too few deliveries left to divide, only the leader issues its tokens.
+
+use super::grants::Current;
+use crate::{
+    book::CampaignState,
+    limits::OPEN_ALLOWANCES_MAX,
+    pacing::{Pacer, StepInput},
+    proto::{Grant, Holder},
+};
+
+/// Opportunities after which older ones have a third of their weight in the shares.
+const MEMORY: f64 = 200.0;
+/// A holder gets at least this many tokens, or none.
+const TOKENS_MIN: u64 = 4;
+/// A holder gets tokens for this many times its expected traffic, so that it does not run out by chance.
+const HEADROOM: f64 = 2.0;
+/// One grant takes at most `free / (FREE_DIVISOR * holders)` tokens. Half of the free money thus stays with the leader.
+const FREE_DIVISOR: u64 = 2;
+/// Other nodes get no grant once this many allowances are open. The remaining ones are for the leader.
+const OPEN_MAX: usize = OPEN_ALLOWANCES_MAX * 3 / 4;
+/// All holders together get at most this many allowances within one hold time, which is how long each stays open.
+const LIVES_PER_HOLD: u64 = 16;
+/// The leader's share is at least this large, because it serves the holders that run out.
+const OWN_SHARE_MIN: f64 = 0.1;
+/// Another node gets no grant when the flight has fewer than this many allowance lives left. Its unissued tokens would
+/// return too late to be used.
+const LAST_LIVES: u64 = 2;
+
+/// What a cell on another node reports to the campaign's leader.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Report {
+    /// The reporting holder. Its cell epoch is 0 if it wants no further allowance.
+    pub holder: Holder,
+    /// The allowance that it issues tokens from.
+    pub current: Option<Current>,
+    /// The cell epoch and the number of the newest allowance that the cell has ever received.
+    pub newest: (u64, u32),
+    /// Whether it has traffic and needs a new allowance.
+    pub runs_out: bool,
+    /// The traffic since its previous report.
+    pub seen: StepInput,
+}
+
+impl Report {
+    /// Combines this report with a newer one from the same node.
+    pub fn merge(&mut self, newer: &Report) {
+        let mut seen = self.seen;
+        seen.add(&newer.seen);
+        *self = Report { seen, ..*newer };
+    }
+
+    /// The number of the newest allowance that this holder has received, or 0.
+    pub fn newest_received(&self) -> u32 {
+        newest_received(self.holder, self.newest)
+    }
+}
+
+fn newest_received(holder: Holder, (epoch, number): (u64, u32)) -> u32 {
+    if epoch == holder.cell_epoch { number } else { 0 }
+}
+
+/// A holder on another node.
+#[derive(Clone, Debug)]
+struct Other {
+    holder: Holder,
+    current: Option<Current>,
+    newest: (u64, u32),
+    /// A decaying count of its opportunities.
+    demand: f64,
+    /// Whether it has requested an allowance since the previous call of [`Sharing::grants`].
+    asks: bool,
+}
+
+/// The holders of one campaign, as the leader knows them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sharing {
+    /// A decaying count of the leader's own opportunities.
+    own: f64,
+    others: Vec<Other>,
+}
+
+impl Sharing {
+    /// Updates the shares from the leader's own traffic and the reports of other nodes. Returns the sum of that
+    /// traffic.
+    pub(super) fn learn(&mut self, own: StepInput, reports: &[Report]) -> StepInput {
+        let mut all = own;
+        reports.iter().for_each(|report| all.add(&report.seen));
+        let keep = (-(all.opportunities as f64) / MEMORY).exp();
+        self.own = self.own * keep + own.opportunities as f64;
+        self.others.iter_mut().for_each(|other| other.demand *= keep);
+        for Report { holder, current, newest, runs_out, seen } in reports {
+            if holder.cell_epoch == 0 {
+                self.others.retain(|other| other.holder.node_id != holder.node_id);
+                continue;
+            }
+            let at = self.others.iter().position(|other| other.holder.node_id == holder.node_id);
+            let at = at.unwrap_or_else(|| {
+                let (holder, current, newest) = (*holder, *current, *newest);
+                self.others.push(Other { holder, current, newest, demand: 0.0, asks: false });
+                self.others.len() - 1
+            });
+            let other = &mut self.others[at];
+            (other.holder, other.current, other.newest, other.asks) = (*holder, *current, *newest, *runs_out);
+            other.demand += seen.opportunities as f64;
+        }
+        all
+    }
+
+    /// Forgets holders whose allowance closed without a final report. A running holder reports the end of its allowance
+    /// one hold time before the closing. The unissued tokens of a lost holder must not count as unbilled placements.
+    pub(super) fn forget_lost(&mut self, campaign: &CampaignState) {
+        let is_lost = |current: Current| {
+            let is_used_up = campaign.closed.get(&current.number).is_some_and(|closed| closed.outstanding() == 0);
+            !campaign.open.contains_key(&current.number) && !is_used_up
+        };
+        self.others.retain(|other| !other.current.is_some_and(is_lost));
+    }
+
+    /// Whether this holder belongs to a process that still runs and reports.
+    pub(super) fn knows(&self, holder: &Holder) -> bool {
+        let is_same = |other: &Other| (other.holder.node_id, other.holder.boot_id) == (holder.node_id, holder.boot_id);
+        self.others.iter().any(is_same)
+    }
+
+    /// The allowances that other nodes issue tokens from.
+    pub(super) fn currents(&self) -> impl Iterator<Item = Current> + Clone + '_ {
+        self.others.iter().filter_map(|other| other.current)
+    }
+
+    /// The share of the traffic that the leader needs tokens for. It includes the traffic of holders without an
+    /// allowance.
+    pub(super) fn own_share(&self) -> f64 {
+        let all: f64 = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
+        let served: f64 = self.others.iter().filter(|other| other.current.is_some()).map(|other| other.demand).sum();
+        if all > 0.0 { (1.0 - served / all).max(OWN_SHARE_MIN) } else { 1.0 }
+    }
+
+    /// The grants for the holders that have requested one. `own` is the leader's grant in the same entry.
+    pub(super) fn grants(
+        &mut self,
+        pacer: &Pacer,
+        campaign: &CampaignState,
+        own: Option<&Grant>,
+        now_ms: u64,
+        life_max_ms: u64,
+    ) -> Vec<Grant> {
+        // Forget holders that have no allowance and have had almost no traffic for a long time.
+        self.others.retain(|other| other.asks || other.current.is_some() || other.demand > 0.5);
+        let mut grants = Vec::new();
+        let price_micros = campaign.spec.price_micros.max(1);
+        let own_micros = own.map_or(0, |grant| u64::from(grant.n) * price_micros);
+        let free = campaign.ledger.free_micros().saturating_sub(own_micros) / price_micros;
+        let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
+        let holders = self.others.len() as u64 + 1;
+        for other in &mut self.others {
+            if !std::mem::take(&mut other.asks) || !campaign.is_eligible(now_ms) || other.is_granted(campaign) {
+                continue;
+            }
+            let share = other.demand / all.max(1.0);
+            let life_min_ms = campaign.spec.hold_ms * holders / LIVES_PER_HOLD;
+            let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(life_max_ms);
+            let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
+            let n = ((HEADROOM * expected) as u64).min(free / (FREE_DIVISOR * holders));
+            let is_late = now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
+            if n < TOKENS_MIN || is_late || campaign.open.len() + grants.len() >= OPEN_MAX {
+                continue;
+            }
+            grants.push(Grant {
+                campaign: campaign.key,
+                incarnation: campaign.incarnation,
+                number: campaign.next_allowance + u32::from(own.is_some()) + grants.len() as u32,
+                n: u32::try_from(n).unwrap_or(u32::MAX),
+                holder: Some(other.holder),
+                issue_until_ms: now_ms + life_ms,
+            });
+        }
+        grants
+    }
+}
+
+impl Other {
+    /// Whether the book has an allowance for this holder that it has not received yet.
+    fn is_granted(&self, campaign: &CampaignState) -> bool {
+        let known = newest_received(self.holder, self.newest);
+        campaign.open.range(known + 1..).any(|(_, allowance)| allowance.holder == self.holder)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::{
+        book::Book,
+        limits::ALLOWANCE_LIFE_MAX_MS,
+        pacing::Settings,
+        proto::{CloseExpired, Command, Create, Kind, Spec, Tick, command},
+        traffic::Shape,
+    };
+
+    const DAY_MS: u64 = 86_400_000;
+
+    fn holder(node_id: u64) -> Holder {
+        Holder { node_id, boot_id: 1, cell_epoch: 1 }
+    }
+
+    fn saw(opportunities: u64) -> StepInput {
+        StepInput { opportunities, value_sum: opportunities as f64, price_sum_micros: 1.0, ..StepInput::default() }
+    }
+
+    fn report(node_id: u64, opportunities: u64) -> Report {
+        Report { holder: holder(node_id), current: None, newest: (0, 0), runs_out: true, seen: saw(opportunities) }
+    }
+
+    /// A book with a campaign for so many deliveries in a day, and its pacer in the middle of it.
+    fn campaign(deliveries: u64) -> (Book, Pacer) {
+        let spec = Spec {
+            name: "c".into(),
+            tracks: vec!["t".into()],
+            end_ms: DAY_MS,
+            budget_micros: deliveries * 10,
+            price_micros: 10,
+            billable: Kind::Stream.into(),
+            min_stream_ms: 30_000,
+            hold_ms: 300_000,
+            boost_cap: 1.0,
+            expected_billable_share: 0.5,
+            ..Spec::default()
+        };
+        let mut pacer = Pacer::new(Settings::from(&spec), Arc::new(Shape::flat()));
+        pacer.step(&StepInput { now_ms: 1, ..StepInput::default() });
+        pacer.step(&StepInput { now_ms: DAY_MS / 2, ..saw(1_000_000) });
+        let mut book = Book::new();
+        let create = command::Kind::Create(Create { spec: Some(spec), ..Create::default() });
+        book.apply(&Command { kind: Some(create) });
+        (book, pacer)
+    }
+
+    #[test]
+    fn money_is_shared_by_traffic_and_half_of_it_stays_with_the_leader() {
+        let (mut book, pacer) = campaign(1_000_000);
+        let mut sharing = Sharing::default();
+        let all = sharing.learn(saw(10), &[report(2, 20), report(3, 10)]);
+        assert_eq!(all.opportunities, 40);
+        assert_eq!(sharing.own_share(), 1.0, "the others have nothing yet");
+        let now_ms = DAY_MS / 2;
+        let state = book.campaigns().next().expect("it was created");
+        let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        let n: Vec<u32> = grants.iter().map(|grant| grant.n).collect();
+        assert_eq!(grants.iter().map(|grant| grant.number).collect::<Vec<_>>(), [1, 2]);
+        assert!(n[0] > n[1] && n[1] > 100 && n.iter().sum::<u32>() <= 500_000, "{n:?}");
+        let again = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        assert!(again.is_empty(), "nobody has asked again");
+
+        // A holder that has not yet received its allowance does not get a second one.
+        book.apply(&Command { kind: Some(command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() })) });
+        let state = book.campaigns().next().expect("it is there");
+        sharing.learn(saw(0), &[report(2, 0)]);
+        assert!(sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS).is_empty());
+        let current = Some(Current { number: 1, issued: 3 });
+        sharing.learn(saw(0), &[Report { current, newest: (1, 1), ..report(2, 0) }]);
+        assert_eq!(sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS).len(), 1);
+        assert!((sharing.own_share() - 0.5).abs() < 1e-9, "node 2 has its own");
+    }
+
+    #[test]
+    fn what_is_too_little_to_be_shared_or_would_come_back_too_late_stays_with_the_leader() {
+        for (deliveries, now_ms) in [(10, DAY_MS / 2), (1_000_000, DAY_MS - 60_000)] {
+            let (book, pacer) = campaign(deliveries);
+            let mut sharing = Sharing::default();
+            sharing.learn(saw(10), &[report(2, 1_000)]);
+            let state = book.campaigns().next().expect("it was created");
+            let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+            assert!(grants.is_empty(), "{deliveries} at {now_ms}: {grants:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_lost_is_forgotten_when_its_allowance_closes() {
+        let (mut book, pacer) = campaign(1_000_000);
+        let (mut sharing, now_ms) = (Sharing::default(), DAY_MS / 2);
+        sharing.learn(saw(10), &[report(2, 20)]);
+        let state = book.campaigns().next().expect("it was created");
+        let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        sharing.learn(saw(0), &[Report { current: Some(Current { number: 1, issued: 3 }), ..report(2, 0) }]);
+        let grant = command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() });
+        let close = CloseExpired { now_ms: DAY_MS - 1, retry_window_ms: DAY_MS, ..CloseExpired::default() };
+        for (kind, is_known) in [(grant, true), (command::Kind::CloseExpired(close), false)] {
+            book.apply(&Command { kind: Some(kind) });
+            sharing.forget_lost(book.campaigns().next().expect("it is there"));
+            assert_eq!(sharing.knows(&holder(2)), is_known);
+        }
+    }
+
+    #[test]
+    fn a_node_that_stops_is_forgotten() {
+        let mut sharing = Sharing::default();
+        sharing.learn(saw(10), &[Report { current: Some(Current { number: 1, issued: 0 }), ..report(2, 10) }]);
+        assert!(sharing.knows(&holder(2)) && sharing.currents().count() == 1);
+        let stopped = Holder { cell_epoch: 0, ..holder(2) };
+        sharing.learn(saw(0), &[Report { holder: stopped, ..report(2, 0) }]);
+        assert!(!sharing.knows(&holder(2)) && sharing.currents().count() == 0);
+    }
+}

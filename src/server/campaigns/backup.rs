@@ -1,0 +1,220 @@
+//! Backup and restore of whole shards.
+
+use std::vec;
+
+use andante_cluster::{NodeId, ShardId, host::ProposeError};
+use andante_machine::mutant;
+use futures::{
+    StreamExt as _,
+    future::join_all,
+    stream::{self, BoxStream, Stream},
+};
+use prost::Message as _;
+use tokio::{sync::OwnedSemaphorePermit, task::yield_now, time::Instant};
+use tonic::Status;
+
+use super::{
+    Campaigns, ReadError, WriteError,
+    reads::{RETRY, part_of, pause, unavailable},
+};
+use crate::peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary};
+use andante_campaign::{
+    backup::LedgersDigest,
+    book::{ShardBackup, StoredCampaign},
+    proto::{Restore, command::Kind, restore::Step},
+};
+
+/// Shards that a node reads for backups at once: each keeps its campaigns of that moment in memory.
+pub(super) const SHARDS_AT_ONCE: usize = 4;
+/// Bytes of campaigns in one part, unless a single one has more. Small enough that encoding it blocks no other task.
+const PART_BYTES: usize = 256 << 10;
+
+/// A shard's campaigns in parts. Only the last part has the summary; a stream without it is incomplete.
+pub type ShardParts = BoxStream<'static, Result<BackUpShardResponse, Status>>;
+
+impl Campaigns {
+    /// All campaigns of a shard as of one moment after the call, from the local or a remote replica; with
+    /// `summary_only`, the summary alone. `deadline` is for the first message.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn back_up(
+        &self,
+        shard: ShardId,
+        summary_only: bool,
+        deadline: Instant,
+    ) -> Result<ShardParts, ReadError> {
+        let mut backoff = RETRY;
+        loop {
+            let mut why = String::from("no replica is known");
+            if self.topology.host.has_replica(shard) {
+                match self.back_up_here(shard, summary_only, part_of(deadline)).await {
+                    Ok(parts) => return Ok(parts),
+                    Err(error) => why = error.to_string(),
+                }
+            }
+            let replicas = self.topology.host.directory().borrow().replicas.get(&shard).cloned().unwrap_or_default();
+            for node in replicas.nodes.into_iter().filter(|node| *node != self.topology.me) {
+                let request = BackUpShardRequest { shard: shard.0, summary_only };
+                match self.topology.links.back_up(node, request, part_of(deadline)).await {
+                    Ok(parts) => return Ok(parts.boxed()),
+                    Err(error) => why = format!("node {node}: {error}"),
+                }
+            }
+            if !pause(&mut backoff, deadline).await {
+                return Err(unavailable(format!("shard {shard}: {why}")));
+            }
+        }
+    }
+
+    /// As [`Campaigns::back_up`], from the local replica.
+    pub(crate) async fn back_up_here(
+        &self,
+        shard: ShardId,
+        summary_only: bool,
+        deadline: Instant,
+    ) -> Result<ShardParts, ReadError> {
+        let failed = |error: ProposeError| unavailable(format!("shard {shard}: {error}"));
+        let local = self
+            .topology
+            .shards
+            .get(shard)
+            .cloned()
+            .ok_or_else(|| unavailable(format!("there is no shard {shard}")))?;
+        let permit = self.backups.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| unavailable(format!("the node is reading {SHARDS_AT_ONCE} shards already")))?;
+        if !mutant!(StaleBackup) {
+            self.topology.host.read_index(shard, deadline).await.map_err(failed)?;
+        }
+        let (index, backup) =
+            self.topology.host.between_applies(shard, move || local.book().back_up()).await.map_err(failed)?;
+        if !summary_only && backup.restoration.as_ref().is_some_and(|restoration| !restoration.finished) {
+            return Err(unavailable(format!(
+                "shard {} is being restored: back it up when the restore is finished",
+                shard.0
+            )));
+        }
+        Ok(parts(Reading::new(index, backup, permit), summary_only).map(Ok).boxed())
+    }
+
+    /// What a shard holds.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn summary(&self, shard: ShardId, deadline: Instant) -> Result<ShardSummary, ReadError> {
+        let mut parts = self.back_up(shard, true, deadline).await?;
+        while let Some(part) = parts.next().await {
+            match part {
+                Ok(BackUpShardResponse { summary: Some(summary), .. }) => return Ok(summary),
+                Ok(_) => {}
+                Err(status) => return Err(unavailable(format!("shard {shard}: {}", status.message()))),
+            }
+        }
+        Err(unavailable(format!("shard {shard}: the connection to its node broke")))
+    }
+
+    /// Applies a step of a restore to one shard. Every step may be repeated.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub async fn restore(
+        &self,
+        shard: ShardId,
+        backup_id: &[u8],
+        step: Step,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        let restore = Restore { backup_id: backup_id.to_vec(), step: Some(step) };
+        // Retried while the result is unknown, like writes with an id.
+        self.write(shard, Kind::Restore(restore), "restore", deadline).await.map(drop)
+    }
+
+    /// Returns once every node issues tokens for this incarnation of the cluster, or a later one. `own` returns this
+    /// node's current incarnation.
+    ///
+    /// # Errors
+    /// See [`ReadError`]: a node can't be reached, or is behind.
+    pub(crate) async fn until_incarnation(
+        &self,
+        incarnation: u32,
+        own: &(dyn Fn() -> u32 + Sync),
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        let mut backoff = RETRY;
+        loop {
+            let nodes: Vec<NodeId> = self.topology.host.directory().borrow().nodes.keys().copied().collect();
+            let behind = join_all(nodes.into_iter().map(|node| async move {
+                let known = if node == self.topology.me {
+                    own()
+                } else {
+                    self.topology
+                        .links
+                        .vitals(node, part_of(deadline))
+                        .await
+                        .map_or(0, |vitals| vitals.cluster_incarnation)
+                };
+                (known < incarnation).then_some(node)
+            }));
+            let Some(behind) = behind.await.into_iter().flatten().next() else { return Ok(()) };
+            if !pause(&mut backoff, deadline).await {
+                let why =
+                    format!("node {behind} has not confirmed incarnation {incarnation}: all nodes must be running");
+                return Err(unavailable(why));
+            }
+        }
+    }
+}
+
+/// A shard's campaigns while they are being sent.
+struct Reading {
+    campaigns: vec::IntoIter<StoredCampaign>,
+    summary: ShardSummary,
+    digest: LedgersDigest,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Reading {
+    fn new(index: Option<u64>, backup: ShardBackup, permit: OwnedSemaphorePermit) -> Self {
+        let ShardBackup { campaigns, next_incarnation, restoration } = backup;
+        let summary = ShardSummary {
+            applied_index: index.unwrap_or(0),
+            campaigns: campaigns.len() as u64,
+            digest: Vec::new(),
+            next_incarnation,
+            restoration,
+        };
+        Self { campaigns: campaigns.into_iter(), summary, digest: LedgersDigest::default(), _permit: permit }
+    }
+
+    /// The next campaigns; empty at the end.
+    fn next_part(&mut self) -> Vec<Vec<u8>> {
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        while bytes < PART_BYTES
+            && let Some(stored) = self.campaigns.next()
+        {
+            let campaign = stored.state().to_backup().encode_to_vec();
+            self.digest = self.digest + LedgersDigest::of(&campaign);
+            bytes += campaign.len();
+            part.push(campaign);
+        }
+        part
+    }
+}
+
+fn parts(reading: Reading, summary_only: bool) -> impl Stream<Item = BackUpShardResponse> + Send {
+    stream::unfold(Some(reading), move |reading| async move {
+        let mut reading = reading?;
+        loop {
+            let campaigns = reading.next_part();
+            if campaigns.is_empty() {
+                let digest = reading.digest.to_bytes().to_vec();
+                let summary = Some(ShardSummary { digest, ..reading.summary });
+                return Some((BackUpShardResponse { campaigns, summary }, None));
+            }
+            if !summary_only {
+                return Some((BackUpShardResponse { campaigns, summary: None }, Some(reading)));
+            }
+            yield_now().await;
+        }
+    })
+}

@@ -1,0 +1,184 @@
+//! A campaign's phase, and why it does not deliver as planned. The book decides first. The actor's status matters only
+//! while the campaign runs.
+
+use std::borrow::Cow;
+
+use andante_api::v1::CampaignPhase;
+use andante_campaign::{
+    controller::PacingStatus,
+    explain::LostReason,
+    proto::{self, State},
+};
+
+use super::CampaignView;
+use crate::{
+    cell::{HolderState, OffTarget},
+    shard::{Role, Shard},
+};
+
+/// An actor publishes its status while it has candidates. After this long without a status, it has none.
+const SILENT_MS: u64 = 60_000;
+
+/// Why no campaign gets allowances from a node without space.
+const DISK_FULL: &str = "the disk of its node is full: it gets no allowances until there is space";
+
+impl CampaignView {
+    /// Where the campaign stands at a moment.
+    pub fn phase(&self, now_ms: u64) -> CampaignPhase {
+        phase(&self.campaign, now_ms)
+    }
+}
+
+fn phase(campaign: &proto::Campaign, now_ms: u64) -> CampaignPhase {
+    // Every campaign in the book has settings.
+    let Some(spec) = &campaign.spec else { return CampaignPhase::Unspecified };
+    let unbilled_micros = spec.budget_micros.saturating_sub(campaign.settled_micros);
+    match campaign.state() {
+        State::Unspecified => CampaignPhase::Unspecified,
+        State::Deleting => CampaignPhase::Deleting,
+        State::Ended => CampaignPhase::Ended,
+        State::Active | State::Paused if now_ms >= spec.end_ms => CampaignPhase::Finished,
+        State::Paused => CampaignPhase::Paused,
+        State::Active if now_ms < spec.start_ms => CampaignPhase::Scheduled,
+        State::Active if campaign.open_micros == 0 && unbilled_micros < spec.price_micros => CampaignPhase::Exhausted,
+        State::Active => CampaignPhase::Running,
+    }
+}
+
+/// Why a campaign does not deliver as planned; empty if it does. `shard` is the campaign's on this node, whose disk may
+/// be full.
+pub(super) fn explain(
+    campaign: &proto::Campaign,
+    shard: Option<&Shard>,
+    disk_full: bool,
+    now_ms: u64,
+) -> Cow<'static, str> {
+    let known = match phase(campaign, now_ms) {
+        CampaignPhase::Paused => "paused",
+        CampaignPhase::Ended => "ended",
+        CampaignPhase::Deleting => "being deleted: waiting for its last allowance to close",
+        CampaignPhase::Scheduled => LostReason::NotStarted.text(),
+        CampaignPhase::Finished => LostReason::Ended.text(),
+        CampaignPhase::Exhausted => LostReason::BudgetExhausted.text(),
+        CampaignPhase::Running => match shard {
+            Some(shard) if disk_full && shard.role() == Role::Leading => DISK_FULL,
+            Some(shard) => return explain_running(campaign, shard, now_ms),
+            None => "",
+        },
+        CampaignPhase::Unspecified => "",
+    };
+    known.into()
+}
+
+/// Explains a running campaign. Only the leader has the actor's status.
+fn explain_running(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Cow<'static, str> {
+    let Some(cell) = shard.cell(campaign.key) else { return "".into() };
+    let reason = match cell.state() {
+        HolderState::Quarantined => {
+            "quarantined: its actor failed too often; pause and resume the campaign to restart it"
+        }
+        HolderState::Failed => "its actor failed and is being restarted",
+        // The campaign has traffic, however long ago its last step was.
+        HolderState::Running if cell.schedule().has_new_traffic() => {
+            from_status(&cell.status(), campaign.updated_ms, 0)
+        }
+        HolderState::Running => from_status(&cell.status(), campaign.updated_ms, now_ms),
+        HolderState::Dormant if shard.role() == Role::Leading => LostReason::NoTraffic.text(),
+        HolderState::Dormant => "",
+    };
+    let off_target = cell.off_target(now_ms).filter(|_| reason == LostReason::NoTraffic.text());
+    off_target.map_or(reason.into(), |off_target| without_traffic(off_target).into())
+}
+
+/// Explains why a campaign has no traffic although its tracks are candidates.
+fn without_traffic(off_target: OffTarget) -> String {
+    let elsewhere = match off_target {
+        OffTarget::Market(market) => format!("in other markets ({})", String::from_utf8_lossy(&market)),
+        OffTarget::Surface => "on other surfaces".into(),
+    };
+    format!("{}: its tracks come by {elsewhere}", LostReason::NoTraffic.text())
+}
+
+/// What an actor's latest status says about a campaign that was changed at `updated_ms`.
+fn from_status(status: &PacingStatus, updated_ms: u64, now_ms: u64) -> &'static str {
+    if now_ms >= status.at_ms + SILENT_MS {
+        LostReason::NoTraffic.text()
+    } else if status.at_ms < updated_ms {
+        // The status predates the change. The plan restarts at a change, so the campaign is on plan.
+        ""
+    } else {
+        status.explanation
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START_MS: u64 = 1_000;
+    const END_MS: u64 = 9_000;
+
+    fn campaign(state: State, settled_micros: u64, open_micros: u64) -> proto::Campaign {
+        let spec = proto::Spec {
+            start_ms: START_MS,
+            end_ms: END_MS,
+            budget_micros: 100,
+            price_micros: 10,
+            ..Default::default()
+        };
+        proto::Campaign { spec: Some(spec), state: state.into(), settled_micros, open_micros, ..Default::default() }
+    }
+
+    #[test]
+    fn a_phase_follows_from_state_flight_and_ledger() {
+        for (now_ms, state, settled_micros, open_micros, expected) in [
+            (START_MS - 1, State::Active, 0, 0, CampaignPhase::Scheduled),
+            (START_MS, State::Active, 0, 0, CampaignPhase::Running),
+            (START_MS, State::Active, 90, 0, CampaignPhase::Running),
+            (START_MS, State::Active, 90, 10, CampaignPhase::Running),
+            (START_MS, State::Active, 91, 0, CampaignPhase::Exhausted),
+            (END_MS, State::Active, 50, 10, CampaignPhase::Finished),
+            (END_MS, State::Active, 100, 0, CampaignPhase::Finished),
+            (START_MS - 1, State::Paused, 0, 0, CampaignPhase::Paused),
+            (START_MS, State::Paused, 100, 0, CampaignPhase::Paused),
+            (END_MS, State::Paused, 0, 0, CampaignPhase::Finished),
+            (START_MS, State::Ended, 0, 10, CampaignPhase::Ended),
+            (END_MS, State::Ended, 0, 0, CampaignPhase::Ended),
+            (END_MS, State::Deleting, 0, 10, CampaignPhase::Deleting),
+        ] {
+            let campaign = campaign(state, settled_micros, open_micros);
+            assert_eq!(phase(&campaign, now_ms), expected, "{state:?} at {now_ms}, {settled_micros} settled");
+        }
+    }
+
+    #[test]
+    fn what_the_book_knows_is_explained_on_any_node_at_once() {
+        for (now_ms, state, settled_micros, expected) in [
+            (START_MS - 1, State::Active, 0, LostReason::NotStarted.text()),
+            (START_MS, State::Active, 100, LostReason::BudgetExhausted.text()),
+            (START_MS, State::Paused, 0, "paused"),
+            (START_MS, State::Ended, 0, "ended"),
+            (END_MS, State::Active, 0, LostReason::Ended.text()),
+            (START_MS, State::Active, 0, ""),
+        ] {
+            let explained = explain(&campaign(state, settled_micros, 0), None, false, now_ms);
+            assert_eq!(explained, expected, "{state:?} at {now_ms}");
+        }
+    }
+
+    #[test]
+    fn tracks_that_come_by_elsewhere_are_told_with_the_place() {
+        let told = [OffTarget::Market(*b"GB"), OffTarget::Surface].map(without_traffic);
+        assert!(told[0].ends_with(": its tracks come by in other markets (GB)"), "{}", told[0]);
+        assert!(told[1].ends_with(": its tracks come by on other surfaces"), "{}", told[1]);
+    }
+
+    #[test]
+    fn an_actors_word_holds_until_the_campaign_changes_or_has_no_candidates() {
+        let status = PacingStatus { at_ms: 10_000, explanation: "few slots", ..Default::default() };
+        assert_eq!(from_status(&status, 9_000, 12_000), "few slots");
+        assert_eq!(from_status(&status, 11_000, 12_000), "");
+        assert_eq!(from_status(&status, 9_000, 70_000), LostReason::NoTraffic.text());
+        assert_eq!(from_status(&status, 11_000, 70_000), LostReason::NoTraffic.text());
+    }
+}

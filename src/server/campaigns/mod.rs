@@ -1,0 +1,135 @@
+//! Reads and writes of campaigns. Any node accepts them and passes them to the leader of the campaign's shard.
+//!
+//! - `writes` creates and changes campaigns through the log.
+//! - `reads` answers linearizable reads. It lists with a `scan` and adds an `explanation` to each campaign.
+//! - `backup` reads and restores whole shards.
+
+mod backup;
+mod explanation;
+mod reads;
+mod scan;
+mod writes;
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+pub use self::backup::ShardParts;
+pub(crate) use self::reads::Read;
+use crate::{settings::Settings, topology::Topology};
+use andante_campaign::proto;
+
+/// One node's access to the campaigns of the whole cluster.
+pub struct Campaigns {
+    topology: Arc<Topology>,
+    settings: Arc<Settings>,
+    /// Limits how many shards are read for backups at once.
+    backups: Arc<Semaphore>,
+}
+
+impl Campaigns {
+    pub(crate) fn new(topology: Arc<Topology>, settings: Arc<Settings>) -> Arc<Self> {
+        Arc::new(Self { topology, settings, backups: Arc::new(Semaphore::new(backup::SHARDS_AT_ONCE)) })
+    }
+}
+
+/// A campaign, as of one consistent read.
+#[derive(Debug, Clone)]
+pub struct CampaignView {
+    /// Settings, state, ledger.
+    pub campaign: Arc<proto::Campaign>,
+    /// Open allowances.
+    pub open_allowances: u32,
+    /// Why it does not deliver as planned; empty if it does.
+    pub explanation: String,
+}
+
+/// Pacing of a campaign, now.
+#[derive(Debug, Clone)]
+pub struct PacingView {
+    /// The campaign.
+    pub view: CampaignView,
+    /// UTC milliseconds.
+    pub now_ms: u64,
+    /// What should be billed by now, micros.
+    pub planned_micros: u64,
+    /// The multiplier.
+    pub mu: f64,
+    /// Learned probability that a placement becomes billable.
+    pub billable_share: f64,
+    /// Money in open allowances that is not expected to be billed, micros.
+    pub stranded_micros: u64,
+}
+
+/// Which campaigns to list.
+#[derive(Debug, Clone, Default)]
+pub struct ListFilter {
+    /// Only this owner's.
+    pub owner: Option<String>,
+    /// Only those with this label (and value).
+    pub label: Option<(String, Option<String>)>,
+    /// Only those in this state.
+    pub state: Option<proto::State>,
+}
+
+/// Why a read failed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum ReadError {
+    /// No replica could confirm that its state is current. Retry after a while.
+    #[error("not read: {reason}")]
+    Unavailable {
+        /// The reason.
+        reason: String,
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+    /// Too much in flight. Retry after a while.
+    #[error("too many reads in flight")]
+    Overloaded {
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+}
+
+/// Why a write did not succeed.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum WriteError {
+    /// The book refused it; nothing changed. The caller must change the request.
+    #[error("{detail}")]
+    Refused {
+        /// The kind of refusal.
+        refusal: proto::Refusal,
+        /// The reason.
+        detail: String,
+        /// With BUDGET_TOO_LOW: the lowest budget possible now.
+        lowest_budget_micros: u64,
+        /// The campaign as it is, if it exists.
+        campaign: Option<Box<proto::Campaign>>,
+    },
+    /// This request was applied before, and its campaign was deleted since.
+    #[error("this request was applied before, and its campaign was deleted since")]
+    Gone,
+    /// Surely not applied, for a temporary reason. Retry after a while.
+    #[error("not applied: {reason}")]
+    Unavailable {
+        /// The reason.
+        reason: String,
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+    /// Surely not applied: a limit is reached. A retry alone does not help.
+    #[error("not applied: {reason}")]
+    Full {
+        /// The limit, and what helps.
+        reason: String,
+    },
+    /// Too much in flight; surely not applied. Retry after a while.
+    #[error("too many writes in flight")]
+    Overloaded {
+        /// When a retry makes sense.
+        retry_after_ms: u64,
+    },
+    /// May or may not have been applied. Retry with the same id to find out.
+    #[error("the write may or may not have been applied; retry with the same request id to find out")]
+    Unknown,
+}

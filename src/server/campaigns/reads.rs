@@ -1,0 +1,528 @@
+//! Linearizable reads of campaigns: at the leader, which also knows their pacing. If it does not answer, at the local
+//! replica, after a ReadIndex.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use andante_cluster::{NodeId, ShardId, env::Backoff, host::ProposeError};
+use andante_machine::mutant;
+use futures::{
+    StreamExt as _,
+    future::{BoxFuture, join_all},
+    stream,
+};
+use prost::Message as _;
+use tokio::time::{Duration, Instant};
+
+use super::{CampaignView, Campaigns, ListFilter, PacingView, ReadError, explanation, scan::Scan};
+use crate::{
+    cell::HolderState,
+    peer::{CallError, v1},
+    shard::Shard,
+};
+use andante_campaign::{proto, token::campaign_key};
+
+/// Between two tries: an election takes about a second.
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
+/// One try may take the time left divided by this: if a leader hangs, there is time for another one.
+const TRY_PART: u32 = 2;
+/// Clients may retry after this time if there was no leader.
+const RETRY_AFTER_MS: u64 = 200;
+/// Campaigns read one by one at the same time.
+const READS_AT_ONCE: usize = 64;
+/// Bytes of the campaigns in one page of a list: gRPC clients refuse answers above 4 MiB by default.
+const PAGE_BYTES: usize = 3 << 20;
+
+/// The campaigns that have or had one name.
+#[derive(Debug, Default)]
+pub(crate) struct Named {
+    /// The campaign.
+    pub(crate) campaign: Option<CampaignView>,
+    /// The one that was deleted last, with its final ledger, if that is still kept.
+    pub(crate) deleted: Option<CampaignView>,
+}
+
+/// Campaigns of a list so far.
+#[derive(Default)]
+struct Listed {
+    views: Vec<CampaignView>,
+    /// Campaigns after this name may be missing, because a part of the list was cut off.
+    complete_until: Option<String>,
+}
+
+/// A read, as nodes send it to each other.
+#[derive(Debug, Clone)]
+pub(crate) enum Read {
+    Campaign(String),
+    Pacing(String),
+    List(List),
+}
+
+/// A part of a list.
+#[derive(Debug, Clone)]
+pub(crate) struct List {
+    shards: Vec<ShardId>,
+    filter: ListFilter,
+    after: String,
+    limit: usize,
+}
+
+impl Read {
+    pub(crate) fn from_wire(request: v1::ReadCampaignsRequest) -> Option<Self> {
+        use v1::read_campaigns_request::Read as Wire;
+        Some(match request.read? {
+            Wire::Campaign(name) => Read::Campaign(name),
+            Wire::Pacing(name) => Read::Pacing(name),
+            Wire::List(list) => {
+                let state = Some(list.state()).filter(|state| *state != proto::State::Unspecified);
+                let v1::ListCampaigns { shards, after, limit, owner, label, label_value, .. } = list;
+                let filter = ListFilter {
+                    owner: Some(owner).filter(|owner| !owner.is_empty()),
+                    label: Some((label, label_value)).filter(|(label, _)| !label.is_empty()),
+                    state,
+                };
+                let shards = shards.into_iter().map(ShardId).collect();
+                Read::List(List { shards, filter, after, limit: limit as usize })
+            }
+        })
+    }
+
+    fn to_wire(&self) -> v1::ReadCampaignsRequest {
+        use v1::read_campaigns_request::Read as Wire;
+        let read = match self {
+            Read::Campaign(name) => Wire::Campaign(name.clone()),
+            Read::Pacing(name) => Wire::Pacing(name.clone()),
+            Read::List(List { shards, filter, after, limit }) => {
+                let (label, label_value) = filter.label.clone().unwrap_or_default();
+                Wire::List(v1::ListCampaigns {
+                    shards: shards.iter().map(|shard| shard.0).collect(),
+                    after: after.clone(),
+                    limit: u32::try_from(*limit).unwrap_or(u32::MAX),
+                    owner: filter.owner.clone().unwrap_or_default(),
+                    label,
+                    label_value,
+                    state: filter.state.unwrap_or_default().into(),
+                })
+            }
+        };
+        v1::ReadCampaignsRequest { read: Some(read) }
+    }
+}
+
+impl Campaigns {
+    /// One campaign; `None` only if surely no campaign has this name.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn campaign(&self, name: &str, deadline: Instant) -> Result<Option<CampaignView>, ReadError> {
+        Ok(self.find(name, deadline).await?.campaign)
+    }
+
+    /// The campaigns of these names, in their order. See [`Campaigns::campaign`].
+    pub async fn campaigns(&self, names: &[&str], deadline: Instant) -> Vec<Result<Option<CampaignView>, ReadError>> {
+        let shards: BTreeSet<ShardId> = names.iter().map(|name| self.shard_of(name)).collect();
+        let here = shards.into_iter().filter(|shard| self.topology.host.has_replica(*shard));
+        // One confirmation serves all of a shard.
+        let confirmed =
+            here.map(|shard| async move { (shard, self.confirmed(shard, part_of(deadline)).await.is_ok()) });
+        let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect();
+        let read = |name: &&str| {
+            let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shard_of(name)) == Some(&true));
+            async move { if is_here { Ok(self.campaign_here(&name)) } else { self.campaign(&name, deadline).await } }
+        };
+        stream::iter(names.iter().map(read)).buffered(READS_AT_ONCE).collect().await
+    }
+
+    /// The campaign of this name, and the one that was deleted last.
+    pub(crate) async fn find(&self, name: &str, deadline: Instant) -> Result<Named, ReadError> {
+        let local = || Some(Named { campaign: self.campaign_here(name), deleted: self.deleted_here(name) });
+        let remote = |response: v1::ReadCampaignsResponse| {
+            let mut named = Named::default();
+            for view in response.campaigns.into_iter().filter_map(view_from_wire) {
+                let place = if view.campaign.deleted_ms > 0 { &mut named.deleted } else { &mut named.campaign };
+                *place = Some(view);
+            }
+            Some(named)
+        };
+        let read = Read::Campaign(name.to_owned());
+        let named = self.read_one(self.shard_of(name), &read, deadline, local, remote).await?;
+        Ok(named.unwrap_or_default())
+    }
+
+    /// A campaign's pacing; `None` only if surely no campaign has this name.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn pacing(&self, name: &str, deadline: Instant) -> Result<Option<PacingView>, ReadError> {
+        let local = || self.pacing_here(name);
+        let remote = |mut response: v1::ReadCampaignsResponse| {
+            let view = response.campaigns.pop().and_then(view_from_wire)?;
+            let v1::Pacing { now_ms, planned_micros, mu, billable_share, stranded_micros } = response.pacing?;
+            Some(PacingView { view, now_ms, planned_micros, mu, billable_share, stranded_micros })
+        };
+        self.read_one(self.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
+    }
+
+    /// Up to `limit` campaigns with names after `after`, in name order, fewer if they are large; and whether there may
+    /// be more. Each shard's part is linearizable. If a shard does not answer, the list fails.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn list(
+        &self,
+        filter: &ListFilter,
+        after: &str,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<(Vec<CampaignView>, bool), ReadError> {
+        let mut open: Vec<ShardId> = (0..self.topology.shards.count() as u32).map(ShardId).collect();
+        let mut listed = Listed::default();
+        let mut backoff = RETRY;
+        loop {
+            let mut groups: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
+            for shard in &open {
+                if let Some(leader) = self.topology.shards.leader(*shard) {
+                    groups.entry(leader).or_default().push(*shard);
+                }
+            }
+            let until = part_of(deadline);
+            // The first `limit` campaigns of all shards are among the first `limit + 1` of each part.
+            let list = |shards| List { shards, filter: filter.clone(), after: after.to_owned(), limit: limit + 1 };
+            let parts = groups.into_iter().map(|(node, shards)| self.list_at(node, list(shards), until));
+            self.collect(join_all(parts).await, limit, &mut open, &mut listed);
+            // Shards whose leaders did not answer are read from local replicas.
+            let local: Vec<_> = open.iter().copied().filter(|shard| self.topology.host.has_replica(*shard)).collect();
+            if !local.is_empty() {
+                let part = self.list_where_confirmed(list(local), part_of(deadline)).await;
+                self.collect(vec![part], limit, &mut open, &mut listed);
+            }
+            if open.is_empty() {
+                break;
+            }
+            if !pause(&mut backoff, deadline).await {
+                let shard = open.first().map_or(0, |shard| shard.0);
+                return Err(unavailable(format!("shard {shard} (and {} more) did not answer", open.len() - 1)));
+            }
+        }
+        Ok(listed.page(limit))
+    }
+
+    /// Adds parts of a list, each of at most `limit + 1` campaigns.
+    fn collect(
+        &self,
+        parts: Vec<(Vec<ShardId>, Vec<CampaignView>)>,
+        limit: usize,
+        open: &mut Vec<ShardId>,
+        listed: &mut Listed,
+    ) {
+        for (answered, part) in parts {
+            let was_cut = part.len() > limit || part.iter().map(bytes_of).sum::<usize>() >= PAGE_BYTES;
+            let until = part.last().filter(|_| was_cut).map(name_of);
+            listed.complete_until = listed.complete_until.take().into_iter().chain(until).min();
+            // A shard that moved meanwhile may be in two replies.
+            let new = part.into_iter().filter(|view| open.contains(&self.topology.host.shard_of(view.campaign.key)));
+            listed.views.extend(new);
+            open.retain(|shard| !answered.contains(shard));
+        }
+    }
+
+    /// A part of a list at one node: the shards that answered, and their campaigns.
+    async fn list_at(&self, node: NodeId, list: List, until: Instant) -> (Vec<ShardId>, Vec<CampaignView>) {
+        if node == self.topology.me {
+            return self.list_where_confirmed(list, until).await;
+        }
+        let shards = list.shards.clone();
+        match self.topology.links.read(node, Read::List(list).to_wire(), until).await {
+            Ok(response) => {
+                let unanswered = |shard: &ShardId| response.silent.iter().any(|silent| silent.shard == shard.0);
+                let answered = shards.into_iter().filter(|shard| !unanswered(shard)).collect();
+                (answered, response.campaigns.into_iter().filter_map(view_from_wire).collect())
+            }
+            Err(_) => (Vec::new(), Vec::new()),
+        }
+    }
+
+    /// A part of a list from the local replicas that pass a ReadIndex.
+    async fn list_where_confirmed(&self, list: List, until: Instant) -> (Vec<ShardId>, Vec<CampaignView>) {
+        let confirmed = join_all(list.shards.iter().map(|shard| self.confirmed(*shard, until))).await;
+        let answered: Vec<_> =
+            list.shards.iter().zip(confirmed).filter(|(_, confirmed)| confirmed.is_ok()).map(|(s, _)| *s).collect();
+        self.list_here(&List { shards: answered, ..list }).await
+    }
+
+    /// Reads at the leader, or else from the local replica; retries until the deadline.
+    async fn read_one<T>(
+        &self,
+        shard: ShardId,
+        read: &Read,
+        deadline: Instant,
+        local: impl Fn() -> Option<T>,
+        remote: impl Fn(v1::ReadCampaignsResponse) -> Option<T>,
+    ) -> Result<Option<T>, ReadError> {
+        if mutant!(ReadWithoutReadIndex) && self.topology.host.has_replica(shard) {
+            return Ok(local());
+        }
+        let mut backoff = RETRY;
+        let mut why = String::from("no leader is known");
+        let mut named_leader = None;
+        loop {
+            let leader = named_leader.take().or_else(|| self.topology.shards.leader(shard));
+            let until = part_of(deadline);
+            match leader {
+                Some(leader) if leader == self.topology.me => match self.confirmed(shard, until).await {
+                    Ok(()) => return Ok(local()),
+                    Err(error) => why = error.to_string(),
+                },
+                Some(leader) => match self.topology.links.read(leader, read.to_wire(), until).await {
+                    Ok(response) => match response.silent.first() {
+                        None => return Ok(remote(response)),
+                        Some(unanswered) => {
+                            named_leader = Some(unanswered.leader).filter(|next| *next != 0 && *next != leader);
+                            why = match &*unanswered.reason {
+                                "" => format!("node {leader} does not lead it"),
+                                reason => format!("node {leader}: {reason}"),
+                            };
+                        }
+                    },
+                    Err(CallError::Overloaded) => return Err(ReadError::Overloaded { retry_after_ms: RETRY_AFTER_MS }),
+                    Err(error) => why = format!("node {leader}: {error}"),
+                },
+                None => {}
+            }
+            let confirmable =
+                named_leader.is_none() && leader != Some(self.topology.me) && self.topology.host.has_replica(shard);
+            if confirmable && self.confirmed(shard, part_of(deadline)).await.is_ok() {
+                return Ok(local());
+            }
+            if !pause(&mut backoff, deadline).await {
+                return Err(unavailable(format!("shard {shard}: {why}")));
+            }
+        }
+    }
+
+    /// Another node's read, from the shards that this node leads.
+    pub(crate) async fn read_for_peer(&self, read: &Read, deadline: Instant) -> v1::ReadCampaignsResponse {
+        let mut response = v1::ReadCampaignsResponse::default();
+        let shards = match read {
+            Read::Campaign(name) | Read::Pacing(name) => &[self.shard_of(name)][..],
+            Read::List(list) => &list.shards,
+        };
+        let mut confirmed = Vec::new();
+        for (shard, result) in shards.iter().zip(join_all(shards.iter().map(|s| self.confirm(*s, deadline))).await) {
+            match result {
+                Ok(()) => confirmed.push(*shard),
+                Err(unanswered) => response.silent.push(unanswered),
+            }
+        }
+        let views = match read {
+            _ if confirmed.is_empty() => Vec::new(),
+            Read::Campaign(name) => self.deleted_here(name).into_iter().chain(self.campaign_here(name)).collect(),
+            Read::Pacing(name) => {
+                let pacing = self.pacing_here(name);
+                response.pacing = pacing.as_ref().map(|pacing| v1::Pacing {
+                    now_ms: pacing.now_ms,
+                    planned_micros: pacing.planned_micros,
+                    mu: pacing.mu,
+                    billable_share: pacing.billable_share,
+                    stranded_micros: pacing.stranded_micros,
+                });
+                pacing.into_iter().map(|pacing| pacing.view).collect()
+            }
+            Read::List(list) => {
+                let (answered, views) = self.list_here(&List { shards: confirmed.clone(), ..list.clone() }).await;
+                let gone = confirmed.into_iter().filter(|shard| !answered.contains(shard));
+                response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
+                views
+            }
+        };
+        response.campaigns = views.into_iter().map(view_to_wire).collect();
+        response
+    }
+
+    /// Resolves when the local replica has applied everything that was acknowledged before. Boxed, because the futures
+    /// of reads nest deep.
+    fn confirmed(&self, shard: ShardId, deadline: Instant) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(self.topology.host.read_index(shard, deadline))
+    }
+
+    /// Checks that this node leads a shard, and that a quorum confirms it.
+    async fn confirm(&self, shard: ShardId, deadline: Instant) -> Result<(), v1::SilentShard> {
+        if self.topology.shards.leader(shard) != Some(self.topology.me) {
+            return Err(self.topology.unanswered(shard, String::new()));
+        }
+        self.confirmed(shard, deadline).await.map_err(|error| self.topology.unanswered(shard, error.to_string()))
+    }
+
+    /// A campaign from the local replica, which may be behind. Replies to clients need [`Campaigns::campaign`].
+    pub fn campaign_here(&self, name: &str) -> Option<CampaignView> {
+        let key = campaign_key(name);
+        let shard = self.topology.shards.get(self.topology.host.shard_of(key))?;
+        let campaign = shard.book().stored(key)?.state();
+        (campaign.spec.name == name).then(|| self.view(campaign.to_proto()))
+    }
+
+    /// The campaign of this name that was deleted last, from the local replica.
+    fn deleted_here(&self, name: &str) -> Option<CampaignView> {
+        let shard = self.topology.shards.get(self.shard_of(name))?;
+        let campaign = shard.book().deleted_campaign(name).cloned()?;
+        Some(CampaignView { campaign, open_allowances: 0, explanation: "deleted".into() })
+    }
+
+    fn pacing_here(&self, name: &str) -> Option<PacingView> {
+        let view = self.campaign_here(name)?;
+        let shard = self.topology.shards.get(self.topology.host.shard_of(view.campaign.key))?;
+        let now_ms = self.topology.clock.now_ms();
+        let cell = shard.cell(view.campaign.key)?;
+        let stored = shard.pacer(&shard.book().stored(view.campaign.key)?.state());
+        let live = (cell.state() == HolderState::Running).then(|| cell.status());
+        // A step now makes the next read of the status fresh.
+        if cell.schedule().has_new_traffic() {
+            cell.schedule().request_step();
+        }
+        let (mu, billable_share) = match &live {
+            Some(status) => (status.mu, status.billable_share),
+            None => (stored.mu(), stored.billable_share()),
+        };
+        // The plan does not advance while the campaign is paused or ended.
+        let is_active = view.campaign.state() == proto::State::Active;
+        let planned_at_ms = if is_active { now_ms } else { view.campaign.updated_ms };
+        Some(PacingView {
+            now_ms,
+            planned_micros: stored.planned_micros(planned_at_ms),
+            mu,
+            billable_share,
+            stranded_micros: live.map_or(0, |status| status.stranded_micros),
+            view,
+        })
+    }
+
+    /// The shards that answer a part of a list from their local replicas, and their campaigns.
+    async fn list_here(&self, list: &List) -> (Vec<ShardId>, Vec<CampaignView>) {
+        let shards = list.shards.iter().filter_map(|shard| self.topology.shards.get(*shard));
+        let mut scan = Scan::new(shards.map(|shard| &**shard).collect(), &list.after);
+        let (mut views, mut bytes) = (Vec::new(), 0);
+        while views.len() < list.limit
+            && bytes < PAGE_BYTES
+            && let Some(campaign) = scan.next(&list.filter).await
+        {
+            // Lists leave out a campaign's remembered requests.
+            let view = self.view(proto::Campaign { requests: Vec::new(), ..campaign.state().to_proto() });
+            bytes += bytes_of(&view);
+            views.push(view);
+        }
+        // A replica that was removed during the scan looks empty, so the result would be incomplete.
+        let is_whole = list.shards.iter().all(|shard| self.topology.host.has_replica(*shard));
+        if is_whole { (list.shards.clone(), views) } else { Default::default() }
+    }
+
+    pub(super) fn shard_of(&self, name: &str) -> ShardId {
+        self.topology.host.shard_of(campaign_key(name))
+    }
+
+    /// Adds the number of open allowances and the explanation to a campaign's record.
+    pub(super) fn view(&self, campaign: proto::Campaign) -> CampaignView {
+        let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
+        let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
+        let open_allowances = shard.map_or(0, open);
+        let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
+        let explanation = explanation::explain(&campaign, shard.map(|shard| &**shard), disk_full, now_ms).into();
+        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation }
+    }
+}
+
+impl Listed {
+    /// The first page of them, and whether there may be more.
+    fn page(self, limit: usize) -> (Vec<CampaignView>, bool) {
+        let Self { mut views, complete_until } = self;
+        let found = views.len();
+        views.sort_by_cached_key(name_of);
+        if let Some(until) = &complete_until {
+            views.retain(|view| name_of(view) <= *until);
+        }
+        let mut bytes = 0;
+        let fits = |view: &&CampaignView| {
+            bytes += bytes_of(view);
+            bytes <= PAGE_BYTES
+        };
+        let fitting = views.iter().take(limit).take_while(fits).count();
+        views.truncate(fitting);
+        let more = complete_until.is_some() || fitting < found;
+        (views, more)
+    }
+}
+
+/// Waits before the next try; `false` if the deadline comes first.
+pub(super) async fn pause(backoff: &mut Backoff, deadline: Instant) -> bool {
+    let in_time = backoff.ends_before(deadline);
+    if in_time {
+        backoff.sleep().await;
+    }
+    in_time
+}
+
+/// The deadline of one try.
+pub(super) fn part_of(deadline: Instant) -> Instant {
+    let now = Instant::now();
+    now + deadline.saturating_duration_since(now) / TRY_PART
+}
+
+pub(super) fn unavailable(reason: String) -> ReadError {
+    ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }
+}
+
+fn name_of(view: &CampaignView) -> String {
+    view.campaign.spec.as_ref().map(|spec| spec.name.clone()).unwrap_or_default()
+}
+
+fn bytes_of(view: &CampaignView) -> usize {
+    view.campaign.encoded_len()
+}
+
+fn view_to_wire(view: CampaignView) -> v1::CampaignView {
+    let CampaignView { campaign, open_allowances, explanation } = view;
+    let campaign = Arc::unwrap_or_clone(campaign);
+    v1::CampaignView { campaign: Some(campaign), open_allowances, explanation }
+}
+
+fn view_from_wire(view: v1::CampaignView) -> Option<CampaignView> {
+    let v1::CampaignView { campaign, open_allowances, explanation } = view;
+    Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A campaign with tracks of some bytes.
+    fn view(name: &str, bytes: usize) -> CampaignView {
+        let spec = proto::Spec { name: name.into(), tracks: vec!["t".repeat(bytes)], ..Default::default() };
+        let campaign = Arc::new(proto::Campaign { spec: Some(spec), ..Default::default() });
+        CampaignView { campaign, open_allowances: 0, explanation: String::new() }
+    }
+
+    fn page(campaigns: &[(&str, usize)], complete_until: Option<&str>, limit: usize) -> (String, bool) {
+        let views = campaigns.iter().map(|(name, bytes)| view(name, *bytes)).collect();
+        let (page, more) = Listed { views, complete_until: complete_until.map(str::to_owned) }.page(limit);
+        (page.iter().map(name_of).collect(), more)
+    }
+
+    #[test]
+    fn a_page_ends_at_its_number_at_its_size_or_where_a_part_was_cut() {
+        let small = [("c", 9), ("a", 9), ("b", 9)];
+        let large = [("c", PAGE_BYTES / 2 - 99), ("a", PAGE_BYTES / 2 - 99), ("b", PAGE_BYTES / 2 - 99)];
+        for (campaigns, complete_until, limit, expected) in [
+            (&small, None, 3, ("abc", false)),
+            (&small, None, 2, ("ab", true)),
+            (&small, Some("b"), 3, ("ab", true)),
+            (&small, Some("c"), 3, ("abc", true)),
+            (&large, None, 3, ("ab", true)),
+            (&large, Some("a"), 3, ("a", true)),
+        ] {
+            let (names, more) = page(campaigns, complete_until, limit);
+            assert_eq!((names.as_str(), more), expected, "{complete_until:?} {limit}");
+        }
+        assert_eq!(page(&[], None, 3), (String::new(), false));
+    }
+}

@@ -1,0 +1,110 @@
+//! A cell's work on a node that does not lead its shard: it reports to the leader and applies the answer.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use super::{Block, Cell, CellSettings, HolderState, LeaderAnswer};
+use andante_campaign::{
+    controller::{schedule::Moment, sharing::Report},
+    proto::{Holder, Shrink},
+};
+
+/// A cell whose requests ask for no placements fetches new weights this often.
+const WEIGHTS_EVERY_MS: u64 = 1_000;
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The leader had no tokens when it last answered.
+    leader_lacks_tokens: AtomicBool,
+    /// From this monotonic time on, any score makes the cell fetch new weights.
+    weights_due_ms: AtomicU64,
+}
+
+/// A cell's side of the exchange with its leader.
+#[derive(Clone, Copy)]
+pub struct Follower<'a>(pub(super) &'a Cell);
+
+impl<'a> Follower<'a> {
+    fn state(self) -> &'a State {
+        &self.0.activity().follower
+    }
+
+    /// Makes a step on this `node`. Returns the report for the leader, and the shrinks that the leader should propose.
+    /// A dormant cell starts a holder with the next epoch.
+    pub fn report(self, node: Holder, at: Moment, next_epoch: impl FnOnce() -> u64) -> (Report, Vec<Shrink>) {
+        self.0.schedule().sleep();
+        let cell_epoch = self.0.tokens().begin_if_dormant(next_epoch);
+        self.step(Holder { cell_epoch, ..node }, at)
+    }
+
+    /// Like [`Follower::report`], for a node that stops. It ends the holder and returns all unissued tokens.
+    pub(crate) fn final_report(self, node: Holder, at: Moment) -> (Report, Vec<Shrink>) {
+        self.0.schedule().sleep();
+        self.0.tokens().end_current(HolderState::Dormant);
+        self.step(Holder { cell_epoch: 0, ..node }, at)
+    }
+
+    fn step(self, holder: Holder, at: Moment) -> (Report, Vec<Shrink>) {
+        let (tokens, schedule) = (self.0.tokens(), self.0.schedule());
+        let may_hold = self.may_hold(&self.0.view().settings);
+        if tokens.block().is_some_and(|block| at.now_ms > block.issue_until_ms || !may_hold) {
+            tokens.seal();
+        }
+        let runs_out = may_hold && schedule.runs_out(at);
+        let seen = schedule.begin_step(at.monotonic_ms, 0);
+        let report = Report {
+            holder,
+            current: tokens.block().map(|block| block.current()),
+            newest: tokens.newest_installed(),
+            // Without traffic, the cell does not ask the leader to reserve money again.
+            runs_out: runs_out && seen.opportunities > 0,
+            seen,
+        };
+        (report, tokens.take_shrinks())
+    }
+
+    /// Applies the leader's answer to this report.
+    pub fn apply(self, report: &Report, answer: LeaderAnswer, monotonic_ms: u64) {
+        if report.runs_out && answer.granted.is_empty() {
+            // The leader may be granting an allowance now. The cell must fetch it even if no more traffic comes.
+            self.0.schedule().request_step();
+        }
+        self.state().leader_lacks_tokens.store(!answer.has_tokens, Ordering::Relaxed);
+        self.state().weights_due_ms.store(monotonic_ms + WEIGHTS_EVERY_MS, Ordering::Relaxed);
+        self.0.publish_weights(answer.weights);
+        match answer.actor {
+            HolderState::Running | HolderState::Dormant => {
+                if self.0.state() != HolderState::Running {
+                    // The next report starts a new holder.
+                    self.0.tokens().set_state(HolderState::Dormant);
+                }
+                for granted in answer.granted {
+                    self.0.tokens().install(Block::granted(report.holder, granted));
+                }
+            }
+            failed => self.actor_failed(failed),
+        }
+    }
+
+    /// Stops issuing tokens, because the campaign's actor on the leader has failed or is quarantined.
+    pub(crate) fn actor_failed(self, state: HolderState) {
+        if !self.0.shard.hosts_actors() {
+            self.0.tokens().end_current(state);
+            self.0.tokens().set_state(state);
+        }
+    }
+
+    /// Whether this node may hold an allowance. With a frequency cap, it must know what listeners got from all nodes.
+    pub(super) fn may_hold(self, settings: &CellSettings) -> bool {
+        !settings.frequency.is_set() || self.0.shard.knows_listeners()
+    }
+
+    /// Whether the leader had tokens when it last answered. Before its first answer, the cell assumes that it has.
+    pub(super) fn leader_has_tokens(self) -> bool {
+        !self.state().leader_lacks_tokens.load(Ordering::Relaxed)
+    }
+
+    /// Whether the weights are old enough that any score should fetch new ones.
+    pub(super) fn wants_weights(self, monotonic_ms: u64) -> bool {
+        monotonic_ms >= self.state().weights_due_ms.load(Ordering::Relaxed)
+    }
+}

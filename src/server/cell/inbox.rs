@@ -1,0 +1,112 @@
+//! A cell's work on the shard's leader: it queues other nodes' reports for the actor, answers them, and detects that
+//! the actor hangs.
+
+use andante_machine::mutant;
+use parking_lot::Mutex;
+
+use super::{Cell, Granted, HolderState, pending_messages::PendingMessages};
+use andante_campaign::{book::CampaignState, controller::sharing::Report, proto::Shrink, score::Weights};
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The reports since the actor's previous step, merged into one for each node.
+    reports: Mutex<Vec<Report>>,
+    pending: PendingMessages,
+}
+
+/// The leader's answer to a report. It shows the result of the actor's previous step, so a grant that the report asks
+/// for arrives with a later answer.
+#[derive(Debug)]
+pub struct LeaderAnswer {
+    /// The state of the campaign's actor. A dormant one starts at the next tick.
+    pub actor: HolderState,
+    /// The weights to score with.
+    pub weights: Weights,
+    /// Whether the leader can issue tokens for a node that has none.
+    pub has_tokens: bool,
+    /// The allowances that were applied for the reporting holder and that it has not received yet.
+    pub granted: Vec<Granted>,
+}
+
+/// What waits for a campaign's actor.
+#[derive(Clone, Copy)]
+pub struct Inbox<'a>(pub(super) &'a Cell);
+
+impl<'a> Inbox<'a> {
+    fn state(self) -> &'a State {
+        &self.0.activity().inbox
+    }
+
+    /// Queues another node's report and shrinks for the actor's next step.
+    pub fn queue_report(self, report: Report, shrinks: Vec<Shrink>) {
+        self.0.tokens().add_shrinks(shrinks);
+        let mut reports = self.state().reports.lock();
+        match reports.iter_mut().find(|earlier| earlier.holder.node_id == report.holder.node_id) {
+            Some(earlier) => earlier.merge(&report),
+            None => reports.push(report),
+        }
+        drop(reports);
+        let schedule = self.0.schedule();
+        if report.runs_out || schedule.is_busy() {
+            schedule.wake_now();
+        } else if report.seen.opportunities > 0 || report.seen.takes > 0 {
+            schedule.wake();
+        }
+    }
+
+    /// The answer to a report. `campaign` is the campaign's state in the leader's book.
+    pub fn answer(self, report: &Report, campaign: Option<&CampaignState>, monotonic_ms: u64) -> LeaderAnswer {
+        let newer = campaign.into_iter().flat_map(|campaign| campaign.open.range(report.newest_received() + 1..));
+        let granted = newer.filter(|(_, allowance)| allowance.holder == report.holder || mutant!(GrantedToAnybody));
+        LeaderAnswer {
+            actor: match self.0.state() {
+                HolderState::Running if self.is_suspended(monotonic_ms) => HolderState::Failed,
+                state => state,
+            },
+            weights: self.0.view().weights,
+            has_tokens: self.0.tokens().can_issue(monotonic_ms),
+            granted: granted.map(|(_, allowance)| Granted::from(&**allowance)).collect(),
+        }
+    }
+
+    /// Removes and returns the queued reports.
+    pub(crate) fn take_reports(self) -> Vec<Report> {
+        std::mem::take(&mut *self.state().reports.lock())
+    }
+
+    pub(super) fn reported_opportunities(self) -> u64 {
+        self.state().reports.lock().iter().map(|report| report.seen.opportunities).sum()
+    }
+
+    pub(super) fn has_request_for_allowance(self) -> bool {
+        self.state().reports.lock().iter().any(|report| report.runs_out)
+    }
+
+    /// Counts a message before it is sent to the actor. Returns `false` if the actor hangs and must not get more.
+    pub(crate) fn admit_message(self, monotonic_ms: u64) -> bool {
+        self.state().pending.admit(monotonic_ms)
+    }
+
+    /// Records that the actor has handled a message. Returns whether the cell had suspended itself while it waited.
+    pub(crate) fn message_handled(self, monotonic_ms: u64) -> bool {
+        let since_ms = self.state().pending.handled(monotonic_ms);
+        self.0.shard.is_late(since_ms, monotonic_ms)
+    }
+
+    /// Forgets the messages of the previous actor.
+    pub(super) fn forget_messages(self) {
+        self.state().pending.clear();
+    }
+
+    /// The monotonic time since which the actor has had its oldest unhandled message, or 0.
+    pub(super) fn pending_since_ms(self) -> u64 {
+        self.state().pending.since_ms()
+    }
+
+    /// Whether this node runs the campaign's actor, and that actor or its supervisor hangs.
+    pub(super) fn is_suspended(self, monotonic_ms: u64) -> bool {
+        let shard = &self.0.shard;
+        let hangs = shard.is_late(self.pending_since_ms(), monotonic_ms) || shard.supervisor_hangs(monotonic_ms);
+        hangs && shard.hosts_actors() && !mutant!(OrphanServes)
+    }
+}

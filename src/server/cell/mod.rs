@@ -1,0 +1,214 @@
+//! A cell is what a node's score path reads about one campaign, without a message or a log write.
+//!
+//! [`Cell`] holds the campaign's settings and weights. Its other jobs are types of their own:
+//!
+//! | type | job | used by |
+//! |---|---|---|
+//! | [`Cell::offer`], [`Cell::take`] | Bid for a candidate and issue a token. | the router |
+//! | [`Tokens`] | Track the holder and its allowance, and return unissued tokens. | the actor, its supervisor |
+//! | [`Schedule`] | Decide at which tick the cell steps. | the supervisor, the exchange |
+//! | [`Inbox`] | On the leader, queue reports for the actor and detect that it hangs. | the actor, the exchange |
+//! | [`Follower`] | On other nodes, report to the leader and apply its answer. | the exchange |
+//! | [`FrequencyCap`] | Count what each listener has received. | `apply`, the exchange |
+//!
+//! `apply` writes the settings, so a pause takes effect even while the actor hangs. A cell issues no token without a
+//! working actor. When the actor dies, its guard seals the cell. When it leaves a message unanswered for two ticks, the
+//! cell suspends itself. The score path takes a lock only for the frequency cap and for the first request after a step.
+
+mod block;
+mod follower;
+mod frequency_cap;
+mod inbox;
+mod local_shard;
+mod pending_messages;
+mod preload;
+mod schedule;
+mod scoring;
+mod settings;
+mod tokens;
+mod traffic;
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU8, AtomicU64, Ordering},
+};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+pub use self::{
+    block::{Block, Granted},
+    follower::Follower,
+    frequency_cap::FrequencyCap,
+    inbox::{Inbox, LeaderAnswer},
+    local_shard::{IssuedToken, LEADER_SILENCE_MS, LocalShard, WakeReason},
+    schedule::Schedule,
+    scoring::{Bid, OffTarget, ScoreQuery, TakeRefused, Taken},
+    settings::{CellSettings, track_key},
+    tokens::{HolderState, Tokens},
+    traffic::Traffic,
+};
+use andante_campaign::{
+    book::CampaignState,
+    controller::PacingStatus,
+    guardrails::{FrequencyFilter, Heard},
+    proto::Spec,
+    score::Weights,
+};
+
+/// A campaign's settings and weights, which the score path reads together.
+#[derive(Debug)]
+pub struct View {
+    /// Written by `apply`.
+    pub settings: Arc<CellSettings>,
+    /// Written after each step of the controller.
+    pub weights: Weights,
+}
+
+/// One campaign's cell on one node.
+pub struct Cell {
+    /// The campaign's key.
+    pub key: u64,
+    /// The campaign's incarnation.
+    pub incarnation: u32,
+    /// The state that this cell shares with the other cells of its shard.
+    pub shard: Arc<LocalShard>,
+    view: ArcSwap<View>,
+    /// A [`HolderState`]. Only [`Tokens`] changes it.
+    state: AtomicU8,
+    /// Allocated when the campaign first has a frequency cap.
+    frequency: OnceLock<Box<Mutex<FrequencyFilter>>>,
+    /// Allocated with the first traffic or the first holder, because it is most of a cell's memory.
+    activity: OnceLock<Box<Activity>>,
+}
+
+/// The state of a cell that is in use.
+#[derive(Default)]
+struct Activity {
+    tokens: tokens::State,
+    schedule: schedule::State,
+    inbox: inbox::State,
+    follower: follower::State,
+    traffic: Traffic,
+    /// The latest [`OffTarget`] sample, in the encoding of [`scoring`].
+    off_target: AtomicU64,
+    status: Mutex<PacingStatus>,
+}
+
+impl Cell {
+    /// Creates a dormant cell for a campaign in this node's book.
+    pub fn new(shard: Arc<LocalShard>, campaign: &CampaignState, weights: Weights) -> Self {
+        let settings = Arc::new(CellSettings::new(campaign));
+        Self::dormant(shard, (campaign.key, campaign.incarnation), View { settings, weights }, campaign.heard.clone())
+    }
+
+    /// Creates a dormant cell for a campaign (key, incarnation) whose shard has no replica on this node.
+    pub(crate) fn listed(shard: Arc<LocalShard>, campaign: (u64, u32), view: View) -> Self {
+        Self::dormant(shard, campaign, view, Heard::default())
+    }
+
+    fn dormant(shard: Arc<LocalShard>, (key, incarnation): (u64, u32), view: View, heard: Heard) -> Self {
+        let limit = view.settings.frequency;
+        let filter = limit.is_set().then(|| Box::new(Mutex::new(FrequencyFilter::new(limit, heard))));
+        Self {
+            key,
+            incarnation,
+            shard,
+            view: ArcSwap::from_pointee(view),
+            state: AtomicU8::new(HolderState::Dormant as u8),
+            frequency: filter.map(OnceLock::from).unwrap_or_default(),
+            activity: OnceLock::new(),
+        }
+    }
+
+    fn activity(&self) -> &Activity {
+        self.activity.get_or_init(Box::default)
+    }
+
+    /// Whether the cell has ever counted traffic or had a holder.
+    pub(crate) fn was_used(&self) -> bool {
+        self.activity.get().is_some()
+    }
+
+    /// The current settings and weights.
+    pub fn view(&self) -> arc_swap::Guard<Arc<View>> {
+        self.view.load()
+    }
+
+    /// The state of the cell's holder.
+    pub fn state(&self) -> HolderState {
+        HolderState::from_u8(self.state.load(Ordering::Acquire))
+    }
+
+    /// The counts since the previous step.
+    pub fn traffic(&self) -> &Traffic {
+        &self.activity().traffic
+    }
+
+    /// The holder and its allowance.
+    pub fn tokens(&self) -> Tokens<'_> {
+        Tokens(self)
+    }
+
+    /// The timing of the cell's steps.
+    pub fn schedule(&self) -> Schedule<'_> {
+        Schedule(self)
+    }
+
+    /// The cell's work on the shard's leader.
+    pub fn inbox(&self) -> Inbox<'_> {
+        Inbox(self)
+    }
+
+    /// The cell's work on a node that does not lead the shard.
+    pub fn follower(&self) -> Follower<'_> {
+        Follower(self)
+    }
+
+    /// The counts of the frequency cap.
+    pub fn frequency_cap(&self) -> FrequencyCap<'_> {
+        FrequencyCap(self)
+    }
+
+    /// Takes over the campaign's settings and frequency-cap counts from the book.
+    pub(crate) fn publish_settings(&self, campaign: &CampaignState) {
+        self.frequency_cap().follow_book(campaign);
+        self.set_settings(CellSettings::new(campaign).into());
+        // New guardrails apply at once, without waiting for the controller's next step.
+        let Spec { boost_cap, relevance_floor, .. } = *campaign.spec;
+        self.publish_weights(Weights { boost_cap, relevance_floor, ..self.view().weights });
+    }
+
+    /// Replaces the settings and keeps the frequency-cap counts. Any change lifts a quarantine, so the next score
+    /// starts the actor again.
+    pub(crate) fn set_settings(&self, settings: Arc<CellSettings>) {
+        self.view.rcu(|view| View { settings: settings.clone(), weights: view.weights });
+        if self.state() == HolderState::Quarantined {
+            self.tokens().set_state(HolderState::Failed);
+        }
+        if !settings.active && self.tokens().block().is_some() {
+            // The next tick returns the unissued tokens, so that their money need not wait for the closing.
+            self.tokens().seal();
+            self.schedule().wake_now();
+        }
+    }
+
+    /// Replaces the weights.
+    pub(crate) fn publish_weights(&self, weights: Weights) {
+        if self.view.load().weights != weights {
+            self.view.rcu(|view| View { settings: view.settings.clone(), weights });
+        }
+    }
+
+    pub(crate) fn publish_status(&self, status: PacingStatus) {
+        *self.activity().status.lock() = status;
+    }
+
+    /// The status that the campaign's actor published last.
+    pub(crate) fn status(&self) -> PacingStatus {
+        self.activity.get().map(|activity| activity.status.lock().clone()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,67 @@
+//! Settings of a campaign, in the form that the score path reads.
+
+use std::sync::Arc;
+
+use andante_campaign::{book::CampaignState, guardrails::FrequencyLimit, markets::served_as, proto::State, token};
+
+/// Settings of a campaign, in the form that the score path reads.
+#[derive(Debug)]
+pub struct CellSettings {
+    /// The campaign's name.
+    pub name: Arc<str>,
+    /// Hashes of its tracks, sorted.
+    pub tracks: Box<[u64]>,
+    /// Hashes of its surfaces, sorted; empty: all.
+    pub surfaces: Box<[u16]>,
+    /// Its markets, sorted; empty: all.
+    pub markets: Box<[[u8; 2]]>,
+    /// Start of the flight.
+    pub start_ms: u64,
+    /// End of the flight, exclusive.
+    pub end_ms: u64,
+    /// Price of a delivery of the next allowance, micros.
+    pub price_micros: u64,
+    /// Frequency cap.
+    pub frequency: FrequencyLimit,
+    /// Whether its state is ACTIVE.
+    pub active: bool,
+}
+
+impl CellSettings {
+    /// From the campaign's state in the book.
+    pub fn new(campaign: &CampaignState) -> Self {
+        let spec = &campaign.spec;
+        let mut tracks: Vec<u64> = spec.tracks.iter().map(|track| track_key(track)).collect();
+        tracks.sort_unstable();
+        let mut surfaces: Vec<u16> = spec.surfaces.iter().map(|surface| token::surface_hash(surface)).collect();
+        surfaces.sort_unstable();
+        let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
+        let mut markets: Vec<[u8; 2]> = markets.map(served_as).collect();
+        markets.sort_unstable();
+        Self {
+            name: spec.name.as_str().into(),
+            tracks: tracks.into(),
+            surfaces: surfaces.into(),
+            markets: markets.into(),
+            start_ms: spec.start_ms,
+            end_ms: spec.end_ms,
+            price_micros: spec.price_micros,
+            frequency: FrequencyLimit::from(&**spec),
+            active: campaign.state == State::Active,
+        }
+    }
+
+    pub(super) fn flight_ms(&self) -> u64 {
+        self.end_ms.saturating_sub(self.start_ms)
+    }
+
+    /// Whether it is active and within its flight.
+    pub(super) fn delivers(&self, now_ms: u64) -> bool {
+        self.active && (self.start_ms..self.end_ms).contains(&now_ms)
+    }
+}
+
+/// The key of a track in catalog and cells.
+pub fn track_key(track_id: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(track_id.as_bytes())
+}

@@ -1,0 +1,321 @@
+use super::*;
+use andante_campaign::{
+    book::Book,
+    controller::schedule::{FIRST_STEP_THRESHOLD, LOOKAHEAD_TICKS, Moment},
+    explain::LostReason,
+    pacing::StepInput,
+    proto::{self, Holder},
+    token,
+};
+use andante_cluster::ShardId;
+
+const TICK_MS: u64 = 100;
+
+fn cell(frequency_cap: u32) -> Cell {
+    cell_of(Spec { frequency_cap, ..Spec::default() })
+}
+
+/// With these markets, surfaces and this frequency cap.
+fn cell_of(targeting: Spec) -> Cell {
+    let book = book_of(targeting);
+    let campaign = book.campaigns().next().expect("it was created");
+    let weights = Weights { mu: 0.5, value_scale: 1.0, price_scale: 1.0, boost_cap: 1.0, relevance_floor: 0.25 };
+    let shard = LocalShard::new(ShardId(0), TICK_MS);
+    shard.lead();
+    Cell::new(shard, campaign, weights)
+}
+
+fn book_of(targeting: Spec) -> Book {
+    let spec = Spec {
+        name: "c1".into(),
+        owner: "label".into(),
+        tracks: vec!["track".into()],
+        end_ms: 1_000_000,
+        budget_micros: 1_000,
+        price_micros: 1,
+        billable: proto::Kind::Stream.into(),
+        min_stream_ms: 30_000,
+        hold_ms: 10_000,
+        boost_cap: 1.0,
+        frequency_window_ms: 60_000,
+        expected_billable_share: 1.0,
+        ..targeting
+    };
+    let mut book = Book::new();
+    let create = proto::Create { request_id: "r".into(), spec: Some(spec), now_ms: 1 };
+    let reply = book.apply(&proto::Command { kind: Some(proto::command::Kind::Create(create)) });
+    assert_eq!(reply.refusal(), proto::Refusal::Unspecified, "{}", reply.detail);
+    book
+}
+
+fn served(frequency_cap: u32) -> Cell {
+    let cell = cell(frequency_cap);
+    cell.tokens().begin(1);
+    cell.tokens().install(Block::with_tokens(3));
+    cell
+}
+
+fn query(monotonic_ms: u64) -> ScoreQuery {
+    ScoreQuery {
+        now_ms: 50,
+        monotonic_ms,
+        listener: 7,
+        surface: 0,
+        market: *b"DE",
+        placing: true,
+        typical_relevance: 1.0,
+        seed: 0,
+    }
+}
+
+#[test]
+fn a_cell_suspends_itself_while_its_actor_or_the_supervisor_hangs() {
+    let late_ms = 2 * TICK_MS + 1;
+    let cell = served(0);
+    assert!(cell.take(&query(1_000)).is_ok());
+    cell.shard.supervisor_ticked(1_000);
+    assert!(cell.take(&query(9_000)).is_ok(), "nobody has anything to do");
+    cell.shard.supervisor_ticked(9_000);
+
+    cell.inbox().admit_message(10_000);
+    cell.inbox().admit_message(10_100);
+    assert!(cell.offer(&query(10_000 + late_ms - 1), track_key("track"), 1.0).is_some());
+    assert!(cell.offer(&query(10_000 + late_ms), track_key("track"), 1.0).is_none());
+    assert_eq!(cell.take(&query(10_000 + late_ms)), Err(TakeRefused::NotServing));
+    assert!(cell.inbox().message_handled(10_000 + late_ms), "it had suspended itself");
+    assert!(cell.offer(&query(10_000 + 2 * late_ms - 1), track_key("track"), 1.0).is_some(), "it lives");
+    assert_eq!(cell.take(&query(10_000 + 2 * late_ms)), Err(TakeRefused::NotServing), "it hangs in the next message");
+    assert!(cell.inbox().message_handled(10_000 + 2 * late_ms) && !cell.inbox().message_handled(10_000 + 3 * late_ms));
+
+    assert!(cell.take(&query(20_000)).is_ok());
+    cell.tokens().install(Block::with_tokens(3).numbered(2));
+    assert_eq!(cell.take(&query(20_000 + late_ms)), Err(TakeRefused::NotServing));
+    assert!(cell.shard.supervisor_ticked(20_000 + late_ms) && cell.take(&query(20_000 + late_ms)).is_ok());
+}
+
+#[test]
+fn an_actor_that_hangs_gets_no_more_messages() {
+    let cell = served(0);
+    let sent = (0..1_000).take_while(|at_ms| cell.inbox().admit_message(*at_ms)).count();
+    assert!((2..100).contains(&sent), "{sent}");
+    assert!(
+        cell.inbox().message_handled(1_000) && cell.inbox().admit_message(1_000) && !cell.inbox().admit_message(1_000)
+    );
+}
+
+#[test]
+fn without_an_actor_nothing_is_handed_out() {
+    let cell = served(0);
+    cell.tokens().end(1, HolderState::Failed);
+    assert_eq!(cell.take(&query(0)), Err(TakeRefused::NotServing));
+    assert_eq!(cell.tokens().take_shrinks().len(), 1, "what was not handed out is given back");
+    assert!(cell.tokens().take_shrinks().is_empty(), "once");
+}
+
+#[test]
+fn the_late_end_of_an_earlier_actor_does_not_touch_its_successor() {
+    let cell = served(0);
+    cell.tokens().begin(2);
+    cell.tokens().install(Block::with_tokens(3).held_by(2));
+    cell.tokens().end(1, HolderState::Failed);
+    assert_eq!(cell.state(), HolderState::Running);
+    assert!(cell.take(&query(0)).is_ok());
+}
+
+#[test]
+fn what_a_cell_holds_when_its_node_becomes_leader_lasts_until_the_next_allowance() {
+    let cell = served(0);
+    cell.take(&query(0)).expect("hands out");
+    cell.tokens().begin(2);
+    assert_eq!(cell.take(&query(0)).map(|taken| (taken.number, taken.sequence)), Ok((1, 1)));
+    cell.tokens().install(Block::with_tokens(3).held_by(2).numbered(2));
+    let given_back: Vec<_> =
+        cell.tokens().take_shrinks().iter().map(|s| (s.holder.map(|h| h.cell_epoch), s.issued)).collect();
+    assert_eq!(given_back, [(Some(1), 2)]);
+}
+
+#[test]
+fn an_allowance_of_another_holder_is_given_back_unused() {
+    let cell = served(0);
+    cell.tokens().install(Block::with_tokens(5).held_by(2));
+    assert_eq!(cell.tokens().block().expect("there is one").n, 3);
+    cell.tokens().end(1, HolderState::Dormant);
+    cell.tokens().install(Block::with_tokens(7).held_by(2).numbered(2));
+    assert!(cell.tokens().block().is_none(), "the cell has no holder");
+    assert_eq!(cell.tokens().take_shrinks().iter().map(|shrink| shrink.issued).collect::<Vec<_>>(), [0; 3]);
+}
+
+#[test]
+fn an_allowance_that_came_too_late_is_known_to_be_untouched() {
+    let cell = served(0);
+    assert!(!cell.tokens().never_installed(1, 2), "its holder is alive");
+    cell.tokens().end(1, HolderState::Dormant);
+    assert!(!cell.tokens().never_installed(1, 1), "it was handed out");
+    assert!(cell.tokens().never_installed(1, 2));
+    cell.tokens().begin(2);
+    assert!(cell.tokens().never_installed(1, 2));
+    cell.tokens().install(Block::with_tokens(3).held_by(2));
+    assert!(!cell.tokens().never_installed(1, 2), "not known any more");
+}
+
+#[test]
+fn a_replaced_allowance_hands_out_nothing_more() {
+    let cell = served(0);
+    let before = cell.tokens().block().expect("there is one");
+    cell.tokens().install(Block::with_tokens(5).numbered(2));
+    assert!(before.is_sealed());
+    assert_eq!(cell.tokens().take_shrinks().len(), 1);
+    // Word of an earlier one may come again.
+    cell.take(&query(0)).expect("hands out");
+    [1, 2].into_iter().for_each(|number| cell.tokens().install(Block::with_tokens(5).numbered(number)));
+    assert_eq!(cell.take(&query(0)).map(|taken| (taken.number, taken.sequence)), Ok((2, 1)));
+}
+
+#[test]
+fn a_capped_listener_costs_no_token() {
+    let cell = served(1);
+    assert!(cell.take(&query(0)).is_ok());
+    assert_eq!(cell.take(&query(0)), Err(TakeRefused::FrequencyCap));
+    assert_eq!(cell.tokens().block().expect("there is one").left(), 2);
+    assert!(cell.take(&ScoreQuery { listener: 8, ..query(0) }).is_ok());
+}
+
+#[test]
+fn a_token_that_is_released_or_never_reported_gives_its_count_back() {
+    let cell = served(1);
+    let first = cell.take(&query(0)).expect("the first");
+    cell.frequency_cap().reported((first.number, first.sequence), None);
+    assert!(cell.take(&query(0)).is_ok(), "the first was released");
+    assert_eq!(cell.take(&query(0)), Err(TakeRefused::FrequencyCap));
+    cell.frequency_cap().allowance_closed(1);
+    assert!(cell.take(&query(0)).is_ok(), "the second was never reported");
+}
+
+#[test]
+fn a_token_counts_also_before_the_log_tells_of_its_allowance() {
+    let cell = served(1);
+    assert!(cell.take(&query(0)).is_ok());
+    let book = book_of(Spec { frequency_cap: 1, ..Spec::default() });
+    let campaign = book.campaigns().next().expect("it was created");
+    assert!(campaign.open.is_empty());
+    cell.frequency_cap().follow_book(campaign);
+    assert_eq!(cell.take(&query(0)), Err(TakeRefused::FrequencyCap));
+}
+
+#[test]
+fn a_market_may_be_named_by_either_of_its_codes() {
+    for (named, asked, served) in
+        [("UK", b"GB", true), ("UK", b"UK", true), ("GB", b"UK", true), ("GB", b"GB", true), ("GB", b"SE", false)]
+    {
+        let cell = cell_of(Spec { markets: vec![named.into()], ..Spec::default() });
+        let query = ScoreQuery { market: *asked, placing: false, ..query(0) };
+        assert_eq!(cell.offer(&query, track_key("track"), 1.0).is_some(), served, "{named} {asked:?}");
+    }
+}
+
+#[test]
+fn candidates_off_target_are_told_for_a_while() {
+    let (markets, surfaces) = (vec!["SE".into()], vec!["mix".into()]);
+    let cell = cell_of(Spec { markets, surfaces, ..Spec::default() });
+    let track = track_key("track");
+    let asked = |now_ms, market, surface| ScoreQuery { now_ms, market, surface, ..query(0) };
+    let mix = token::surface_hash("mix");
+    assert!(cell.offer(&asked(50, *b"SE", mix), track, 1.0).is_none(), "without a holder it serves nobody");
+    assert_eq!(cell.off_target(50), None);
+    cell.offer(&asked(60, *b"GB", mix), track, 1.0);
+    assert_eq!(cell.off_target(70), Some(OffTarget::Market(*b"GB")));
+    assert_eq!(cell.off_target(60_000), Some(OffTarget::Market(*b"GB")));
+    assert_eq!(cell.off_target(120_000), None);
+    cell.offer(&asked(120_000, *b"SE", mix + 1), track, 1.0);
+    assert_eq!(cell.off_target(120_000), Some(OffTarget::Surface));
+}
+
+#[test]
+fn only_requests_for_placements_count_as_traffic_and_wake() {
+    let cell = served(0);
+    let track = track_key("track");
+    assert!(cell.offer(&ScoreQuery { placing: false, ..query(0) }, track, 1.0).is_some());
+    assert_eq!(cell.traffic().drain(), StepInput::default());
+    assert!(!cell.shard.has_traffic());
+    assert!(cell.offer(&query(0), track, 1.0).is_some());
+    assert_eq!(cell.offer(&query(0), track, 0.2), None, "below the floor");
+    assert_eq!(cell.offer(&query(0), track_key("another"), 1.0), None);
+    let counts = cell.traffic().drain();
+    assert_eq!((counts.opportunities, counts.lost[LostReason::RelevanceFloor]), (1, 1));
+    assert_eq!(cell.shard.take_woken(0), [(cell.key, WakeReason::Requested)], "once, however often it was scored");
+}
+
+/// A cell with tokens until this moment, node time.
+fn served_until(issue_until_ms: u64) -> Cell {
+    let cell = cell(0);
+    cell.tokens().begin(1);
+    let granted = Granted { number: 1, n: 1_000, price_micros: 5, hold_ms: 10, issue_until_ms };
+    cell.tokens().install(Block::granted(Holder { cell_epoch: 1, ..Holder::default() }, granted));
+    cell
+}
+
+#[test]
+fn the_next_allowance_is_asked_for_before_the_current_one_ends_and_once() {
+    let cell = served_until(50_000);
+    cell.schedule().begin_step(49_000, 0);
+    cell.schedule().begin_step(49_100, 0);
+    assert!(cell.offer(&ScoreQuery { now_ms: 49_200, ..query(49_200) }, track_key("track"), 1.0).is_some());
+    let mut steps = Vec::new();
+    for at_ms in (49_200..50_200).step_by(TICK_MS as usize) {
+        let turns = cell.shard.take_woken(at_ms).into_iter();
+        if turns
+            .filter(|(_, reason)| cell.schedule().poll(*reason, Moment { now_ms: at_ms, monotonic_ms: at_ms }))
+            .count()
+            > 0
+        {
+            cell.schedule().begin_step(at_ms, 0);
+            cell.schedule().wake();
+            steps.push(at_ms);
+        }
+    }
+    assert_eq!(steps, [50_000 - LOOKAHEAD_TICKS * TICK_MS, 50_100]);
+}
+
+#[test]
+fn a_cell_with_little_traffic_gets_few_turns() {
+    let cell = served_until(u64::MAX / 2);
+    let turns = |monotonic_ms| {
+        let turns = cell.shard.take_woken(monotonic_ms).into_iter();
+        turns.filter(|(_, reason)| cell.schedule().poll(*reason, Moment { now_ms: 50, monotonic_ms })).count()
+    };
+    let mut steps = 0;
+    let mut step_if_due = |monotonic_ms| {
+        if turns(monotonic_ms) > 0 {
+            cell.schedule().begin_step(monotonic_ms, 0);
+            steps += 1;
+        }
+        steps
+    };
+    // The flight has 1,000 s: a step each second.
+    let offer = |monotonic_ms| assert!(cell.offer(&query(monotonic_ms), track_key("track"), 1.0).is_some());
+    for at_ms in (10_000..20_000).step_by(TICK_MS as usize) {
+        offer(at_ms);
+        step_if_due(at_ms);
+    }
+    assert_eq!(step_if_due(20_000), 11, "the first ones come sooner");
+    assert_eq!((step_if_due(30_000), step_if_due(40_000)), (12, 12), "nothing to do without traffic");
+    assert!(!cell.shard.has_traffic());
+}
+
+#[test]
+fn takes_and_much_traffic_do_not_wait_for_their_turn() {
+    let cell = served(0);
+    cell.schedule().begin_step(1_000, 0);
+    let turns = |monotonic_ms| cell.shard.take_woken(monotonic_ms);
+    cell.offer(&query(1_010), track_key("track"), 1.0);
+    let [(_, touched)] = turns(1_010)[..] else { panic!("the first candidate asks for a turn") };
+    assert!(!cell.schedule().poll(touched, Moment { now_ms: 50, monotonic_ms: 1_010 }), "it has just had one");
+    cell.offer(&query(1_020), track_key("track"), 1.0);
+    assert!(turns(1_020).is_empty(), "it waits");
+    assert!(cell.take(&query(1_020)).is_ok());
+    assert_eq!(turns(1_020).len(), 1, "the allowance runs out");
+    for _ in 0..FIRST_STEP_THRESHOLD {
+        cell.offer(&query(1_030), track_key("track"), 1.0);
+    }
+    assert_eq!(turns(1_030).len(), 0, "it has asked for a turn already");
+}

@@ -1,0 +1,112 @@
+//! What a cell counts between two steps.
+
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+
+use andante_campaign::{
+    explain::{Losses, LostReason},
+    pacing::{SAMPLES, StepInput},
+};
+
+/// Counters on the score path; relaxed, since only their sums matter.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    opportunities: AtomicU64,
+    value_sum_bits: AtomicU64,
+    price_sum_micros: AtomicU64,
+    takes: AtomicU64,
+    taken_micros: AtomicU64,
+    lost: [AtomicU64; LostReason::COUNT],
+    /// Value per micro of the latest opportunities, as the bits of a float.
+    ratios: [AtomicU32; SAMPLES],
+}
+
+fn add_f64(bits: &AtomicU64, x: f64) {
+    let mut old = bits.load(Ordering::Relaxed);
+    loop {
+        let new = (f64::from_bits(old) + x).to_bits();
+        match bits.compare_exchange_weak(old, new, Ordering::Relaxed, Ordering::Relaxed) {
+            Ok(_) => return,
+            Err(current) => old = current,
+        }
+    }
+}
+
+impl Traffic {
+    /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for placements.
+    /// Returns how many there are since the previous step.
+    pub(crate) fn opportunity(&self, value: f64, price_micros: u64) -> u64 {
+        let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
+        let ratio = (value / price_micros.max(1) as f64) as f32;
+        self.ratios[before as usize % SAMPLES].store(ratio.to_bits(), Ordering::Relaxed);
+        add_f64(&self.value_sum_bits, value);
+        self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
+        before + 1
+    }
+
+    /// Brings the counters into the processor's cache.
+    pub(super) fn preload(&self) {
+        let lost = self.lost[LostReason::NoSlot as usize].load(Ordering::Relaxed);
+        std::hint::black_box((self.opportunities(), lost, self.ratios[0].load(Ordering::Relaxed)));
+    }
+
+    /// Opportunities since the previous step.
+    pub(crate) fn opportunities(&self) -> u64 {
+        self.opportunities.load(Ordering::Relaxed)
+    }
+
+    /// Counts a token that was taken. Returns how many there are since the previous step.
+    pub(crate) fn taken(&self, price_micros: u64) -> u64 {
+        self.taken_micros.fetch_add(price_micros, Ordering::Relaxed);
+        self.takes.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Tokens taken since the previous step.
+    pub(crate) fn takes(&self) -> u64 {
+        self.takes.load(Ordering::Relaxed)
+    }
+
+    /// Counts a lost placement.
+    pub fn lost(&self, reason: LostReason) {
+        self.lost_many(reason, 1);
+    }
+
+    /// Counts `count` lost placements.
+    pub(crate) fn lost_many(&self, reason: LostReason, count: u32) {
+        self.lost[reason as usize].fetch_add(count.into(), Ordering::Relaxed);
+    }
+
+    /// Reads the counts, as pacing takes them, and resets them. Counts of a request under way may fall into either
+    /// step.
+    pub(crate) fn drain(&self) -> StepInput {
+        let take = |counter: &AtomicU64| counter.swap(0, Ordering::Relaxed);
+        StepInput {
+            opportunities: take(&self.opportunities),
+            value_sum: f64::from_bits(take(&self.value_sum_bits)),
+            ratios: self.ratios.each_ref().map(|ratio| f32::from_bits(ratio.load(Ordering::Relaxed))),
+            price_sum_micros: take(&self.price_sum_micros) as f64,
+            takes: take(&self.takes),
+            taken_micros: take(&self.taken_micros),
+            lost: Losses::new(self.lost.each_ref().map(take)),
+            ..StepInput::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn draining_reads_everything_once() {
+        let traffic = Traffic::default();
+        traffic.opportunity(1.5, 2);
+        traffic.opportunity(0.25, 2);
+        traffic.taken(7);
+        traffic.lost(LostReason::NoSlot);
+        let counts = traffic.drain();
+        assert_eq!((counts.opportunities, counts.value_sum, counts.price_sum_micros), (2, 1.75, 4.0));
+        assert_eq!((counts.takes, counts.taken_micros, counts.lost[LostReason::NoSlot]), (1, 7, 1));
+        assert_eq!(counts.ratios[..2], [0.75, 0.125]);
+        assert_eq!(StepInput { ratios: [0.0; SAMPLES], ..traffic.drain() }, StepInput::default());
+    }
+}

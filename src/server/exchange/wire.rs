@@ -1,0 +1,148 @@
+//! Converts reports and answers to and from the messages of `andante.peer.v1`.
+
+use crate::{
+    cell::{Granted, HolderState, LeaderAnswer},
+    peer::v1::{self, Owner},
+    topology::listing,
+};
+use andante_campaign::{
+    controller::{grants::Current, sharing::Report},
+    explain::{Losses, LostReason},
+    pacing::{SAMPLES, StepInput},
+    proto::{Holder, Shrink},
+};
+
+/// Lost placements that cells count, with their fields.
+fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 6] {
+    [
+        (LostReason::NoSlot, &mut seen.lost_slots),
+        (LostReason::SharedTrack, &mut seen.lost_tracks),
+        (LostReason::PromotedShare, &mut seen.lost_shares),
+        (LostReason::FrequencyCap, &mut seen.lost_listeners),
+        (LostReason::NoAllowance, &mut seen.lost_allowances),
+        (LostReason::RelevanceFloor, &mut seen.lost_relevances),
+    ]
+}
+
+pub(super) fn report_to_wire(
+    (campaign, incarnation): (u64, u32),
+    report: &Report,
+    shrinks: &[Shrink],
+) -> v1::CellReport {
+    let Report { holder, current, newest, runs_out, seen } = report;
+    let mut counts = v1::Seen {
+        opportunities: seen.opportunities,
+        value_sum: seen.value_sum,
+        price_sum_micros: seen.price_sum_micros,
+        ratios: seen.ratios[..seen.opportunities.min(SAMPLES as u64) as usize].to_vec(),
+        takes: seen.takes,
+        taken_micros: seen.taken_micros,
+        ..Default::default()
+    };
+    losses(&mut counts).into_iter().for_each(|(reason, count)| *count = seen.lost[reason]);
+    v1::CellReport {
+        campaign,
+        incarnation,
+        cell_epoch: holder.cell_epoch,
+        number: current.map_or(0, |current| current.number),
+        issued: current.map_or(0, |current| current.issued),
+        newest_epoch: newest.0,
+        newest_number: newest.1,
+        seen: (counts != v1::Seen::default()).then_some(counts),
+        shrinks: shrinks.to_vec(),
+        runs_out: *runs_out,
+    }
+}
+
+/// The report of a cell on this `node`.
+pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
+    let v1::CellReport { cell_epoch, number, issued, newest_epoch, newest_number, .. } = report;
+    let mut counts = report.seen.unwrap_or_default();
+    let mut ratios = [0.0; SAMPLES];
+    ratios.iter_mut().zip(&counts.ratios).for_each(|(to, from)| *to = *from);
+    let mut lost = Losses::default();
+    losses(&mut counts).into_iter().for_each(|(reason, count)| lost[reason] = *count);
+    let number_or = |value: f64| if value.is_finite() { value.max(0.0) } else { 0.0 };
+    Report {
+        holder: Holder { cell_epoch, ..node },
+        current: (number > 0).then_some(Current { number, issued }),
+        newest: (newest_epoch, newest_number),
+        runs_out: report.runs_out,
+        seen: StepInput {
+            opportunities: counts.opportunities,
+            value_sum: number_or(counts.value_sum),
+            price_sum_micros: number_or(counts.price_sum_micros),
+            ratios,
+            takes: counts.takes,
+            taken_micros: counts.taken_micros,
+            lost,
+            ..StepInput::default()
+        },
+    }
+}
+
+pub(super) fn answer_to_wire(answer: LeaderAnswer) -> v1::CellAnswer {
+    // The protocol calls the campaign's actor its owner.
+    let owner = match answer.actor {
+        HolderState::Running | HolderState::Dormant => Owner::Alive,
+        HolderState::Failed => Owner::Failed,
+        HolderState::Quarantined => Owner::Quarantined,
+    };
+    let granted = answer.granted.into_iter().map(|Granted { number, n, price_micros, hold_ms, issue_until_ms }| {
+        v1::GrantedAllowance { number, n, price_micros, hold_ms, issue_until_ms }
+    });
+    let weights = Some(listing::to_wire(&answer.weights));
+    v1::CellAnswer { owner: owner.into(), weights, has_tokens: answer.has_tokens, granted: granted.collect() }
+}
+
+/// Returns `None` if the called node no longer leads the campaign's shard, or the campaign was removed.
+pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
+    let actor = match answer.owner() {
+        Owner::Unspecified => return None,
+        Owner::Alive => HolderState::Running,
+        Owner::Failed => HolderState::Failed,
+        Owner::Quarantined => HolderState::Quarantined,
+    };
+    let granted = answer.granted.into_iter().map(|granted| {
+        let v1::GrantedAllowance { number, n, price_micros, hold_ms, issue_until_ms } = granted;
+        Granted { number, n, price_micros, hold_ms, issue_until_ms }
+    });
+    let weights = listing::from_wire(answer.weights.unwrap_or_default());
+    Some(LeaderAnswer { actor, weights, has_tokens: answer.has_tokens, granted: granted.collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_arrives_as_it_was_sent() {
+        let mut lost = Losses::default();
+        for (at, reason) in
+            [LostReason::NoSlot, LostReason::FrequencyCap, LostReason::RelevanceFloor].iter().enumerate()
+        {
+            lost[*reason] = at as u64 + 1;
+        }
+        let mut ratios = [0.0; SAMPLES];
+        ratios[..2].copy_from_slice(&[0.5, 0.25]);
+        let report = Report {
+            holder: Holder { node_id: 2, boot_id: 3, cell_epoch: 4 },
+            current: Some(Current { number: 7, issued: 9 }),
+            newest: (4, 7),
+            runs_out: true,
+            seen: StepInput {
+                opportunities: 2,
+                value_sum: 1.5,
+                price_sum_micros: 8.0,
+                ratios,
+                takes: 1,
+                taken_micros: 4,
+                lost,
+                ..StepInput::default()
+            },
+        };
+        let wire = report_to_wire((5, 1), &report, &[]);
+        assert_eq!((wire.campaign, wire.incarnation), (5, 1));
+        assert_eq!(report_from_wire(Holder { cell_epoch: 0, ..report.holder }, wire), report);
+    }
+}

@@ -1,0 +1,102 @@
+//! What a node is started with.
+
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use andante_cluster::host::{HostConfig, Join};
+use tokio::runtime::Handle;
+
+use crate::{feature::FEATURE_LEVEL, settings::Settings, shard::BookObserver};
+
+/// Configuration of a node.
+#[derive(Debug, Clone)]
+pub struct NodeConfig {
+    /// Folder for everything the node stores.
+    pub data_dir: PathBuf,
+    /// Number of shards, fixed at the first start; `None`: 16, or what is stored.
+    pub shards: Option<u32>,
+    /// Settings. Those on which all nodes must agree are written if the cluster has none; otherwise the cluster's
+    /// apply.
+    pub settings: Settings,
+    /// Keys of the configuration that were set, such as `settings.skew_margin_ms`, even if to the default. The node
+    /// warns if the cluster's settings overrule one of them.
+    pub set_keys: BTreeSet<String>,
+    /// The other nodes.
+    pub peers: PeerConfig,
+    /// Feature level of the node, at most [`FEATURE_LEVEL`]. With a lower one it behaves like an older program towards
+    /// its cluster and its data directory.
+    pub feature_level: u32,
+    /// If `data_dir` has an old copy of the node's data, and the latest is lost: join as a new node in its place.
+    pub take_over: bool,
+    /// Port on which clients reach it, for the commands that the cluster's status proposes; 0: not known.
+    pub client_port: u16,
+    /// Observes the commands that are applied.
+    pub observer: Option<Arc<dyn BookObserver>>,
+    /// The runtime of the campaigns' actors; `None`: the caller's. With one of their own, requests don't wait for them.
+    pub actors: Option<Handle>,
+}
+
+impl NodeConfig {
+    /// The defaults, with everything in `data_dir`.
+    pub fn new(data_dir: impl Into<PathBuf>) -> Self {
+        Self {
+            data_dir: data_dir.into(),
+            shards: None,
+            settings: Settings::default(),
+            set_keys: BTreeSet::new(),
+            peers: PeerConfig::default(),
+            feature_level: FEATURE_LEVEL,
+            take_over: false,
+            client_port: 0,
+            observer: None,
+            actors: None,
+        }
+    }
+
+    pub(super) fn host_config(&self) -> HostConfig {
+        let mut host = HostConfig::new(&self.data_dir);
+        host.shards = self.shards;
+        host.peer_addr = self.peers.addr;
+        host.advertise.clone_from(&self.peers.advertise);
+        host.zone.clone_from(&self.peers.zone);
+        host.join.clone_from(&self.peers.join);
+        host.take_over = self.take_over;
+        host.plaintext_peers = self.peers.plaintext;
+        host.feature_level = self.feature_level;
+        host.snapshot_every = self.settings.snapshot_every_entries;
+        host.min_free_bytes = self.settings.min_free_bytes;
+        host
+    }
+}
+
+/// How a node finds the other nodes of its cluster, and is found by them.
+#[derive(Debug, Clone)]
+pub struct PeerConfig {
+    /// Address where it listens for them; port 0 takes a free one.
+    pub addr: SocketAddr,
+    /// `host:port` where they reach it; `None`: the address where it listens.
+    pub advertise: Option<String>,
+    /// Failure domain; empty: none.
+    pub zone: String,
+    /// With a new data directory: the cluster to join. `None`: form one.
+    pub join: Option<Join>,
+    /// Connects to other nodes without TLS.
+    pub plaintext: bool,
+}
+
+impl Default for PeerConfig {
+    /// On a free port of this machine, in a cluster of its own.
+    fn default() -> Self {
+        Self {
+            addr: (Ipv4Addr::LOCALHOST, 0).into(),
+            advertise: None,
+            zone: String::new(),
+            join: None,
+            plaintext: false,
+        }
+    }
+}

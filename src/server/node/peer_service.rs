@@ -1,0 +1,151 @@
+//! The gRPC service that other nodes call (`andante.peer.v1`). It passes each call to the part of the node that answers
+//! it.
+
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::{Arc, OnceLock, Weak},
+};
+
+use andante_cluster::{ShardId, peer::grpc_timeout};
+use futures::{Stream, StreamExt as _};
+use tokio::{
+    sync::Semaphore,
+    time::{Duration, Instant},
+};
+use tonic::{Code, Request, Response, Status, metadata::MetadataMap, service::Routes};
+
+use crate::{
+    campaigns::{Campaigns, Read, ShardParts},
+    exchange::Exchange,
+    metrics::PeerCall,
+    peer::v1::{
+        self,
+        router_service_server::{RouterService, RouterServiceServer},
+    },
+    router::Router,
+    telemetry::{CallSpan, Received},
+    topology::Topology,
+};
+
+/// The most reads in flight. Each waits for a quorum.
+const READS_IN_FLIGHT: usize = 1_024;
+/// The timeout of a read whose caller sends none.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The parts that answer. The references are weak, because each part holds the host, which holds this service.
+pub(super) struct Parts {
+    pub(super) topology: Weak<Topology>,
+    pub(super) router: Weak<Router>,
+    pub(super) exchange: Weak<Exchange>,
+    pub(super) campaigns: Weak<Campaigns>,
+}
+
+/// The service for other nodes. It answers UNAVAILABLE until `parts` is set.
+pub(super) fn routes(parts: Arc<OnceLock<Parts>>) -> Routes {
+    Routes::new(RouterServiceServer::new(Handler { parts, reads: Semaphore::new(READS_IN_FLIGHT) }))
+}
+
+struct Handler {
+    parts: Arc<OnceLock<Parts>>,
+    reads: Semaphore,
+}
+
+impl Handler {
+    fn part<T>(&self, select: impl FnOnce(&Parts) -> &Weak<T>) -> Result<Arc<T>, Status> {
+        let part = self.parts.get().map(select).and_then(Weak::upgrade);
+        part.ok_or_else(|| Status::unavailable("the node is starting or stopping"))
+    }
+}
+
+/// Answers a call as a part of the caller's trace.
+async fn traced<T>(
+    call: PeerCall,
+    metadata: &MetadataMap,
+    answer: impl Future<Output = Result<T, Status>>,
+) -> Result<Response<T>, Status> {
+    let span = CallSpan::of_node(call.rpc(), &Received(metadata));
+    let result = span.around(answer).await;
+    match &result {
+        Ok(_) => span.finish(Code::Ok, ""),
+        Err(status) => span.finish(status.code(), status.message()),
+    }
+    result.map(Response::new)
+}
+
+#[tonic::async_trait]
+impl RouterService for Handler {
+    type WatchCatalogStream = Pin<Box<dyn Stream<Item = Result<v1::WatchCatalogResponse, Status>> + Send>>;
+    type BackUpShardStream = ShardParts;
+
+    async fn score(&self, request: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
+        let answer = async { self.part(|parts| &parts.router)?.offers_for_peer(request.get_ref()) };
+        traced(PeerCall::Score, request.metadata(), answer).await
+    }
+
+    async fn take(&self, request: Request<v1::TakeRequest>) -> Result<Response<v1::TakeResponse>, Status> {
+        let answer = async { self.part(|parts| &parts.router)?.take_for_peer(request.get_ref()) };
+        traced(PeerCall::Take, request.metadata(), answer).await
+    }
+
+    async fn read_campaigns(
+        &self,
+        request: Request<v1::ReadCampaignsRequest>,
+    ) -> Result<Response<v1::ReadCampaignsResponse>, Status> {
+        let (metadata, _, request) = request.into_parts();
+        let answer = async {
+            let permit = self.reads.try_acquire();
+            let _permit = permit.map_err(|_| Status::resource_exhausted("too many reads in flight"))?;
+            let timeout = grpc_timeout(&metadata).ok().flatten().unwrap_or(READ_TIMEOUT);
+            let read = Read::from_wire(request).ok_or_else(|| Status::invalid_argument("read: missing"))?;
+            Ok::<_, Status>(self.part(|parts| &parts.campaigns)?.read_for_peer(&read, Instant::now() + timeout).await)
+        };
+        traced(PeerCall::Read, &metadata, answer).await
+    }
+
+    async fn watch_catalog(
+        &self,
+        request: Request<v1::WatchCatalogRequest>,
+    ) -> Result<Response<Self::WatchCatalogStream>, Status> {
+        let watch = self.part(|parts| &parts.topology)?.watch(ShardId(request.get_ref().shard));
+        let watch = watch
+            .ok_or_else(|| Status::unavailable("this node has no replica of the shard, or it is not in sync yet"))?;
+        Ok(Response::new(Box::pin(watch.map(Ok))))
+    }
+
+    async fn back_up_shard(
+        &self,
+        request: Request<v1::BackUpShardRequest>,
+    ) -> Result<Response<Self::BackUpShardStream>, Status> {
+        let v1::BackUpShardRequest { shard, summary_only } = *request.get_ref();
+        let answer = async {
+            let campaigns = self.part(|parts| &parts.campaigns)?;
+            let parts = campaigns.back_up_here(ShardId(shard), summary_only, Instant::now() + READ_TIMEOUT).await;
+            parts.map_err(|error| Status::unavailable(error.to_string()))
+        };
+        traced(PeerCall::Backup, request.metadata(), answer).await
+    }
+
+    async fn exchange(&self, request: Request<v1::ExchangeRequest>) -> Result<Response<v1::ExchangeResponse>, Status> {
+        let (metadata, _, request) = request.into_parts();
+        let answer = async { Ok::<_, Status>(self.part(|parts| &parts.exchange)?.answer(request)) };
+        traced(PeerCall::Exchange, &metadata, answer).await
+    }
+
+    async fn read_vitals(
+        &self,
+        request: Request<v1::ReadVitalsRequest>,
+    ) -> Result<Response<v1::ReadVitalsResponse>, Status> {
+        let answer = async {
+            let topology = self.part(|parts| &parts.topology)?;
+            let lag = topology.own_lag();
+            Ok::<_, Status>(v1::ReadVitalsResponse {
+                wall_ms: topology.clock.wall_ms(),
+                catalog_shards_behind: lag.shards_behind,
+                catalog_lag_entries: lag.entries,
+                cluster_incarnation: self.part(|parts| &parts.router)?.incarnation(),
+            })
+        };
+        traced(PeerCall::Vitals, request.metadata(), answer).await
+    }
+}

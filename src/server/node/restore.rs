@@ -1,0 +1,278 @@
+//! Restoring a backup into this cluster.
+//!
+//! 1. **Begin**: the cluster must have no campaigns. Every node's incarnation is raised above the backup's. Then each
+//!    shard accepts nothing but the restore.
+//! 2. **Campaigns** are written in any order; repeating a write is safe.
+//! 3. **Finish**: the node reads everything back from the shards and compares it with the backup. Only then the shards
+//!    open.
+//!
+//! An interrupted restore can be started again at any point.
+
+use async_recursion::async_recursion as boxed;
+use std::collections::BTreeMap;
+
+use andante_cluster::{ShardId, host::SettingError};
+use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::{Node, SettingsChangeError};
+use crate::{
+    campaigns::{ReadError, WriteError},
+    feature,
+    peer::v1::ShardSummary,
+    settings::ClusterSettings,
+};
+use andante_campaign::{
+    backup::LedgersDigest,
+    proto::{CampaignBackup, RestoreBegin, RestoreCampaigns, RestoreFinish, restore::Step},
+    token::campaign_key,
+};
+
+/// Shards that are read at once. A node serves as many reads for backups.
+const SHARDS_AT_ONCE: usize = 4;
+
+/// A backup, as a restore needs to know it before the first campaign.
+#[derive(Debug, Clone)]
+pub struct BackedUp {
+    /// 16 bytes.
+    pub backup_id: Vec<u8>,
+    /// Incarnation of the backup's cluster.
+    pub incarnation: u64,
+    /// Feature level of that cluster.
+    pub feature_level: u32,
+    /// Settings of that cluster.
+    pub settings: ClusterSettings,
+    /// Above the incarnations of all its campaigns.
+    pub next_incarnation: u32,
+    /// Number of campaigns.
+    pub campaigns: u64,
+}
+
+/// Why a step of a restore failed. Each step may be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup does not fit this cluster, or differs from what was read back. None of its campaigns delivers.
+    #[error("{0}")]
+    NotRestorable(String),
+    /// A shard or node does not answer.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A shard did not apply the step.
+    #[error(transparent)]
+    Write(WriteError),
+    /// The backup's settings can't be applied.
+    #[error(transparent)]
+    Settings(#[from] SettingsChangeError),
+    /// The directory did not accept the incarnation.
+    #[error(transparent)]
+    Directory(#[from] SettingError),
+}
+
+impl From<WriteError> for RestoreError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Refused { detail, .. } => Self::NotRestorable(detail),
+            other => Self::Write(other),
+        }
+    }
+}
+
+/// Progress of a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// It can begin or continue.
+    Open,
+    /// It is finished.
+    Finished,
+}
+
+/// Progress of the restore of this backup, judged by the contents of all shards.
+fn progress(shards: &[ShardSummary], backup_id: &[u8]) -> Result<Progress, String> {
+    for (shard, summary) in shards.iter().enumerate() {
+        match &summary.restoration {
+            Some(there) if there.backup_id != backup_id => {
+                return Err(format!("another backup was restored into shard {shard}: use a new cluster"));
+            }
+            None if summary.campaigns > 0 => {
+                return Err(format!(
+                    "shard {shard} has {} campaigns: a backup is restored into a cluster without any",
+                    summary.campaigns
+                ));
+            }
+            _ => {}
+        }
+    }
+    let finished = |summary: &ShardSummary| summary.restoration.as_ref().is_some_and(|there| there.finished);
+    Ok(if shards.iter().all(finished) { Progress::Finished } else { Progress::Open })
+}
+
+/// Campaigns and digest of all shards as they were restored. Finished shards may have changed since.
+fn restored(shards: &[ShardSummary]) -> (u64, LedgersDigest) {
+    let each = shards.iter().map(|summary| match &summary.restoration {
+        Some(there) if there.finished => (there.campaigns, &there.digest),
+        _ => (summary.campaigns, &summary.digest),
+    });
+    each.fold(Default::default(), |(campaigns, digest), (more, next)| {
+        (campaigns + more, digest + LedgersDigest::from_bytes(next).unwrap_or_default())
+    })
+}
+
+impl Node {
+    /// Prepares the cluster for a backup's campaigns, or with `dry_run` only checks whether it could. `true`: this
+    /// backup is already restored.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    #[boxed]
+    pub async fn begin_restore(
+        &self,
+        backup: &BackedUp,
+        dry_run: bool,
+        deadline: Instant,
+    ) -> Result<bool, RestoreError> {
+        let refuse = |why: String| Err(RestoreError::NotRestorable(why));
+        let level = self.host.directory().borrow().cluster.as_ref().map_or(0, |cluster| cluster.feature_level);
+        let needed = backup.feature_level.max(feature::RESTORE);
+        if level < needed {
+            return refuse(format!("the backup needs a cluster of feature level {needed}, this one has {level}"));
+        }
+        let Some(incarnation) =
+            u32::try_from(backup.incarnation).ok().and_then(|incarnation| incarnation.checked_add(1))
+        else {
+            return refuse("the backup's cluster has the highest possible incarnation".into());
+        };
+        let max = self.settings.max_campaigns;
+        if backup.campaigns > max {
+            let campaigns = backup.campaigns;
+            return refuse(format!("{campaigns} campaigns are more than settings.max_campaigns allows, {max}"));
+        }
+        let shards = self.summaries(deadline).await?;
+        let progress = progress(&shards, &backup.backup_id).map_err(RestoreError::NotRestorable)?;
+        if dry_run || progress == Progress::Finished {
+            return Ok(progress == Progress::Finished);
+        }
+        self.host.raise_incarnation(incarnation.into(), deadline).await?;
+        self.campaigns.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
+        // The time before healing has nothing to do with the campaigns: it stays.
+        let apply = |settings: &mut ClusterSettings| {
+            *settings = ClusterSettings { heal_after_ms: settings.heal_after_ms, ..backup.settings };
+        };
+        self.change_cluster_settings(apply, None, deadline).await?;
+        let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation });
+        let shards = (0..self.info.shards).map(ShardId);
+        try_join_all(shards.map(|shard| self.campaigns.restore(shard, &backup.backup_id, begin.clone(), deadline)))
+            .await?;
+        tracing::info!(incarnation, campaigns = backup.campaigns, "restore begun");
+        Ok(false)
+    }
+
+    /// Writes campaigns of a backup, each encoded.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    #[boxed]
+    pub async fn restore_campaigns(
+        &self,
+        backup_id: &[u8],
+        campaigns: &[Vec<u8>],
+        deadline: Instant,
+    ) -> Result<(), RestoreError> {
+        if self.host.disk_low() {
+            let reason = "the node's disk is nearly full: add space".into();
+            return Err(WriteError::Full { reason }.into());
+        }
+        let mut shards: BTreeMap<ShardId, Vec<CampaignBackup>> = BTreeMap::new();
+        for bytes in campaigns {
+            let campaign = CampaignBackup::decode(&bytes[..]).ok();
+            let name = campaign.as_ref().and_then(|c| c.campaign.as_ref()?.spec.as_ref()).map(|spec| &spec.name);
+            let shard = name.map(|name| self.host.shard_of(campaign_key(name)));
+            match shard.zip(campaign) {
+                Some((shard, campaign)) => shards.entry(shard).or_default().push(campaign),
+                None => return Err(RestoreError::NotRestorable("a campaign can't be decoded".into())),
+            }
+        }
+        try_join_all(shards.into_iter().map(|(shard, campaigns)| {
+            let step = Step::Campaigns(RestoreCampaigns { campaigns });
+            self.campaigns.restore(shard, backup_id, step, deadline)
+        }))
+        .await?;
+        Ok(())
+    }
+
+    /// Reads everything back. If it equals the backup, the campaigns deliver from now on.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    #[boxed]
+    pub async fn finish_restore(
+        &self,
+        backup_id: &[u8],
+        campaigns: u64,
+        digest: LedgersDigest,
+        deadline: Instant,
+    ) -> Result<(), RestoreError> {
+        let shards = self.summaries(deadline).await?;
+        progress(&shards, backup_id).map_err(RestoreError::NotRestorable)?;
+        let there = restored(&shards);
+        if there != (campaigns, digest) {
+            return Err(RestoreError::NotRestorable(format!(
+                "{} campaigns with the digest {} were read back, not {campaigns} with {digest}",
+                there.0, there.1
+            )));
+        }
+        try_join_all((0..).map(ShardId).zip(shards).map(|(shard, ShardSummary { campaigns, digest, .. })| {
+            let step = Step::Finish(RestoreFinish { campaigns, digest });
+            self.campaigns.restore(shard, backup_id, step, deadline)
+        }))
+        .await?;
+        tracing::info!(campaigns, %digest, "backup restored");
+        Ok(())
+    }
+
+    /// Summaries of all shards, in the order of their ids.
+    async fn summaries(&self, deadline: Instant) -> Result<Vec<ShardSummary>, ReadError> {
+        let shards = stream::iter((0..self.info.shards).map(ShardId));
+        shards.map(|shard| self.campaigns.summary(shard, deadline)).buffered(SHARDS_AT_ONCE).try_collect().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use andante_campaign::proto::Restoration;
+
+    fn shard(campaigns: u64, restoration: Option<(u8, bool)>) -> ShardSummary {
+        let digest = LedgersDigest::of(&[campaigns as u8]).to_bytes().to_vec();
+        let restoration = restoration.map(|(id, finished)| Restoration {
+            backup_id: vec![id; 16],
+            finished,
+            campaigns: 7,
+            digest: LedgersDigest::of(&[7]).to_bytes().to_vec(),
+        });
+        ShardSummary { campaigns, digest, restoration, ..Default::default() }
+    }
+
+    #[test]
+    fn a_restore_begins_without_campaigns_and_goes_on_with_its_own() {
+        let id = [1; 16];
+        let (fresh, begun, finished) = (shard(0, None), shard(3, Some((1, false))), shard(9, Some((1, true))));
+        for (shards, expected) in [
+            (vec![fresh.clone(), fresh.clone()], Ok(Progress::Open)),
+            (vec![fresh.clone(), begun.clone()], Ok(Progress::Open)),
+            (vec![finished.clone(), begun.clone()], Ok(Progress::Open)),
+            (vec![finished.clone(), finished.clone()], Ok(Progress::Finished)),
+            (vec![fresh.clone(), shard(3, None)], Err(())),
+            (vec![shard(3, Some((2, false))), begun.clone()], Err(())),
+            (vec![shard(0, Some((2, true)))], Err(())),
+        ] {
+            assert_eq!(progress(&shards, &id).map_err(drop), expected, "{shards:?}");
+        }
+    }
+
+    #[test]
+    fn shards_that_deliver_again_count_as_they_were_restored() {
+        let digest = LedgersDigest::of(&[3]) + LedgersDigest::of(&[7]);
+        assert_eq!(restored(&[shard(3, Some((1, false))), shard(9, Some((1, true)))]), (10, digest));
+    }
+}

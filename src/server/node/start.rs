@@ -1,0 +1,232 @@
+//! Starts a node: first the cluster host, then what the directory holds, then the actors and the parts that serve
+//! requests.
+
+use async_recursion::async_recursion as boxed;
+use std::sync::{Arc, OnceLock, atomic::AtomicBool};
+
+use andante_cluster::{
+    Machine, ShardId,
+    env::Env,
+    host::{Host, StartError},
+};
+use anyhow::Context;
+use parking_lot::Mutex;
+use ractor::{Actor, ActorRef};
+use tokio::{
+    runtime::Handle,
+    task::{JoinHandle, JoinSet},
+    time::{Duration, Instant, timeout_at},
+};
+use tonic::service::Routes;
+
+use super::{
+    Node, NodeConfig, NodeInfo,
+    cluster_settings::{self, Configured},
+    condition::OwnCondition,
+    keys::{self, KeyLives},
+    market_weeks::{self, WeekRecorder},
+    peer_service::{self, Parts},
+    sampler::{self, Sampled},
+};
+use crate::{
+    access::Access,
+    actor::{
+        node::{NodeMessage, NodeSupervisor, send_ticks},
+        supervisor::ShardArgs,
+    },
+    campaigns::Campaigns,
+    clock::NodeClock,
+    exchange::Exchange,
+    feature::CLUSTER_SETTINGS,
+    metrics::Metrics,
+    router::Router,
+    settings::{Settings, SettingsInForce},
+    shard::{Role, ShardTable},
+    topology::{self, Catalog, Topology},
+    weeks::MarketWeeks,
+};
+use andante_campaign::token::TokenKeys;
+
+/// The timeout of a start. A single node leads all its shards within moments, unless its disk is slow.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Node {
+    /// Recovers or creates the node's state, joins a cluster if it is configured to, and starts the shards. A single
+    /// node leads all of them when this returns; in a larger cluster [`Node::ready`] says what is missing.
+    ///
+    /// # Errors
+    /// The configuration is invalid, the disk or the cluster can't be used, or the start takes too long.
+    #[boxed]
+    pub async fn start(env: Env, config: NodeConfig) -> anyhow::Result<Node> {
+        config.settings.validate()?;
+        let settings = Arc::new(config.settings.clone());
+        let metrics = Arc::new(Metrics::new());
+        let catalog = Arc::new(Catalog::default());
+        let weeks = Arc::new(MarketWeeks::default());
+        let table =
+            Arc::new(ShardTable::new(settings.tick_ms, weeks.clone(), catalog.clone(), config.observer.clone()));
+        let peer_parts = Arc::new(OnceLock::new());
+        let condition = OwnCondition::new(env.clock.clone());
+        let services = peer_service::routes(peer_parts.clone()).add_service(condition.service());
+        let host = Arc::new(start_host(&env, &config, table.clone(), services).await?);
+        // The actors read the markets' weeks when they start.
+        let week_follower = market_weeks::follow(&host, weeks);
+        let identity = host.identity();
+        let (cluster_id, node_id, boot_id) = (identity.cluster_id, identity.node_id, identity.boot_id);
+        let info = NodeInfo { cluster_id, node_id, boot_id, shards: identity.shards };
+        let shards = (0..info.shards).map(|id| table.get(ShardId(id))).collect();
+
+        let deadline = Instant::now() + START_TIMEOUT;
+        let loaded = host.unless_fatal(load_from_directory(&env, &config, &host, deadline)).await;
+        let (cluster_settings, keys, access) = loaded.map_err(StartError::Fatal)??;
+        metrics.set_cluster_settings(&cluster_settings.get());
+        host.set_heal_after(cluster_settings.get().heal_after());
+
+        let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
+        let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone());
+        let runtime = config.actors.clone().unwrap_or_else(Handle::current);
+        let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
+        let campaigns = Campaigns::new(topology.clone(), settings.clone());
+        let router = Router::start(topology.clone(), keys, settings.clone(), campaigns.clone());
+        let exchange = Exchange::new(topology.clone(), settings.tick_ms);
+        // From now on the node answers other nodes.
+        peer_parts.get_or_init(|| Parts {
+            topology: Arc::downgrade(&topology),
+            router: Arc::downgrade(&router),
+            exchange: Arc::downgrade(&exchange),
+            campaigns: Arc::downgrade(&campaigns),
+        });
+        let mut node = Node {
+            peer_tasks: Mutex::new(start_peer_tasks(&topology, &exchange)),
+            week_recorder: WeekRecorder::new(host.clone(), router.clone(), clock.clone()),
+            info,
+            host,
+            topology,
+            router,
+            exchange,
+            campaigns,
+            clock,
+            metrics,
+            settings,
+            cluster_settings,
+            supervisor,
+            ticker,
+            tasks: vec![week_follower],
+            condition,
+            access,
+            rng: env.rng,
+            leaving: AtomicBool::new(false),
+        };
+        node.start_tasks(config);
+        if node.host.directory().borrow().nodes.len() <= 1 {
+            node.host.unless_fatal(node.wait_until_leading(deadline)).await.map_err(StartError::Fatal)??;
+        }
+        Ok(node)
+    }
+
+    /// Starts the tasks that record requests by market, follow the directory and sample metrics.
+    fn start_tasks(&mut self, config: NodeConfig) {
+        let (settings, in_force) = (self.settings.clone(), self.cluster_settings.clone());
+        let lives = move || KeyLives::of(&settings, &in_force);
+        self.tasks.extend([
+            self.week_recorder.clone().start(),
+            keys::start(self.host.clone(), self.router.clone(), self.clock.clone(), self.rng.clone(), lives),
+            sampler::start(Sampled {
+                host: self.host.clone(),
+                topology: self.topology.clone(),
+                clock: self.clock.clone(),
+                metrics: self.metrics.clone(),
+                condition: self.condition.clone(),
+                client_port: config.client_port.into(),
+            }),
+        ]);
+        if config.feature_level >= CLUSTER_SETTINGS {
+            let (host, topology, metrics) = (self.host.clone(), self.topology.clone(), self.metrics.clone());
+            let configured = Configured { settings: self.settings.cluster(), set_keys: config.set_keys };
+            self.tasks.push(cluster_settings::start(
+                host,
+                topology,
+                metrics,
+                self.cluster_settings.clone(),
+                configured,
+            ));
+        }
+    }
+
+    async fn wait_until_leading(&self, deadline: Instant) -> anyhow::Result<()> {
+        for shard in self.shards() {
+            let mut roles = shard.roles();
+            let leads = timeout_at(deadline, roles.wait_for(|role| *role == Role::Leading)).await;
+            leads.with_context(|| format!("shard {} found no leader", shard.id))??;
+        }
+        timeout_at(deadline, self.topology.until_ready()).await.context("the catalog did not get in sync")?;
+        Ok(())
+    }
+}
+
+async fn start_host(
+    env: &Env,
+    config: &NodeConfig,
+    table: Arc<ShardTable>,
+    services: Routes,
+) -> Result<Host, StartError> {
+    #[cfg(andante_mutants)]
+    let clock = env.clock.clone();
+    let factory = Arc::new(move |id| {
+        #[cfg(andante_mutants)]
+        table.get(id).own_clock.get_or_init(|| clock.clone());
+        Box::new(table.machine(id)) as Box<dyn Machine>
+    });
+    Host::start(env.clone(), config.host_config(), factory, services).await
+}
+
+/// Loads the cluster's settings, token keys and access tokens from the directory. A new cluster gets them here.
+async fn load_from_directory(
+    env: &Env,
+    config: &NodeConfig,
+    host: &Arc<Host>,
+    deadline: Instant,
+) -> anyhow::Result<(SettingsInForce, TokenKeys, Arc<Access>)> {
+    let cluster_settings = if config.feature_level >= CLUSTER_SETTINGS {
+        SettingsInForce::new(cluster_settings::load_or_create(host, config.settings.cluster(), deadline).await?)
+    } else {
+        SettingsInForce::fixed(config.settings.cluster())
+    };
+    let keys = keys::load_or_create(host, &*env.rng, env.clock.now_ms(), deadline).await?;
+    let access = Arc::new(Access::start(host.clone(), env.rng.clone()));
+    access.ensure_operator(&config.data_dir, &*env.rng, &env.blocking, env.clock.now_ms(), deadline).await?;
+    Ok((cluster_settings, keys, access))
+}
+
+/// Starts the node's supervisor and its ticker on `runtime`. All actors below the supervisor then run there too.
+async fn start_actors(
+    runtime: &Handle,
+    topology: &Topology,
+    settings: &Arc<Settings>,
+    cluster_settings: &SettingsInForce,
+) -> anyhow::Result<(ActorRef<NodeMessage>, JoinHandle<()>)> {
+    let Topology { host, shards, clock, metrics, .. } = topology;
+    let args = shards.iter().map(|shard| ShardArgs {
+        shard: shard.clone(),
+        host: host.clone(),
+        leadership: host.leadership(shard.id),
+        clock: clock.clone(),
+        settings: settings.clone(),
+        cluster_settings: cluster_settings.clone(),
+        metrics: metrics.clone(),
+    });
+    let spawned = Actor::spawn(None, NodeSupervisor, args.collect());
+    let (supervisor, _) = runtime.spawn(spawned).await??;
+    let ticker = runtime.spawn(send_ticks(supervisor.clone(), settings.tick_ms, metrics.clone()));
+    Ok((supervisor, ticker))
+}
+
+fn start_peer_tasks(topology: &Arc<Topology>, exchange: &Arc<Exchange>) -> JoinSet<()> {
+    let on_replica = {
+        let exchange = exchange.clone();
+        move |shard, in_sync| exchange.set_knows_listeners(shard, in_sync)
+    };
+    let mut tasks = topology::follow(topology, on_replica);
+    tasks.spawn(exchange.clone().run());
+    tasks
+}

@@ -1,0 +1,329 @@
+//! The nodes of a market, in simulated time.
+//!
+//! Book, cells, controllers and executors are those of a real node. This file stands in for the tasks, the log and the
+//! network that connect them. All campaigns are in one shard, which the first node leads. Nodes do not fail, and the
+//! leader is fast enough to step every actor that is due.
+//!
+//! | time within a tick | event |
+//! |---|---|
+//! | 0 | The leader settles outcomes, closes allowances and steps the actors that are due. |
+//! | [`COMMIT_MS`] | The entry of that tick is applied, and the leader's cells receive their allowances. |
+//! | half a tick | The other nodes report. They receive the result of the actors' previous steps. |
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    iter::from_fn,
+    sync::Arc,
+};
+
+use andante_campaign::{
+    book::Book,
+    controller::{Controller, GRANT_AHEAD_MS, StepTime, restore_pacer, schedule::Moment},
+    explain::Losses,
+    proto::{CloseExpired, Command, Create, Holder, Kind, Outcome, Settle, Tick, command},
+    traffic::Shape,
+};
+use andante_cluster::ShardId;
+use andante_server::{
+    actor::{Executor, TimerQueue},
+    cell::{Cell, LocalShard, ScoreQuery, TakeRefused, Taken},
+    settings::Settings,
+};
+
+use super::START_MS;
+
+/// The position of the node that leads the shard.
+const LEADER: usize = 0;
+
+/// The time from a tick until its log entry is applied. It covers a round trip and a sync of the disks.
+const COMMIT_MS: u64 = 10;
+
+/// The length of every reported stream. It is long enough to be billed.
+const STREAM_MS: u64 = 60_000;
+
+/// A cluster with the market's campaigns. A campaign is named by its position in the order of creation.
+pub(super) struct Cluster {
+    /// The settings of a node, with their defaults.
+    settings: Settings,
+    book: Book,
+    week: Arc<Shape>,
+    nodes: Vec<Node>,
+    /// The position of each campaign, by its key.
+    positions: BTreeMap<u64, usize>,
+    /// The running actors.
+    actors: Vec<Option<Executor>>,
+    wakes: TimerQueue,
+    /// The log entry that is proposed and not yet applied.
+    entry: Option<Tick>,
+    outcomes: BinaryHeap<Reverse<PendingOutcome>>,
+    /// The lost placements that the controllers have seen.
+    lost: Losses,
+    /// The most recent epoch of a holder.
+    epoch: u64,
+    now_ms: u64,
+}
+
+struct Node {
+    shard: Arc<LocalShard>,
+    cells: Vec<Arc<Cell>>,
+    /// On a follower, the time just after the expiry of each allowance that it received, with the campaign.
+    expiries: BTreeSet<(u64, usize)>,
+}
+
+/// An outcome that a caller will report.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PendingOutcome {
+    due_ms: u64,
+    campaign: usize,
+    number: u32,
+    sequence: u32,
+    kind: Kind,
+}
+
+impl Cluster {
+    /// Starts `nodes` nodes and creates the campaigns, which expect their traffic to follow `week`.
+    pub(super) fn new(nodes: usize, campaigns: impl Iterator<Item = Create>, week: Arc<Shape>) -> Self {
+        let (settings, mut book) = (Settings::default(), Book::new());
+        let create = |create| book.apply(&Command { kind: Some(command::Kind::Create(create)) }).campaign;
+        let keys: Vec<u64> =
+            campaigns.map(create).map(|created| created.expect("the settings are valid").key).collect();
+        let node = |position| {
+            let shard = LocalShard::new(ShardId(0), settings.tick_ms);
+            if position == LEADER {
+                shard.lead();
+            } else {
+                // The leader never falls silent, so one answer that lasts forever stands for all later ones.
+                shard.leader_answered(u64::MAX / 2, 0);
+                shard.follow_log(0);
+            }
+            let cell = |key: &u64| {
+                let campaign = book.campaign(*key).expect("it was just created");
+                Arc::new(Cell::new(shard.clone(), campaign, restore_pacer(campaign, week.clone()).weights()))
+            };
+            Node { cells: keys.iter().map(cell).collect(), shard, expiries: BTreeSet::new() }
+        };
+        Self {
+            nodes: (0..nodes).map(node).collect(),
+            positions: keys.iter().copied().zip(0..).collect(),
+            actors: keys.iter().map(|_| None).collect(),
+            settings,
+            book,
+            week,
+            wakes: TimerQueue::default(),
+            entry: None,
+            outcomes: BinaryHeap::new(),
+            lost: Losses::default(),
+            epoch: 0,
+            now_ms: START_MS,
+        }
+    }
+
+    /// A campaign's cell on one node.
+    pub(super) fn cell(&self, node: usize, campaign: usize) -> &Cell {
+        &self.nodes[node].cells[campaign]
+    }
+
+    pub(super) fn book(&self) -> &Book {
+        &self.book
+    }
+
+    pub(super) fn lost(&self) -> &Losses {
+        &self.lost
+    }
+
+    /// Takes a token for a request that came to this node. Like the router, it asks the leader if the node has none.
+    pub(super) fn take(&self, node: usize, campaign: usize, query: &ScoreQuery) -> Option<Taken> {
+        match self.cell(node, campaign).take(query) {
+            Err(TakeRefused::AtLeader) => self.cell(LEADER, campaign).take(query).ok(),
+            taken => taken.ok(),
+        }
+    }
+
+    /// Has a caller report an outcome of this token at `due_ms`.
+    pub(super) fn report_at(&mut self, due_ms: u64, campaign: usize, token: Taken, kind: Kind) {
+        let Taken { number, sequence, .. } = token;
+        self.outcomes.push(Reverse(PendingOutcome { due_ms, campaign, number, sequence, kind }));
+    }
+
+    /// Runs all events up to and including `until_ms`. Ticks with nothing to do are skipped.
+    pub(super) fn advance(&mut self, until_ms: u64) {
+        loop {
+            let commit_ms = self.entry.as_ref().map_or(u64::MAX, |entry| entry.now_ms + COMMIT_MS);
+            let leader_due_ms = self.nodes[LEADER].shard.due_ms().min(self.wakes.first_ms()).min(self.closing_due_ms());
+            let tick_ms = self.next_tick_ms(leader_due_ms, 0);
+            let followers_due_ms = self.nodes[LEADER + 1..].iter().map(Node::report_due_ms).min().unwrap_or(u64::MAX);
+            let exchange_ms = self.next_tick_ms(followers_due_ms, self.settings.tick_ms / 2);
+            let next_ms = commit_ms.min(tick_ms).min(exchange_ms);
+            self.now_ms = next_ms.min(until_ms);
+            if next_ms > until_ms {
+                return;
+            } else if next_ms == commit_ms {
+                self.commit();
+            } else if next_ms == tick_ms {
+                self.tick();
+            } else {
+                (LEADER + 1..self.nodes.len()).for_each(|node| self.exchange(node));
+            }
+        }
+    }
+
+    /// The first future tick at or after `due_ms`, on a node whose ticks come `offset_ms` after the leader's.
+    fn next_tick_ms(&self, due_ms: u64, offset_ms: u64) -> u64 {
+        let from_ms = due_ms.max(self.now_ms + 1) - offset_ms;
+        from_ms.checked_next_multiple_of(self.settings.tick_ms).unwrap_or(u64::MAX).saturating_add(offset_ms)
+    }
+
+    /// The market has only one clock, which serves as the monotonic one too.
+    fn moment(&self) -> Moment {
+        Moment { now_ms: self.now_ms, monotonic_ms: self.now_ms }
+    }
+
+    fn closing_due_ms(&self) -> u64 {
+        let Settings { skew_margin_ms, retry_window_ms, purge_after_ms, .. } = self.settings;
+        self.book.next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms).unwrap_or(u64::MAX)
+    }
+
+    /// Does the work of the shard's supervisor at one tick.
+    fn tick(&mut self) {
+        let now_ms = self.now_ms;
+        self.settle();
+        if self.closing_due_ms() <= now_ms {
+            let Settings { skew_margin_ms, retry_window_ms, purge_after_ms, .. } = self.settings;
+            self.apply(command::Kind::CloseExpired(CloseExpired {
+                now_ms,
+                skew_margin_ms,
+                retry_window_ms,
+                purge_after_ms,
+            }));
+        }
+        let mut due: BTreeSet<u64> = from_fn(|| self.wakes.pop(now_ms)).collect();
+        let leader = &self.nodes[LEADER];
+        leader.shard.supervisor_ticked(now_ms);
+        for (key, reason) in leader.shard.take_woken(now_ms) {
+            let campaign = self.positions[&key];
+            let schedule = leader.cells[campaign].schedule();
+            if self.actors[campaign].is_none() {
+                schedule.sleep();
+                due.insert(key);
+            } else if schedule.poll(reason, self.moment()) {
+                due.insert(key);
+            }
+        }
+        let mut entry = Tick { now_ms, freezes_terms: true, ahead_ms: GRANT_AHEAD_MS, ..Tick::default() };
+        due.into_iter().for_each(|key| self.step(key, &mut entry));
+        if !(entry.grants.is_empty() && entry.shrinks.is_empty() && entry.checkpoints.is_empty()) {
+            self.entry = Some(entry);
+        }
+    }
+
+    /// Applies the outcomes that have arrived. Only actors and closings depend on them, so they can wait for a tick.
+    fn settle(&mut self) {
+        let mut outcomes = Vec::new();
+        while self.outcomes.peek().is_some_and(|Reverse(outcome)| outcome.due_ms <= self.now_ms)
+            && let Some(Reverse(PendingOutcome { campaign, number, sequence, kind, .. })) = self.outcomes.pop()
+        {
+            let Cell { key, incarnation, .. } = *self.cell(LEADER, campaign);
+            let kind = kind.into();
+            outcomes.push(Outcome {
+                campaign: key,
+                incarnation,
+                number,
+                sequence,
+                kind,
+                stream_ms: STREAM_MS,
+                listener: 0,
+            });
+        }
+        if !outcomes.is_empty() {
+            self.apply(command::Kind::Settle(Settle { outcomes, one_play: true, now_ms: self.now_ms }));
+        }
+    }
+
+    /// Steps a campaign's actor and adds its requests to the entry. Starts the actor if it is not running.
+    fn step(&mut self, key: u64, entry: &mut Tick) {
+        let (at, position) = (self.moment(), self.positions[&key]);
+        let cell = &self.nodes[LEADER].cells[position];
+        let (campaign, shard_time_ms) = (self.book.campaign(key).expect("campaigns stay"), self.book.shard_time_ms());
+        let actor = self.actors[position].get_or_insert_with(|| {
+            self.epoch += 1;
+            let (time, holder) = (StepTime { now_ms: at.now_ms, shard_time_ms }, holder(LEADER, self.epoch));
+            let pacer = restore_pacer(campaign, self.week.clone());
+            let controller = Controller::new(time, campaign, pacer, holder, self.settings.allowance_life_max_ms);
+            Executor::start(cell.clone(), controller, None)
+        });
+        let decision = actor.step(at, campaign, shard_time_ms);
+        self.lost.add(&decision.traffic.lost);
+        entry.checkpoints.extend(decision.checkpoint);
+        if decision.idle {
+            entry.checkpoints.extend(actor.retire(at.now_ms));
+            self.actors[position] = None;
+            self.wakes.remove(key);
+        } else {
+            entry.grants.extend(decision.grants);
+            self.wakes.set(key, decision.wake_ms);
+        }
+        entry.shrinks.extend(cell.tokens().take_shrinks());
+    }
+
+    /// Applies the proposed entry, and tells the actors that requested its grants.
+    fn commit(&mut self) {
+        let Some(entry) = self.entry.take() else { return };
+        let grants = entry.grants.clone();
+        self.apply(command::Kind::Tick(entry));
+        for grant in grants {
+            let position = self.positions[&grant.campaign];
+            let Some(actor) = &mut self.actors[position] else { continue };
+            actor.entry_done(self.book.campaign(grant.campaign));
+            if grant.holder == Some(actor.holder()) {
+                self.wakes.set(grant.campaign, self.nodes[LEADER].cells[position].schedule().after_expiry_ms(&grant));
+            }
+        }
+    }
+
+    /// Sends the reports of a follower's cells to the leader, and applies the answers.
+    fn exchange(&mut self, node: usize) {
+        let at = self.moment();
+        let [leader, follower] = self.nodes.get_disjoint_mut([LEADER, node]).expect("a follower is not the leader");
+        while let Some(&(due_ms, position)) = follower.expiries.first()
+            && due_ms <= at.now_ms
+        {
+            follower.expiries.pop_first();
+            follower.cells[position].schedule().wake_now();
+        }
+        let mut sent = Vec::new();
+        for (key, reason) in follower.shard.take_woken(at.monotonic_ms) {
+            let position = self.positions[&key];
+            let cell = &follower.cells[position];
+            if cell.schedule().poll(reason, at) {
+                let next_epoch = || {
+                    self.epoch += 1;
+                    self.epoch
+                };
+                sent.push((position, cell.follower().report(holder(node, 0), at, next_epoch)));
+            }
+        }
+        for (position, (report, shrinks)) in sent {
+            let cell = &leader.cells[position];
+            cell.inbox().queue_report(report, shrinks);
+            let answer = cell.inbox().answer(&report, self.book.campaign(cell.key), at.monotonic_ms);
+            follower.expiries.extend(answer.granted.iter().map(|granted| (granted.issue_until_ms + 1, position)));
+            follower.cells[position].follower().apply(&report, answer, at.monotonic_ms);
+        }
+    }
+
+    fn apply(&mut self, kind: command::Kind) {
+        self.book.apply(&Command { kind: Some(kind) });
+    }
+}
+
+impl Node {
+    /// When a cell of this follower may next have something to report.
+    fn report_due_ms(&self) -> u64 {
+        self.shard.due_ms().min(self.expiries.first().map_or(u64::MAX, |(due_ms, _)| *due_ms))
+    }
+}
+
+fn holder(node: usize, cell_epoch: u64) -> Holder {
+    Holder { node_id: node as u64 + 1, boot_id: 1, cell_epoch }
+}
