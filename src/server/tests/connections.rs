@@ -237,7 +237,7 @@ async fn requests_may_be_compressed_and_are_answered_alike() {
     let mut deflated = Request::new(request());
     deflated.metadata_mut().insert("grpc-encoding", "deflate".parse().expect("is ASCII"));
     let refused = served.score().score(deflated).await.expect_err("is refused");
-    assert!(refused.code() == Code::Unimplemented && refused.message().contains("use gzip"), "{refused}");
+    assert!(refused.code() == Code::Unimplemented && refused.message().contains("Use gzip"), "{refused}");
     assert_eq!(why::<()>(Err(refused)).1, reason::UNSUPPORTED);
     served.stop().await;
 }
