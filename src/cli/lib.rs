@@ -12,6 +12,8 @@ mod completions;
 mod connect;
 mod debug;
 mod demo;
+#[cfg(test)]
+mod examples;
 pub mod exit_code;
 mod failure;
 mod json;
