@@ -479,7 +479,8 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
         v1::ClusterSettings { skew_margin_ms: 60_001, close_grace_ms: 1, retry_window_ms: 999, heal_after_ms: 4_999 };
     let all = ["skew_margin_ms", "close_grace_ms", "retry_window_ms", "heal_after_ms"];
     let refused = client.update_cluster_settings(update(beyond, &all, "")).await.expect_err("is refused");
-    assert!(refused.message().contains("settings.skew_margin_ms: must be 100 to 60000, is 60001"), "{refused}");
+    let expected = "settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is 60001 ms";
+    assert!(refused.message().contains(expected), "{refused}");
     assert_eq!(
         fields::<()>(Err(refused)),
         ["settings.skew_margin_ms", "settings.retry_window_ms", "settings.heal_after_ms"]
