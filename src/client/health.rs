@@ -29,7 +29,7 @@ pub(super) async fn follow(endpoint: Arc<Endpoint>) {
         match watch(&endpoint).await {
             Ended::NotServing => sleep(endpoint.probe_wait()).await,
             Ended::Old => {}
-            Ended::NotSupported => return,
+            Ended::NotSupported => return endpoint.mark_serving(),
         }
     }
 }
@@ -49,7 +49,7 @@ async fn watch(endpoint: &Endpoint) -> Ended {
         Ok(Ok(response)) => response.into_inner(),
         Ok(Err(status)) if Failure::of(&status) == Failure::Final => return Ended::NotSupported,
         Ok(Err(_)) | Err(_) => {
-            endpoint.mark_failed();
+            endpoint.mark_unconfirmed();
             return Ended::NotServing;
         }
     };
@@ -64,7 +64,7 @@ async fn watch(endpoint: &Endpoint) -> Ended {
             }
             Ok(None) => return Ended::NotServing,
             Err(_) => {
-                endpoint.mark_failed();
+                endpoint.mark_unconfirmed();
                 return Ended::NotServing;
             }
         }

@@ -43,6 +43,8 @@ pub(super) struct Endpoint {
     latency: Mutex<Latency>,
     /// The node finishes its calls and accepts no new ones.
     draining: AtomicBool,
+    /// The watch of the node's health broke, and the node has not reported since that it serves.
+    unconfirmed: AtomicBool,
     /// Consecutive failures.
     failures: AtomicU32,
     /// Consecutive calls without an answer.
@@ -87,6 +89,7 @@ impl Endpoint {
             in_flight: AtomicU32::new(0),
             latency: Mutex::default(),
             draining: AtomicBool::new(false),
+            unconfirmed: AtomicBool::new(false),
             failures: AtomicU32::new(0),
             unanswered: AtomicU32::new(0),
             ejected_until: AtomicU64::new(0),
@@ -128,7 +131,15 @@ impl Endpoint {
     /// The node accepts calls.
     pub(super) fn mark_serving(&self) {
         self.draining.store(false, Ordering::Relaxed);
+        self.unconfirmed.store(false, Ordering::Relaxed);
         self.mark_answering();
+    }
+
+    /// Ejects a node whose health watch broke, until it reports that it serves. A node that restarts after a crash
+    /// accepts connections before it knows all campaigns, and its replies would lack shards.
+    pub(super) fn mark_unconfirmed(&self) {
+        self.unconfirmed.store(true, Ordering::Relaxed);
+        self.mark_failed();
     }
 
     /// The node answers, even if it rejects calls.
@@ -169,7 +180,7 @@ impl Endpoint {
     fn health(&self, now_micros: u64) -> Health {
         if self.draining.load(Ordering::Relaxed) || self.is_strange() {
             Health::Draining
-        } else if self.ejected_until.load(Ordering::Relaxed) > now_micros {
+        } else if self.unconfirmed.load(Ordering::Relaxed) || self.ejected_until.load(Ordering::Relaxed) > now_micros {
             Health::Ejected
         } else {
             Health::Ready
@@ -342,6 +353,18 @@ mod tests {
         seen.sort();
         seen.dedup();
         seen
+    }
+
+    #[tokio::test]
+    async fn a_node_whose_health_watch_broke_gets_calls_only_once_it_serves_or_no_other_is_left() {
+        let (pool, clock) = pool(2);
+        pool.endpoints[0].mark_unconfirmed();
+        clock.0.store(60_000_000, Ordering::Relaxed);
+        assert_eq!(picks(&pool), ["node-1"]);
+        pool.endpoints[1].mark_draining();
+        assert_eq!(picks(&pool), ["node-0"]);
+        pool.endpoints.iter().for_each(|endpoint| endpoint.mark_serving());
+        assert_eq!(picks(&pool), ["node-0", "node-1"]);
     }
 
     #[tokio::test]
