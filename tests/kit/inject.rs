@@ -1,4 +1,4 @@
-//! System calls that lie or fail, in a process that runs.
+//! Faults for a running process: signals, and system calls that fail or report a false success.
 
 use std::{
     io::Write as _,
@@ -7,10 +7,10 @@ use std::{
 
 use crate::until::until;
 
-/// Whether processes can be traced here.
+/// Checks that processes can be traced on this machine.
 ///
 /// # Errors
-/// Why not.
+/// The reason why they cannot.
 pub fn strace() -> Result<(), String> {
     let output = Command::new("strace").args(["-f", "-o", "/dev/null", "true"]).output();
     let output = output.map_err(|e| format!("strace: {e}"))?;
@@ -20,19 +20,48 @@ pub fn strace() -> Result<(), String> {
     Err(format!("strace: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()))
 }
 
-/// Reports a skipped test past the harness, which hides the output of tests that pass. With `CI=true` the machine has
-/// what is needed, so that a skip is a failure.
-pub fn skip(test: &str, why: &str) {
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "{test} can't run: {why}");
-    // A failure to print can't be reported anywhere.
-    let _ = writeln!(std::io::stderr(), "SKIPPED {test}: {why}");
+/// Prints a line even if the test passes, in which case the harness hides ordinary output.
+pub fn show(text: impl AsRef<str>) {
+    // A failure to print cannot be reported anywhere.
+    let _ = writeln!(std::io::stderr(), "{}", text.as_ref());
 }
 
-/// Changes the results of a process's system calls, until this is dropped or the process ends.
+/// Reports that a test is skipped because the machine lacks something.
+///
+/// # Panics
+/// With `CI=true`, which promises that the machine has everything.
+pub fn skip(test: &str, why: &str) {
+    assert!(std::env::var("CI").as_deref() != Ok("true"), "{test} cannot run: {why}");
+    show(format!("SKIPPED {test}: {why}"));
+}
+
+/// Sends a signal, such as `TERM`, to a process. After `STOP` it waits until all threads have stopped.
+pub fn signal(pid: u32, name: &str) {
+    let sent = Command::new("sh").args(["-c", "kill -$0 $1", name, &pid.to_string()]).status();
+    assert!(sent.is_ok_and(|status| status.success()), "SIG{name} cannot be sent to process {pid}");
+    if name == "STOP" {
+        until_all_threads(pid, "the process to stop", |status| field(status, "State:").starts_with('T'));
+    }
+}
+
+/// Waits until `holds` accepts the status file of every thread of a process. Threads that have ended are ignored.
+fn until_all_threads(pid: u32, what: &str, holds: impl Fn(&str) -> bool) {
+    until(what, || {
+        let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return Some(()) };
+        let mut statuses = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("status")).ok());
+        statuses.all(|status| holds(&status) || field(&status, "State:").starts_with('Z')).then_some(())
+    });
+}
+
+fn field<'a>(status: &'a str, name: &str) -> &'a str {
+    status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim()
+}
+
+/// Changes the results of a process's system calls until this value is dropped or the process ends.
 pub struct Injection(Child);
 
 impl Injection {
-    /// Begins the injection for all threads of a process; `what` as for strace's `inject=`.
+    /// Starts the injection in all threads of a process. `what` has the syntax of strace's `inject=`.
     pub fn attach(pid: u32, what: &str) -> Self {
         let inject = format!("inject={what}");
         let child = Command::new("strace")
@@ -42,24 +71,14 @@ impl Injection {
             .expect("strace starts");
         let injection = Self(child);
         let tracer = injection.0.id().to_string();
-        until("all threads of the node to be traced", || {
-            // A process that ended meanwhile, perhaps of what was injected, has no thread to wait for.
-            let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return Some(()) };
-            let traced = |status: &str| {
-                let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-                field("TracerPid:") == Some(&tracer) || field("State:").is_some_and(|state| state.starts_with('Z'))
-            };
-            // A thread that has just ended has no status.
-            let mut statuses = tasks.filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("status")).ok());
-            statuses.all(|status| traced(&status)).then_some(())
-        });
+        until_all_threads(pid, "all threads to be traced", |status| field(status, "TracerPid:") == tracer);
         injection
     }
 }
 
 impl Drop for Injection {
     fn drop(&mut self) {
-        // Both fail when strace has ended already, with the process that it traced.
+        // Both calls fail if strace has already ended with the process that it traced.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,21 +1,26 @@
-//! Waits with a timeout.
+//! Waits for a condition, with a timeout.
 
 use std::time::{Duration, Instant};
 
-/// Longest wait for anything. Starts, stops and answers take moments, a replay some seconds, but builds may use the
-/// same two cores.
+/// The longest wait for anything. Most waits take seconds, but other tests and builds may share the same two cores.
 pub const PATIENCE: Duration = Duration::from_secs(180);
-/// Time between two checks.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The pause between two checks is a quarter of the time waited so far, within these bounds. A short wait therefore
+/// ends promptly, and a long one leaves the processors to the nodes.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// Checks until there is a value; fails after [`PATIENCE`].
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Calls `check` until it returns a value.
+///
+/// # Panics
+/// After [`PATIENCE`].
+#[track_caller]
+pub fn until<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {
-        if let Some(seen) = look() {
-            return seen;
+        if let Some(value) = check() {
+            return value;
         }
         assert!(started.elapsed() < PATIENCE, "waited {PATIENCE:?} for {what}");
-        std::thread::park_timeout(LOOK_EVERY);
+        std::thread::sleep((started.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX));
     }
 }

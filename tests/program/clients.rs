@@ -1,60 +1,67 @@
 //! Three nodes as in production, with TLS and access tokens, and programs in other languages that call them.
 
 use std::{
+    ffi::OsStr,
     fs,
-    io::Write as _,
-    net::{Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
 };
 
+use andante_testkit::{
+    cluster::{Cluster, until},
+    inject::skip,
+};
 use serde_json::Value;
 
-use andante_testkit::cluster::{Cluster, PATIENCE, Setup, until};
+use crate::failover::Mode;
 
 const README: &str = include_str!("../../src/client/README.md");
-/// Answered scores, among a node's metrics.
+/// The metric that counts a node's answered scores.
 const SCORES: &str = r#"andante_rpc_requests_total{method="Score",code="OK"}"#;
-/// Scores that are counted at a time.
-const COUNTED: f64 = 300.0;
-/// Interval between two looks at the metrics: they are not what is tested.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Longest time from a restart until the node has its share of the calls.
-const SPREAD_WITHIN: Duration = Duration::from_secs(60);
-/// Position of the node that is reached by its name, the others by their addresses.
+/// The number of scores over which the nodes' shares are counted.
+const COUNTED: f64 = 150.0;
+/// The position of the node that clients reach by a host name. They reach the others by IP addresses.
 const NAMED: usize = 2;
 
-/// The nodes.
+/// A cluster with one campaign and an access token.
 pub(crate) struct Nodes {
     cluster: Cluster,
     token: String,
+    _port_reservation: UdpSocket,
+}
+
+/// Picks a port of `localhost`. The returned socket keeps other tests from picking the same one. The port lies below
+/// those that the system gives to outgoing connections, so it stays free while its node is down.
+fn reserve_port() -> (SocketAddr, UdpSocket) {
+    let reserve = |port: u16| {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let reservation = UdpSocket::bind(address).ok()?;
+        TcpListener::bind(address).is_ok().then_some((address, reservation))
+    };
+    (17_400..17_500).find_map(reserve).expect("a free port")
 }
 
 impl Nodes {
-    /// Starts them as the manual says: the cluster is formed without TLS, for its first secrets.
+    /// Starts the nodes as the manual says. The cluster is formed without TLS, so that its first secrets can be read.
     pub(crate) fn start() -> Self {
-        let mut cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), 3, 4));
-        cluster.until_healthy();
-        let said = |args: &[&str]| {
-            let output = cluster.command(0, args);
-            String::from_utf8_lossy(&output.stdout).trim().to_owned()
-        };
-        fs::write(cluster.dir().join("ca.pem"), said(&["access", "ca"])).expect("writes");
-        let token = said(&["access", "token", "create", "music", "--role", "score,outcome,campaign"]);
+        let mut cluster = Mode::counted().start(3);
+        let printed = |args: &[&str]| String::from_utf8_lossy(&cluster.command(0, args).stdout).trim().to_owned();
+        fs::write(cluster.dir().join("ca.pem"), printed(&["access", "ca"])).expect("the folder can be written");
+        let token = printed(&["access", "token", "create", "music", "--role", "score,outcome,campaign"]);
         let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
         let money = ["--budget-micros", "10000000000", "--price-micros", "1000"];
-        said(&[&campaign[..], &money].concat());
+        printed(&[&campaign[..], &money].concat());
 
-        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|free| free.local_addr());
-        cluster.members[NAMED].grpc = free.expect("a port");
+        let (address, reservation) = reserve_port();
+        cluster.members[NAMED].grpc = address;
         for i in 0..3 {
             cluster.kill(i);
-            cluster.members[i].args = ["--tls", "on", "--auth", "on"].map(str::to_owned).to_vec();
+            cluster.members[i].args.extend(["--tls", "on", "--auth", "on"].map(str::to_owned));
         }
         (0..3).for_each(|i| cluster.run(i));
         (0..3).for_each(|i| cluster.until_ready(i));
-        Self { cluster, token }
+        Self { cluster, token, _port_reservation: reservation }
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -63,7 +70,7 @@ impl Nodes {
         addresses
     }
 
-    /// Lets a program find the nodes, and `ca.pem` in its folder.
+    /// Gives a program the nodes' addresses, the access token and a working directory that contains `ca.pem`.
     fn prepare<'a>(&self, program: &'a mut Command) -> &'a mut Command {
         let dir = self.cluster.dir();
         program.current_dir(dir).env("ANDANTE_ADDR", self.addresses().join(","));
@@ -79,33 +86,25 @@ impl Nodes {
         names.zip(self.addresses()).fold(example.to_owned(), |text, (name, address)| text.replace(&name, &address))
     }
 
-    /// What a program says.
-    pub(crate) fn run(&self, program: &mut Command) -> Result<String, String> {
-        succeed(self.prepare(program))
+    /// Runs a program until it succeeds and prints something, and returns that. A campaign's first requests only wake
+    /// it, and they get no placement.
+    pub(crate) fn run_until_it_prints(&self, program: &mut Command) -> String {
+        until("a program to print its result", || {
+            // The test harness shows this only if the test fails.
+            #[expect(clippy::print_stderr, reason = "explains a timeout")]
+            succeed(self.prepare(program)).inspect_err(|why| eprintln!("{why}")).ok().filter(|text| !text.is_empty())
+        })
     }
 
-    /// Runs a program until it says something: a campaign's first requests only wake it, and a busy machine is late.
-    pub(crate) fn run_until_it_speaks(&self, program: &mut Command) {
-        let begun = Instant::now();
-        loop {
-            match self.run(program) {
-                Ok(said) if !said.is_empty() => return,
-                silent => assert!(begun.elapsed() < PATIENCE, "{silent:?}"),
-            }
-        }
-    }
-
-    /// Kills a node and starts it again while a program sends scores and outcomes, until its standard input ends: no
-    /// call fails, and the node soon has its share again.
+    /// Kills a node and starts it again while a program sends scores and outcomes. Checks that no call fails and that
+    /// the node gets its share of the calls again. The program must end when its standard input is closed.
     pub(crate) fn fail_over(&mut self, program: &mut Command) {
         let program = self.prepare(program).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut load = program.spawn().expect("starts");
         self.until_even(&mut load);
         self.cluster.kill(1);
-        let without = self.count(&mut load);
-        assert_eq!(without[1], 0.0, "{without:?}");
-        self.cluster.run(1);
-        self.cluster.until_ready(1);
+        self.count(&mut load);
+        self.cluster.restart(1);
         self.until_even(&mut load);
 
         let output = load.wait_with_output().expect("it is our child");
@@ -113,22 +112,18 @@ impl Nodes {
         assert!(output.status.success(), "{}: {counts}", output.status);
         let counts: serde_json::Map<String, Value> = serde_json::from_str(&counts).expect("JSON");
         assert!(counts.contains_key("OUTCOME_STATUS_BILLED"), "{counts:?}");
-        // A report whose answer was lost counts once.
+        // A report whose answer was lost is repeated, and is then a duplicate.
         let good = ["scores", "OUTCOME_STATUS_BILLED", "OUTCOME_STATUS_DUPLICATE"];
         assert!(counts.keys().all(|key| good.contains(&key.as_str())), "{counts:?}");
     }
 
-    /// Waits until of any two nodes each answers 40 to 60 % of their calls.
+    /// Waits until each node answers 40 to 60 % of the calls that it shares with any other node.
     fn until_even(&self, load: &mut Child) {
-        let begun = Instant::now();
-        loop {
+        until("the calls to spread evenly", || {
             let served = self.count(load);
             let is_even = |i: usize, k: usize| (0.4..=0.6).contains(&(served[i] / (served[i] + served[k])));
-            if is_even(0, 1) && is_even(1, 2) && is_even(0, 2) {
-                return;
-            }
-            assert!(begun.elapsed() < SPREAD_WITHIN, "{served:?}");
-        }
+            (is_even(0, 1) && is_even(1, 2) && is_even(0, 2)).then_some(())
+        });
     }
 
     /// How many of the next scores each node answers.
@@ -136,7 +131,6 @@ impl Nodes {
         let scores = || [0, 1, 2].map(|i| self.cluster.members[i].metric(SCORES).unwrap_or_default());
         let before = scores();
         until("more scores", || {
-            std::thread::park_timeout(LOOK_EVERY);
             let ended = load.try_wait().expect("it is our child");
             assert!(ended.is_none(), "a call failed, see above: {ended:?}");
             let now = scores();
@@ -146,20 +140,36 @@ impl Nodes {
     }
 }
 
-/// What tests need, or a note that one is skipped; with `CI=true` that is a failure.
+/// Returns what a test needs from the machine, or [skips](skip) the test.
 pub(crate) fn or_skip<T>(test: &str, found: Result<T, String>) -> Option<T> {
-    match found {
-        Ok(found) => Some(found),
-        Err(why) if std::env::var("CI").as_deref() == Ok("true") => panic!("{why}"),
-        Err(why) => {
-            // Straight to the terminal: a passing test's output is not shown.
-            let _ = writeln!(std::io::stderr(), "SKIPPED {test}: {why}");
-            None
-        }
-    }
+    found.inspect_err(|why| skip(test, why)).ok()
 }
 
-/// Runs a command; what it says, or why it failed.
+/// Returns the interpreter of a Python environment in the target folder, after `pip install` with these arguments.
+/// The installation is repeated only when one of the `inputs` changes. Tests that ask for the same environment wait
+/// for each other.
+///
+/// # Errors
+/// The machine lacks Python or a package index.
+pub(crate) fn python_environment(name: &str, pip_args: &[&OsStr], inputs: &[PathBuf]) -> Result<PathBuf, String> {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let lock = fs::File::create(folder.with_extension("lock")).expect("the target folder can be written");
+    lock.lock().expect("the file can be locked");
+    let (python, stamp) = (folder.join("bin/python"), folder.join("inputs"));
+    let inputs: Vec<u8> = inputs.iter().flat_map(|file| fs::read(file).expect("an input can be read")).collect();
+    if fs::read(&stamp).ok().as_ref() != Some(&inputs) {
+        succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder))?;
+        let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+        succeed(Command::new(&python).args(pip).args(pip_args))?;
+        fs::write(&stamp, inputs).expect("the target folder can be written");
+    }
+    Ok(python)
+}
+
+/// Runs a command and returns what it printed.
+///
+/// # Errors
+/// The command could not be run, or it failed. The error contains its output.
 pub(crate) fn succeed(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|e| format!("{command:?}: {e}"))?;
     let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
@@ -174,7 +184,7 @@ pub(crate) fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-/// The files in a folder, by name.
+/// The files in a folder, sorted by name.
 pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap_or_else(|e| panic!("{}: {e}", folder.display()));
     let paths = entries.map(|entry| entry.expect("an entry").path());

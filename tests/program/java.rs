@@ -1,16 +1,12 @@
-//! The Java client against real nodes with TLS, built with Debian's packages; the compiler's warnings are errors.
+//! The Java client against real nodes with TLS. It is built with Debian's packages, and warnings count as errors.
 //!
-//! Without a JDK or these packages it is skipped with a note; with `CI=true` that is a failure.
+//! Without a JDK or these packages the test prints that it was skipped, and with `CI=true` it fails.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, path::PathBuf, process::Command};
 
 use crate::clients::{Nodes, files, or_skip, repository, succeed};
 
-/// What gRPC and the generated code need, in Debian's folder for Java.
+/// The libraries in `/usr/share/java` that gRPC and the generated code need.
 const LIBRARIES: [&str; 25] = [
     "error-prone-annotations",
     "geronimo-annotation-1.3-spec",
@@ -38,21 +34,23 @@ const LIBRARIES: [&str; 25] = [
     "perfmark-api",
     "protobuf",
 ];
-/// Nothing about the class files of libraries.
+/// All warnings, except those about the class files of libraries.
 const STRICT: [&str; 2] = ["-Xlint:all,-classfile,-path", "-Werror"];
 
-/// Compiled classes, and what they need.
+/// A folder of compiled classes, and the class path that runs them.
 struct Classes {
-    folder: PathBuf,
+    folder: tempfile::TempDir,
     path: String,
 }
 
 impl Classes {
-    /// The generated code, the client and its load; or what is missing.
+    /// Compiles the generated code, the client and the test programs into a folder of their own.
+    ///
+    /// # Errors
+    /// What the machine lacks.
     fn build() -> Result<Self, String> {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("java");
-        // Of an earlier run, if there was one.
-        let _ = fs::remove_dir_all(&folder);
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
+        let folder = dir.path().to_owned();
         let generated = folder.join("generated");
         fs::create_dir_all(&generated).expect("a folder");
         let mut path = vec![folder.clone()];
@@ -64,7 +62,7 @@ impl Classes {
         let native = format!("/usr/lib/{}-linux-gnu/jni/libnetty-tcnative.so", std::env::consts::ARCH);
         fs::copy(&native, folder.join("libnetty_tcnative.so")).map_err(|e| format!("{native}: {e}"))?;
         let path: Vec<String> = path.iter().map(|library| library.display().to_string()).collect();
-        let classes = Self { folder, path: path.join(":") };
+        let classes = Self { folder: dir, path: path.join(":") };
 
         let protos = repository("src/api/proto");
         let mut protoc = Command::new("protoc");
@@ -83,12 +81,12 @@ impl Classes {
     fn compile(&self, lints: &[&str], sources: &[PathBuf]) -> Result<String, String> {
         let mut javac = Command::new("javac");
         javac.args(["--release", "17", "-encoding", "UTF-8", "-proc:none", "-classpath", &self.path]).args(lints);
-        succeed(javac.arg("-d").arg(&self.folder).args(sources))
+        succeed(javac.arg("-d").arg(self.folder.path()).args(sources))
     }
 
     fn program(&self, class: &str) -> Command {
         let mut java = Command::new("java");
-        java.arg(format!("-Djava.library.path={}", self.folder.display()));
+        java.arg(format!("-Djava.library.path={}", self.folder.path().display()));
         java.args(["-classpath", &self.path, class]);
         java
     }
@@ -101,9 +99,11 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     assert_eq!(succeed(&mut classes.program("Retries")).as_deref(), Ok("passed"));
 
     let mut nodes = Nodes::start();
-    let example = classes.folder.join("Example.java");
-    fs::write(&example, nodes.example("java")).expect("writes");
+    let example = classes.folder.path().join("Example.java");
+    // On a busy machine, a virtual machine that has just started needs more than the default deadline to connect.
+    let patient = nodes.example("java").replace(".score(request)", ".score(request, java.time.Duration.ofMinutes(1))");
+    fs::write(&example, patient).expect("writes");
     classes.compile(&STRICT, &[example]).expect("the manual's example compiles");
-    nodes.run_until_it_speaks(&mut classes.program("Example"));
+    nodes.run_until_it_prints(&mut classes.program("Example"));
     nodes.fail_over(&mut classes.program("Load"));
 }

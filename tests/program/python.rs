@@ -1,47 +1,31 @@
-//! The Python client, installed as users do, and the service configuration for other languages, against real nodes with
-//! TLS.
+//! The Python client, installed as users install it, and the gRPC service configuration for other languages, against
+//! real nodes with TLS.
 //!
-//! Without Python or a package index this is skipped with a note; with `CI=true` that is a failure.
+//! Without Python or a package index these tests print that they were skipped, and with `CI=true` they fail.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-    sync::LazyLock,
-};
+use std::{fs, path::PathBuf, process::Command};
 
 use andante_api::v1;
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 use serde_json::Value;
 
-use crate::clients::{Nodes, files, or_skip, repository, succeed};
+use crate::clients::{Nodes, files, or_skip, python_environment, repository, succeed};
 
 const SERVICE_CONFIG: &str = "src/client/service-config.json";
 
-/// The interpreter of an environment in the target folder, with the client; or why there is none.
-static PYTHON: LazyLock<Result<PathBuf, String>> = LazyLock::new(install);
-
+/// The interpreter of an environment in which the client is installed.
 fn install() -> Result<PathBuf, String> {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("python");
-    let (python, installed) = (folder.join("bin/python"), folder.join("sources"));
-    let versions = repository("tests/python/requirements.txt");
+    let (versions, client) = (repository("tests/python/requirements.txt"), repository("src/client/python"));
     let folders = ["src/api/proto/andante/v1", "src/client/python", "src/client/python/andante"];
-    let mut sources: Vec<PathBuf> = folders.iter().flat_map(|folder| files(&repository(folder))).collect();
-    sources.push(versions.clone());
-    let sources: Vec<u8> = sources.iter().flat_map(|file| fs::read(file).expect("readable")).collect();
-    if fs::read(&installed).ok().as_ref() != Some(&sources) {
-        succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder))?;
-        let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--constraint"];
-        succeed(Command::new(&python).args(pip).arg(&versions).arg(repository("src/client/python")))?;
-        fs::write(&installed, sources).expect("writable");
-    }
-    Ok(python)
+    let sources = folders.iter().flat_map(|folder| files(&repository(folder)));
+    let inputs: Vec<PathBuf> = sources.chain([versions.clone()]).collect();
+    python_environment("python", &["--constraint".as_ref(), versions.as_ref(), client.as_ref()], &inputs)
 }
 
 #[test]
 fn the_python_client_repeats_what_is_safe() {
-    let Some(python) = or_skip("the_python_client_repeats_what_is_safe", PYTHON.clone()) else { return };
+    let Some(python) = or_skip("the_python_client_repeats_what_is_safe", install()) else { return };
     let ran = succeed(Command::new(python).arg(repository("tests/python/retries.py")));
     ran.unwrap_or_else(|problems| panic!("{problems}"));
 }
@@ -49,12 +33,14 @@ fn the_python_client_repeats_what_is_safe() {
 #[test]
 fn no_call_from_python_fails_while_a_node_dies_and_comes_back() {
     let test = "no_call_from_python_fails_while_a_node_dies_and_comes_back";
-    let Some(python) = or_skip(test, PYTHON.clone()) else { return };
+    let Some(python) = or_skip(test, install()) else { return };
     let mut nodes = Nodes::start();
-    nodes.run_until_it_speaks(Command::new(&python).args(["-c", &nodes.example("python")]));
+    // On a busy machine, a new process needs more than the default deadline to connect.
+    let patient = nodes.example("python").replace(".score(request)", ".score(request, 60)");
+    nodes.run_until_it_prints(Command::new(&python).args(["-c", &patient]));
     let mut plain = Command::new(&python);
     plain.arg(repository("tests/python/plain.py")).arg(repository(SERVICE_CONFIG));
-    assert_eq!(nodes.run(&mut plain).as_deref(), Ok("spring-ep 1\nspring-ep 1"));
+    assert_eq!(nodes.run_until_it_prints(&mut plain), "spring-ep 1\nspring-ep 1");
     nodes.fail_over(Command::new(&python).arg(repository("tests/python/load.py")));
 }
 

@@ -1,156 +1,156 @@
-//! A node as a service: what it tells systemd, what it does on signals, and how it returns after the loss of its disk.
+//! A node as a service: what it tells systemd, what it does on signals, and how it joins without a valid join token.
 
 use std::{
-    fs::File,
-    io::{BufRead as _, BufReader},
-    net::Ipv4Addr,
     os::unix::net::UnixDatagram,
     path::Path,
-    process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
 
-use andante_api::v1::{ScoreRequest, ScoreResponse};
+use andante_api::v1::{GetServerInfoRequest, ScoreRequest, ScoreResponse, server_service_client::ServerServiceClient};
 use andante_cluster::security::JoinToken;
 use andante_server::access::OPERATOR_TOKEN_FILE;
-use serde_json::Value;
+use andante_testkit::{
+    cluster::{Cluster, PATIENCE, Setup, until},
+    inject::show,
+    optimised_program,
+};
+use futures::{StreamExt as _, stream};
+use tokio::{runtime::Runtime, sync::oneshot};
 use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
-use andante_testkit::cluster::{Cluster, PATIENCE, Setup, until};
-
-/// A node with a folder of its own, killed when dropped.
-struct Service {
-    process: Child,
-    /// What it says of itself once it runs; null if it did not start.
-    running: Value,
-    dir: tempfile::TempDir,
-}
-
-impl Service {
-    /// Starts a node with an address of its own: all of 127/8 is this machine.
-    fn start(host: u8, args: &[&str], environment: &[(&str, &Path)]) -> Self {
-        let [.., high, low] = std::process::id().to_be_bytes();
-        let ip = Ipv4Addr::new(127, host, high, low.max(1));
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let mut process = Command::new(env!("CARGO_BIN_EXE_andante"))
-            .args(["node", "--json", "--shards", "2", "--data-dir"])
-            .arg(dir.path().join("data"))
-            .args([format!("--grpc={ip}:7400"), format!("--http={ip}:7401"), format!("--peer={ip}:7402")])
-            .args(args)
-            .envs(environment.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(File::create(dir.path().join("log")).expect("a file"))
-            .spawn()
-            .expect("starts");
-        let mut line = String::new();
-        BufReader::new(process.stdout.take().expect("is piped")).read_line(&mut line).expect("is text");
-        Self { process, running: serde_json::from_str(&line).unwrap_or_default(), dir }
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).expect("readable")
-    }
-
-    fn signal(&self, name: &str) {
-        let pid = self.process.id().to_string();
-        let sent = Command::new("sh").args(["-c", "kill -$0 $1", name, &pid]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "{name} can't be sent");
-    }
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
+const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
+/// Docker kills a container that has not ended this long after SIGTERM.
+const DOCKER_KILLS_AFTER: Duration = Duration::from_secs(10);
 
 #[test]
 fn systemd_is_told_when_a_node_is_ready_and_when_it_stops_and_its_hangup_changes_nothing() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let path = dir.path().join("notify");
-    let systemd = UnixDatagram::bind(&path).expect("binds");
+    let mut cluster = Cluster::stopped(Setup::new(ANDANTE, 1, 2));
+    let path = cluster.dir().join("notify");
+    let systemd = UnixDatagram::bind(&path).expect("a socket");
     systemd.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    let told = || {
+    let notification = || {
         let mut message = [0; 256];
         let length = systemd.recv(&mut message).expect("a message");
         String::from_utf8_lossy(&message[..length]).into_owned()
     };
-    let mut node = Service::start(96, &[], &[("NOTIFY_SOCKET", &path)]);
-    assert_eq!(told(), "READY=1\n", "{}", node.log());
+    cluster.members[0].env.push(("NOTIFY_SOCKET", path.into()));
+    cluster.run(0);
+    assert_eq!(notification(), "READY=1\n");
 
-    until("the node to answer SIGHUP", || {
+    let node = &cluster.members[0];
+    until("the node to log SIGHUP", || {
         node.signal("HUP");
-        node.log().contains("SIGHUP changes nothing").then_some(())
+        node.logged().contains("SIGHUP").then_some(())
     });
-    assert!(node.process.try_wait().expect("is our child").is_none(), "{}", node.log());
-    node.signal("TERM");
-    assert_eq!(told(), "STOPPING=1\n", "{}", node.log());
-    let status = until("the node to end", || node.process.try_wait().expect("is our child"));
-    assert!(status.success(), "{status}: {}", node.log());
+    cluster.until_ready(0);
+    cluster.members[0].signal("TERM");
+    assert_eq!(notification(), "STOPPING=1\n");
+    assert!(cluster.until_ended(0).success());
 }
 
 #[test]
 fn a_second_signal_ends_a_node_that_waits_for_an_open_request() {
-    // Longer than this test waits for anything.
+    // The node would wait for the request longer than the test waits for the node.
     let drain = format!("drain_ms={}", 2 * PATIENCE.as_millis());
-    let mut node = Service::start(97, &["--set", &drain], &[]);
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let uri = node.running["grpc"].as_str().expect("it runs").to_owned();
-    let mut client = runtime.block_on(async {
-        let channel = Channel::from_shared(uri).expect("an address").connect().await.expect("connects");
-        Grpc::new(channel)
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 2).with_args(&["--set", &drain]));
+    let node = &mut cluster.members[0];
+    let runtime = Runtime::new().expect("a runtime");
+    runtime.block_on(async {
+        let endpoint = Channel::from_shared(format!("http://{}", node.grpc)).expect("an address");
+        let channel = endpoint.connect().await.expect("a connection");
+        let (opened, is_open) = oneshot::channel();
+        // The request's message never comes.
+        let body = stream::once(async { opened.send(()) }).flat_map(|_| stream::pending::<ScoreRequest>());
+        let mut client = Grpc::new(channel.clone());
+        tokio::spawn(async move {
+            client.ready().await.expect("a connection");
+            let path = "/andante.v1.ScoreService/Score".parse().expect("a path");
+            client
+                .client_streaming(Request::new(body), path, ProstCodec::<ScoreRequest, ScoreResponse>::default())
+                .await
+        });
+        is_open.await.expect("the request is sent");
+        // The node reads a connection in order, so it has the open request when it answers this one.
+        ServerServiceClient::new(channel).get_server_info(GetServerInfoRequest {}).await.expect("an answer");
     });
-    runtime.spawn(async move {
-        client.ready().await.expect("connects");
-        // Its message never comes.
-        let request = Request::new(futures::stream::pending::<ScoreRequest>());
-        let path = "/andante.v1.ScoreService/Score".parse().expect("a path");
-        client.client_streaming(request, path, ProstCodec::<ScoreRequest, ScoreResponse>::default()).await
-    });
-    // Signals that come close together are one.
+    // Signals in quick succession count as one, so the test sends them until the node ends.
     let status = until("the node to end", || {
         node.signal("TERM");
-        node.process.try_wait().expect("is our child")
+        node.try_ended()
     });
-    assert!(status.success() && node.log().contains("stopped at once"), "{status}: {}", node.log());
+    assert!(status.success() && node.logged().contains("at once"), "{status}");
 }
 
-#[test]
-fn a_node_whose_others_are_gone_stops_before_docker_kills_it() {
-    let mut cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), 3, 2));
+/// Stops the last node of three after the others were killed. Returns how long that took.
+fn stop_the_last_node(program: &Path) -> Duration {
+    let mut cluster = Cluster::start(Setup::new(program, 3, 2));
     cluster.until_healthy();
     cluster.kill(0);
     cluster.kill(1);
     let begun = Instant::now();
     assert!(cluster.terminate(2).success());
-    assert!(begun.elapsed() < Duration::from_secs(10), "after {:?}", begun.elapsed());
+    begun.elapsed()
+}
+
+/// Stops three nodes at the same moment. Returns how long that took.
+fn stop_all_nodes_together(program: &Path) -> Duration {
+    let mut cluster = Cluster::start(Setup::new(program, 3, 4));
+    cluster.until_healthy();
+    let begun = Instant::now();
+    cluster.members.iter().for_each(|member| member.signal("TERM"));
+    (0..3).for_each(|i| assert!(cluster.until_ended(i).success(), "node {i}"));
+    begun.elapsed()
+}
+
+#[test]
+fn a_node_whose_peers_are_gone_stops_cleanly() {
+    stop_the_last_node(ANDANTE.as_ref());
+}
+
+#[test]
+fn nodes_that_are_stopped_together_stop_cleanly() {
+    stop_all_nodes_together(ANDANTE.as_ref());
+}
+
+#[test]
+#[ignore = "judges durations: needs ANDANTE_PROGRAM and a quiet machine"]
+fn timed_nodes_without_a_quorum_stop_before_docker_kills_them() {
+    let (last, together) = (stop_the_last_node(&optimised_program()), stop_all_nodes_together(&optimised_program()));
+    show(format!("the last node of three stopped in {last:.1?}, and three nodes together in {together:.1?}"));
+    assert!(last.max(together) < DOCKER_KILLS_AFTER);
 }
 
 #[test]
 fn a_node_without_a_valid_join_token_gets_one_with_an_operators_token() {
-    let mut cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), 1, 2));
+    const SECURE: [&str; 4] = ["--tls", "on", "--auth", "on"];
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 2));
     let ca = cluster.dir().join("ca.pem");
-    std::fs::write(&ca, cluster.command(0, &["access", "ca"]).stdout).expect("writable");
+    std::fs::write(&ca, cluster.command(0, &["access", "ca"]).stdout).expect("the folder can be written");
     let token = String::from_utf8(cluster.command(0, &["access", "join-token"]).stdout).expect("text");
-    // As after the token's end: the cluster knows its secret no more.
+    // The cluster does not know this secret, just as it no longer knows that of an expired token.
     let mut token = JoinToken::parse(&token).expect("a join token");
     token.secret[0] ^= 1;
-    let token = token.encode();
     assert!(cluster.terminate(0).success());
-    cluster.members[0].args = ["--tls", "on", "--auth", "on"].map(str::to_owned).into();
-    cluster.run(0);
-    cluster.until_ready(0);
+    cluster.members[0].args = SECURE.map(str::to_owned).into();
+    cluster.restart(0);
 
-    let peer = cluster.members[0].peer.to_string();
-    let args = ["--join", &peer, "--join-token", &token, "--tls", "on", "--auth", "on"];
-    let refused = Service::start(98, &args, &[]);
-    assert!(refused.running.is_null() && refused.log().contains("create a new one"), "{}", refused.log());
-    drop(refused);
+    let (peer, token) = (cluster.members[0].peer.to_string(), token.encode());
+    let args = [&["--join", &peer, "--join-token", &token][..], &SECURE].concat();
+    let [refused, admitted] = [(); 2].map(|()| {
+        let i = cluster.add();
+        cluster.members[i].args = args.iter().map(ToString::to_string).collect();
+        i
+    });
+    cluster.run(refused);
+    assert!(!cluster.until_ended(refused).success());
+    assert!(cluster.members[refused].logged().contains("join token"));
+
     let operator = cluster.members[0].data_dir.join(OPERATOR_TOKEN_FILE);
-    let joined = Service::start(98, &args, &[("ANDANTE_TOKEN_FILE", &operator), ("ANDANTE_CA", &ca)]);
-    assert_eq!(joined.running["node_id"], 2, "{}", joined.log());
+    cluster.members[admitted].env =
+        vec![("ANDANTE_TOKEN_FILE", operator.clone().into()), ("ANDANTE_CA", ca.clone().into())];
+    cluster.restart(admitted);
+    let credentials = ["--ca", ca.to_str().expect("text"), "--token-file", operator.to_str().expect("text")];
+    let nodes = cluster.json(0, &[&["cluster", "nodes"][..], &credentials].concat());
+    assert_eq!(nodes[1]["address"], cluster.members[admitted].peer.to_string(), "{nodes}");
 }

@@ -1,7 +1,6 @@
-//! Traces over three real nodes, received by a collector with OpenTelemetry's own messages, as pip installs them:
-//! `tests/traces/collector.py`.
+//! Traces across three real nodes. `tests/traces/collector.py` receives them with OpenTelemetry's own message types.
 //!
-//! Without Python or a package index they are skipped with a note; with `CI=true` that is a failure.
+//! Without Python or a package index the test prints that it was skipped, and with `CI=true` it fails.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,45 +13,26 @@ use std::{
 use andante_api::v1::{self, outcome_service_client::OutcomeServiceClient, score_service_client::ScoreServiceClient};
 use andante_campaign::token::campaign_key;
 use andante_cluster::{BUCKETS, bucket_of};
-use andante_testkit::inject;
+use andante_testkit::cluster::{Cluster, until};
 use serde_json::Value;
 use tonic::{Request, transport::Channel};
 
-use andante_testkit::cluster::{Cluster, Setup, until};
+use crate::{
+    clients::{or_skip, python_environment, repository},
+    failover::{Mode, workload::stream},
+};
 
 const NODES: usize = 3;
 const SHARDS: u32 = 6;
 /// The caller's own span.
 const CALLER: &str = "00f067aa0ba902b7";
-/// Deadline of each call: the program under test may be slow.
-const DEADLINE: Duration = Duration::from_secs(10);
+/// The deadline of each call, so long that the speed of the machine does not matter.
+const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The interpreter of an environment in the target folder with the collector's packages; or why there is none.
+/// The interpreter of an environment with the collector's packages.
 fn python() -> Result<PathBuf, String> {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("collector");
-    let python = folder.join("bin/python");
-    let requirements = source("requirements.txt");
-    let done = folder.join("requirements.txt");
-    let wanted = std::fs::read(&requirements).expect("readable");
-    if std::fs::read(&done).ok().as_ref() != Some(&wanted) {
-        run(Command::new("python3").args(["-m", "venv"]).arg(&folder))?;
-        let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"];
-        run(Command::new(&python).args(pip).arg(&requirements))?;
-        std::fs::write(&done, wanted).expect("writable");
-    }
-    Ok(python)
-}
-
-fn source(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/traces").join(name)
-}
-
-fn run(command: &mut Command) -> Result<(), String> {
-    let output = command.output().map_err(|e| format!("{command:?}: {e}"))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr)))
+    let requirements = [repository("tests/traces/requirements.txt")];
+    python_environment("collector", &["--requirement".as_ref(), requirements[0].as_ref()], &requirements)
 }
 
 /// Receives spans until it is dropped.
@@ -66,7 +46,7 @@ impl Collector {
     fn start(python: &Path) -> Self {
         let spans = tempfile::NamedTempFile::new().expect("a file");
         let mut process = Command::new(python)
-            .arg(source("collector.py"))
+            .arg(repository("tests/traces/collector.py"))
             .arg(spans.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -108,7 +88,7 @@ struct Tree {
 }
 
 impl Tree {
-    /// `None`: a span lacks its parent, or a call its other side.
+    /// Returns `None` while a span lacks its parent or a call lacks its other side.
     fn of(spans: Vec<Value>) -> Option<Self> {
         let of_kind = |kind: &str| spans.iter().filter(|span| span["kind"] == kind).cloned().collect::<Vec<_>>();
         let (mut answered, made) = (of_kind("SPAN_KIND_SERVER"), of_kind("SPAN_KIND_CLIENT"));
@@ -140,32 +120,27 @@ fn traced<T>(trace: &str, message: T) -> Request<T> {
     request
 }
 
-/// A campaign of a shard with this leader.
-fn campaign_at(leaders: &[usize], node: usize) -> String {
+/// The name of a campaign whose shard is led by this node.
+fn campaign_at(status: &v1::GetClusterStatusResponse, node_id: u64) -> String {
     let shard = |name: &str| u32::from(bucket_of(campaign_key(name))) * SHARDS / u32::from(BUCKETS);
-    let mut names = (0..).map(|i| format!("c{i}"));
-    names.find(|name| leaders[shard(name) as usize] == node).expect("there are names enough")
+    let mut names = (0..1_000).map(|i| format!("c{i}"));
+    names.find(|name| status.shards[shard(name) as usize].leader == node_id).expect("each node leads a shard")
 }
 
 #[test]
 fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
-    let python = match python() {
-        Ok(python) => python,
-        Err(why) => return inject::skip("a_score_and_an_outcome_over_three_nodes_are_a_tree_each", &why),
-    };
+    let Some(python) = or_skip("the test of traces", python()) else { return };
     let collector = Collector::start(&python);
-    let mut setup = Setup::new(env!("CARGO_BIN_EXE_andante"), NODES, SHARDS);
-    setup.args = vec!["--otlp-endpoint".to_owned(), format!("http://127.0.0.1:{}", collector.port)];
-    let cluster = Cluster::start(setup);
-    let leaders = until("each node to lead a shard", || {
-        let leaders = cluster.leaders();
-        (leaders.iter().collect::<BTreeSet<_>>().len() == NODES).then_some(leaders)
-    });
-    // The first node is asked. Shortly before the end of a flight only the campaigns' owners, the others, hand out tokens.
-    let campaigns = [1, 2].map(|node| campaign_at(&leaders, node));
+    let endpoint = format!("http://127.0.0.1:{}", collector.port);
+    let setup = Mode { shards: SHARDS, ..Mode::counted() }.setup(NODES);
+    let cluster = Cluster::start(setup.with_args(&["--otlp-endpoint", &endpoint]));
+    let status = cluster.until_balanced();
+    // The test asks the first node for campaigns that the other two lead. The flights are so short beside the hold time
+    // that only the leaders hand out tokens.
+    let campaigns = [1, 2].map(|i| campaign_at(&status, cluster.node_id(&status, i)));
     for name in &campaigns {
-        let limits = ["--budget-micros", "1000000000", "--price-micros", "1000"];
-        let create = ["campaign", "create", name, "--owner", "o", "--track", name, "--end", "+1m"];
+        let limits = ["--budget-micros", "10000000000", "--price-micros", "1000", "--hold-ms", "3600000"];
+        let create = ["campaign", "create", name, "--owner", "o", "--track", name, "--end", "+14m"];
         cluster.command(0, &[&create[..], &limits].concat());
     }
 
@@ -182,16 +157,24 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
         slots: 2,
         ..Default::default()
     };
-    // A campaign's first requests only wake it.
+    let mut outcomes = OutcomeServiceClient::new(channel);
     let mut traces = (1_u128..).map(|i| format!("{i:032x}"));
-    let (trace, placements) = until("a placement of each campaign", || {
-        let trace = traces.next()?;
-        let reply = runtime.block_on(scores.score(traced(&trace, score.clone()))).expect("answers").into_inner();
-        (reply.placements.len() == 2).then_some((trace, reply.placements))
+    let terms = |status: v1::GetClusterStatusResponse| status.shards.iter().map(|shard| shard.term).collect::<Vec<_>>();
+    // A campaign's first requests only wake it, and an election would change which nodes take part.
+    let (score_trace, report_trace) = until("a placement of each campaign without an election", || {
+        let before = terms(cluster.until_balanced());
+        let (score_trace, report_trace) = (traces.next()?, traces.next()?);
+        let reply = runtime.block_on(scores.score(traced(&score_trace, score.clone()))).expect("a reply").into_inner();
+        let events: Vec<_> = reply.placements.into_iter().map(|placement| stream(placement.token)).collect();
+        let report = (events.len() == 2).then_some(v1::ReportRequest { events })?;
+        let reported = runtime.block_on(outcomes.report(traced(&report_trace, report))).expect("a reply").into_inner();
+        (terms(cluster.until_healthy()) == before).then(|| {
+            assert!(reported.results.iter().all(|result| result.status() == v1::OutcomeStatus::Billed), "{reported:?}");
+            (score_trace, report_trace)
+        })
     });
 
-    // Tokens of two nodes.
-    let tree = collector.tree(&trace, 2);
+    let tree = collector.tree(&score_trace, 2);
     assert_eq!(tree.nodes().len(), NODES, "{tree:#?}");
     assert_eq!(tree.root["name"], "andante.v1.ScoreService/Score");
     assert_eq!(tree.root["state"], "vendor=1");
@@ -202,17 +185,7 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
     assert_eq!(names, ["andante.peer.v1.RouterService/Take"].into());
     assert!(tree.calls.iter().all(|(call, answer)| call["name"] == answer["name"]), "{tree:#?}");
 
-    let events = placements.into_iter().map(|placement| v1::OutcomeEvent {
-        token: placement.token,
-        kind: v1::OutcomeKind::Stream.into(),
-        stream_ms: 60_000,
-    });
-    let report = v1::ReportRequest { events: events.collect() };
-    let trace = traces.next().expect("endless");
-    let reported = runtime.block_on(OutcomeServiceClient::new(channel).report(traced(&trace, report)));
-    let results = reported.expect("answers").into_inner().results;
-    assert!(results.iter().all(|result| result.status() == v1::OutcomeStatus::Billed), "{results:?}");
-    let tree = collector.tree(&trace, 2);
+    let tree = collector.tree(&report_trace, 2);
     assert_eq!(tree.nodes().len(), NODES, "{tree:#?}");
     assert_eq!(tree.root["name"], "andante.v1.OutcomeService/Report");
 }

@@ -61,8 +61,9 @@ impl Watch {
 
     fn sync(&self, handle: &impl Handle) {
         let start = self.clock.monotonic_micros();
-        // With `--cfg andante_no_sync` nothing is synced: the durability tests prove that they detect it.
-        let synced = if cfg!(andante_no_sync) { Ok(()) } else { handle.sync() };
+        // One durability test builds a debug program that skips the sync, to prove that the other tests notice it.
+        let skips_sync = cfg!(debug_assertions) && option_env!("ANDANTE_BUILD_WITHOUT_SYNCS").is_some();
+        let synced = if skips_sync { Ok(()) } else { handle.sync() };
         if let Err(e) = synced {
             self.failure.get_or_init(|| (e.kind(), format!("the log can't be synced: {e}")));
         }

@@ -7,26 +7,26 @@ use crate::durability::{
     syscalls::{Call, parse},
 };
 
-/// Files of the log, which contain the entries of all groups.
+/// The suffix of the log's files, which contain the entries of all groups.
 const LOG_SUFFIX: &str = ".raftlog";
 
 /// What a trace proves about the Reports of some tokens.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Verdict {
-    /// Reports whose answer was begun only after what they changed was on the disk.
+    /// The number of reports whose answer began only after their effect was on the disk.
     pub(crate) proven: usize,
-    /// The others, each as a text.
+    /// A description of each other report.
     pub(crate) broken: Vec<String>,
 }
 
-/// A stream of a connection: one call.
+/// A connection and the number of an HTTP/2 stream, which together identify one call.
 type Stream = (String, u32);
 
 /// Checks that for each of `tokens` the node received a request with it, *then* wrote to its log, *then* began an
 /// `fdatasync` of that file, which returned without an error *before* any byte of the answer was sent.
 ///
 /// # Errors
-/// The trace can't be read, or shows nothing of one of the tokens: it proves nothing then.
+/// The trace cannot be read, or one of the tokens does not appear in it.
 pub(crate) fn check(trace: &str, tokens: &[Vec<u8>]) -> Result<Verdict, String> {
     let calls = parse(trace)?;
     let requests = requests(&calls, tokens);

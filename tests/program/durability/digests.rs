@@ -1,43 +1,29 @@
-//! The state of a stopped node, by recovery and by an independent replay of its log.
+//! The hashes of a stopped node's state, by recovery and by an independent replay of its log.
 
-use std::{collections::BTreeMap, path::Path, process::Command};
+use std::collections::BTreeMap;
 
+use andante_testkit::cluster::{Cluster, copy_dir};
 use serde_json::Value;
 
-use crate::durability::{
-    node::{ANDANTE, Home},
-    tools::run,
-};
-
-/// The hashes of a stopped node's shards. Asserts that recovery and replay of each shard agree.
-pub(crate) fn stored(home: &Home, scratch: &Path) -> Vec<String> {
-    // The command opens the stores, which changes them. It gets a copy: the original stays as the crash left it.
-    let copy = scratch.join("copy");
-    let (from, to) = (home.data_dir.to_str().expect("text"), copy.to_str().expect("text"));
-    run("cp", &["-a", "--sparse=always", from, to]).expect("the data can be copied");
-    let output = Command::new(ANDANTE).args(["debug", "digest", "--json", "--data-dir", to]).output().expect("runs");
-    std::fs::remove_dir_all(&copy).expect("the copy can be removed");
-    let said = String::from_utf8_lossy(&output.stdout);
-    let shards: Value = serde_json::from_str(&said)
-        .unwrap_or_else(|e| panic!("{e}: `{said}` {}", String::from_utf8_lossy(&output.stderr)));
-    let digest = |shard: &Value, way: &str| shard[way]["digest"].as_str().expect("a digest").to_owned();
-    let shards = shards.as_array().expect("a list of shards");
-    for shard in shards {
-        assert_eq!(digest(shard, "replayed"), digest(shard, "recovered"), "recovery differs from the log: {said}");
-    }
-    shards.iter().map(|shard| digest(shard, "recovered")).collect()
+/// The hashes of a stopped node's shards. Checks that recovery and replay agree on each of them.
+pub(super) fn stored(node: &Cluster) -> Vec<String> {
+    // The command changes the stores when it opens them. It gets a copy, so the original stays as the crash left it.
+    let copy = node.dir().join("copy");
+    copy_dir(&node.members[0].data_dir, &copy);
+    let shards = node.json(0, &["debug", "digest", "--data-dir", copy.to_str().expect("text")]);
+    let digest = |shard: &Value| {
+        assert_eq!(shard["replayed"]["digest"], shard["recovered"]["digest"], "recovery differs from the log: {shard}");
+        shard["recovered"]["digest"].as_str().expect("a digest").to_owned()
+    };
+    shards.as_array().expect("a list of shards").iter().map(digest).collect()
 }
 
-/// The hashes that the node logged at its last graceful end.
-pub(crate) fn closed(home: &Home) -> Vec<String> {
-    let mut digests = BTreeMap::new();
-    // A line that is not JSON is no log line.
-    for line in home.logged().lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
-        let fields = &line["fields"];
-        if fields["message"] == "closed" {
-            let shard = fields["shard"].as_u64().expect("a number");
-            digests.insert(shard, fields["digest"].as_str().expect("a digest").to_owned());
-        }
-    }
-    digests.into_values().collect()
+/// The hashes that the node logged when it last stopped gracefully.
+pub(super) fn logged(node: &Cluster) -> Vec<String> {
+    let log = node.members[0].logged();
+    let digest = |line: &str| {
+        let fields = serde_json::from_str::<Value>(line).ok()?["fields"].take();
+        Some((fields["shard"].as_u64()?, fields["digest"].as_str()?.to_owned()))
+    };
+    log.lines().filter_map(digest).collect::<BTreeMap<_, _>>().into_values().collect()
 }

@@ -1,74 +1,68 @@
-//! A disk of its own whose power can be cut: ext4 on a loop device.
+//! A disk whose power can be cut: ext4 on a loop device.
 
-use std::path::{Path, PathBuf};
+use std::{path::PathBuf, process::Command};
 
-use crate::durability::tools::run;
+use crate::clients::succeed;
 
-/// Larger than the free space that a node requires. The file is sparse.
+/// This is more than the free space that a node requires. The image is a sparse file.
 const IMAGE_BYTES: u64 = 3 << 30;
-/// Nothing but a sync writes the journal within a test's time, as on a busy machine within the first seconds.
+/// With this option only a sync writes the journal during a test.
 const MOUNT_OPTIONS: &str = "commit=300";
-/// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`: from now on nothing reaches the device, not even the journal
-/// that is in memory.
+/// Calls `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`. From then on nothing reaches the device, not even the
+/// journal that is still in memory.
 const CUT: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
 
-/// A mounted disk; unmounted and detached when dropped.
+/// A mounted disk. Dropping it unmounts and removes it.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub(super) struct Disk {
     device: String,
-    mount: PathBuf,
+    dir: tempfile::TempDir,
 }
 
 impl Disk {
-    /// Makes and mounts a disk with its image in `scratch`.
+    /// Creates and mounts a disk.
     ///
     /// # Errors
     /// What the machine lacks.
-    pub(crate) fn new(scratch: &Path) -> Result<Self, String> {
-        run("python3", &["-c", "import fcntl"])?;
-        let image = scratch.join("disk.img");
-        let file = std::fs::File::create(&image).map_err(|e| e.to_string())?;
-        file.set_len(IMAGE_BYTES).map_err(|e| e.to_string())?;
-        let image = image.to_str().expect("text");
-        run("mkfs.ext4", &["-q", "-F", image])?;
-        let found = run("losetup", &["--find", "--show", image])?;
-        let device = String::from_utf8_lossy(&found.stdout).trim().to_owned();
-        let disk = Self { device, mount: scratch.join("disk") };
-        std::fs::create_dir(&disk.mount).map_err(|e| e.to_string())?;
+    pub(super) fn new() -> Result<Self, String> {
+        succeed(Command::new("python3").args(["-c", "import fcntl"]))?;
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let image = dir.path().join("disk.img");
+        std::fs::File::create(&image).and_then(|file| file.set_len(IMAGE_BYTES)).map_err(|e| e.to_string())?;
+        succeed(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image))?;
+        let device = succeed(Command::new("losetup").args(["--find", "--show"]).arg(&image))?;
+        let disk = Self { device, dir };
+        std::fs::create_dir(disk.path()).map_err(|e| e.to_string())?;
         disk.mount()?;
         Ok(disk)
     }
 
-    /// Where it is mounted.
-    pub(crate) fn path(&self) -> &Path {
-        &self.mount
+    /// The mount point.
+    pub(super) fn path(&self) -> PathBuf {
+        self.dir.path().join("disk")
     }
 
-    fn at(&self) -> &str {
-        self.mount.to_str().expect("text")
+    fn mount(&self) -> Result<String, String> {
+        succeed(Command::new("mount").args(["-t", "ext4", "-o", MOUNT_OPTIONS, &self.device]).arg(self.path()))
     }
 
-    fn mount(&self) -> Result<(), String> {
-        run("mount", &["-t", "ext4", "-o", MOUNT_OPTIONS, &self.device, self.at()]).map(drop)
+    /// Cuts the power. Whatever was not synced is gone, and every further write fails.
+    pub(super) fn cut_power(&self) {
+        succeed(Command::new("python3").args(["-c", CUT]).arg(self.path())).expect("ext4 can be shut down");
     }
 
-    /// Cuts the power: what was not synced is gone, and every further write fails.
-    pub(crate) fn cut_power(&self) {
-        run("python3", &["-c", CUT, self.at()]).expect("ext4 can be shut down");
-    }
-
-    /// Brings the disk into the state that it has after the power returns. No process may use the disk any more.
-    pub(crate) fn power_on(&self) {
-        run("umount", &[self.at()]).expect("nobody uses the disk");
+    /// Mounts the disk again, as after a reboot. No process may still be using it.
+    pub(super) fn power_on(&self) {
+        succeed(Command::new("umount").arg(self.path())).expect("no process uses the disk");
         self.mount().expect("the disk comes back");
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Lazily: a process that is still ending must not keep it.
-        let _ = run("umount", &["-l", self.at()]);
-        let _ = run("losetup", &["-d", &self.device]);
+        // The unmount is lazy, so that a process that is still ending cannot prevent it.
+        let _ = succeed(Command::new("umount").arg("-l").arg(self.path()));
+        let _ = succeed(Command::new("losetup").args(["-d", &self.device]));
     }
 }

@@ -1,58 +1,62 @@
-//! `kill -9` in the middle of a replay, repeated.
+//! `kill -9` in the middle of a replay.
 
-use crate::durability::{
-    digests::{closed, stored},
-    inject::{skip, strace},
-    node::{Home, Node},
-    replay::{Replay, must_be_kept},
-    tools::moments,
+use andante_testkit::inject::{skip, strace};
+
+use super::{
+    digests, node,
+    replay::{Replay, moments},
 };
 
 const KILLS: usize = 3;
-/// Syncs of a start, counted by each thread for itself, at which a node dies. After the last of them it is ready.
+/// A starting node is killed when one of its threads reaches its first sync, at the next start its second, and so on.
 const FATAL_SYNCS: [usize; 6] = [1, 2, 3, 4, 6, 9];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_node_loses_nothing_acknowledged_bills_nothing_twice_and_overspends_nothing() {
-    let scratch = tempfile::tempdir().expect("a temporary folder");
-    let home = Home::new(&scratch.path().join("data"), scratch.path());
-    let mut node = Node::start(&home);
-    let mut replay = Replay::start(&home, scratch.path());
-    for moment in moments("kills", KILLS) {
-        replay.wait_until_billed(moment);
-        node.kill();
-        stored(&home, scratch.path());
-        node = Node::start(&home);
+#[test]
+fn a_killed_node_loses_nothing_acknowledged_bills_nothing_twice_and_overspends_nothing() {
+    let mut node = node::prepare();
+    node.restart(0);
+    let mut replay = Replay::start(&node);
+    let mut small_budgets = node::spend_small_budgets(&node);
+    for moment in moments(KILLS) {
+        replay.until_billed(moment);
+        node.kill(0);
+        digests::stored(&node);
+        node.restart(0);
     }
-    must_be_kept(&home, &mut replay).await;
-    assert!(node.terminate().success());
-    let before = closed(&home);
-    assert!(!before.is_empty(), "the node says what it closes with");
-    assert_eq!(stored(&home, scratch.path()), before, "a graceful stop and a start change nothing");
+    replay.check_promises(&node);
+    small_budgets.end_outage();
+    small_budgets.finish();
+
+    assert!(node.terminate(0).success());
+    let at_the_stop = digests::logged(&node);
+    assert!(!at_the_stop.is_empty(), "the node logs its hashes when it stops");
+    assert_eq!(digests::stored(&node), at_the_stop, "a graceful stop and a start change nothing");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_killed_while_it_recovers_loses_nothing_either() {
+#[test]
+fn a_node_killed_while_it_recovers_loses_nothing_either() {
     if let Err(why) = strace() {
-        return skip("the test of kills in a recovery", &why);
+        return skip("the test of kills during recovery", &why);
     }
-    let scratch = tempfile::tempdir().expect("a temporary folder");
-    let home = Home::new(&scratch.path().join("data"), scratch.path());
-    let node = Node::start(&home);
-    let mut replay = Replay::start(&home, scratch.path());
-    replay.wait_until_billed(400);
-    node.kill();
+    let mut node = node::prepare();
+    node.restart(0);
+    let mut replay = Replay::start(&node);
+    replay.until_billed(moments(1)[0]);
+    node.kill(0);
     let mut died = 0;
     for sync in FATAL_SYNCS {
         let inject = format!("inject=fsync,fdatasync:signal=KILL:when={sync}");
-        let wrapper = ["strace", "-D", "-f", "-q", "--seccomp-bpf", "-o", "/dev/null", "-e", &inject];
-        match Node::try_start(&home, &wrapper.map(str::to_owned)) {
-            Ok(node) => node.kill(),
+        let strace = ["strace", "-D", "-f", "-q", "--seccomp-bpf", "-o", "/dev/null", "-e", &inject];
+        node.members[0].wrapper = strace.map(str::to_owned).into();
+        node.run(0);
+        match node.until_ready_or_ended(0) {
+            Ok(()) => node.kill(0),
             Err(_) => died += 1,
         }
-        stored(&home, scratch.path());
+        digests::stored(&node);
     }
-    assert!(died > 0, "no start came to its syncs");
-    let _node = Node::start(&home);
-    must_be_kept(&home, &mut replay).await;
+    assert!(died > 0, "no start reached one of these syncs");
+    node.members[0].wrapper.clear();
+    node.restart(0);
+    replay.check_promises(&node);
 }

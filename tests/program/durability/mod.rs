@@ -1,14 +1,13 @@
-//! Durability proven with real processes: a node is traced by strace, is killed, and loses power.
+//! Durability with real processes: a node is traced, is killed, and loses power.
 //!
-//! Each test runs the `andante` binary. What a machine lacks (strace, root, loop devices) is a visible skip, and a
-//! failure where `CI=true` promises it.
+//! Some tests need strace, or root and loop devices. On a machine without them they print that they were skipped, and
+//! with `CI=true` they fail.
 //!
-//! - [`strace`]: no Report is answered before the sync that covers it. Judged by [`check`], a function of the trace.
-//! - [`kill`]: `kill -9` in the middle of a replay. [`power_loss`]: a power loss, and the proof that the test can fail.
-//! - [`sync_error`]: a sync fails, while the writes before it succeeded.
-//! - [`no_sync`]: the proof that these tests fail for a build with the sync switched off.
-//! - [`node`], [`replay`]: the processes. [`digests`]: what a stopped node's state hashes to. [`disk`]: a disk whose
-//!   power can be cut. [`inject`]: system calls that lie or fail. [`http2`], [`syscalls`]: what a trace shows.
+//! | tests | what they show |
+//! |---|---|
+//! | [`strace`] | No report is answered before the sync that covers it has returned. |
+//! | [`kill`], [`power_loss`], [`sync_error`] | No acknowledged billing is lost when the node ends abruptly. |
+//! | [`no_sync`] | These tests fail for a program that does not sync. |
 
 mod check;
 mod digests;
@@ -22,6 +21,3 @@ mod replay;
 mod strace;
 mod sync_error;
 mod syscalls;
-mod tools;
-
-use andante_testkit::inject;

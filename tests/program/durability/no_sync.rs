@@ -1,60 +1,52 @@
-//! These tests are worth something only if they fail for a node that does not sync.
+//! The other durability tests are only worth something if they fail for a program that does not sync.
 
 use std::{
     path::{Path, PathBuf},
     process::Command,
 };
 
-use crate::durability::{
-    disk::Disk,
-    inject::{skip, strace},
-    node::{Home, Node},
-    power_loss::{CUT, must_be_found},
-    replay::Replay,
-    strace::reports_under_strace,
-    tools::tell,
-};
+use andante_testkit::inject::strace;
 
-/// Variable that enables the proof: it builds the workspace once more, which is too slow for every run.
-const ASK: &str = "DURABILITY_NO_SYNC_BUILD";
+use super::{disk::Disk, node, power_loss::lose_unsynced_billings, replay::Replay, strace::trace_reports};
+use crate::clients::succeed;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_build_with_the_sync_switched_off_fails_the_strace_and_the_power_loss_test() {
-    if std::env::var_os(ASK).is_none() {
-        return tell(&format!("SKIPPED the proof by a build with the sync switched off: set {ASK}=1 for it"));
-    }
-    let scratch = tempfile::tempdir().expect("a temporary folder");
-    let disk = match strace().and_then(|()| Disk::new(scratch.path())) {
-        Ok(disk) => disk,
-        Err(why) => return skip("the proof by a build with the sync switched off", &why),
-    };
-    let binary = build();
+#[test]
+#[ignore = "compiles the project once more, and needs strace and root"]
+fn a_program_without_syncs_fails_the_strace_test_and_the_power_loss_test() {
+    let disk = strace().and_then(|()| Disk::new()).expect("the machine has strace and loop devices");
+    let program = build_without_syncs();
 
-    let home = Home { binary: binary.clone(), ..Home::new(&scratch.path().join("data"), scratch.path()) };
-    let verdict = reports_under_strace(&home, scratch.path()).await.expect("the trace shows every Report");
-    tell(&format!("without syncs strace proves {} Reports and finds {} broken", verdict.proven, verdict.broken.len()));
-    assert_eq!(verdict.proven, 0);
+    let mut traced = node::prepare();
+    traced.members[0].binary.clone_from(&program);
+    let verdict = trace_reports(&mut traced);
+    assert!(verdict.proven == 0 && !verdict.broken.is_empty(), "{verdict:?}");
 
-    let home = Home { binary, ..Home::new(&disk.path().join("data"), scratch.path()) };
-    let node = Node::start(&home);
-    let mut replay = Replay::start(&home, scratch.path());
-    replay.wait_until_billed(CUT);
-    disk.cut_power();
-    node.kill();
-    disk.power_on();
-    must_be_found(&home, &mut replay);
+    let mut node = node::prepare_on(&disk.path());
+    node.members[0].binary = program;
+    node.restart(0);
+    let mut replay = Replay::start(&node);
+    lose_unsynced_billings(&disk, &mut node, &mut replay);
 }
 
-/// Builds the binary with the log's syncs left out, in a target directory of its own.
-fn build() -> PathBuf {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("no-sync");
-    let status = Command::new(env!("CARGO"))
-        .args(["build", "--locked", "--quiet", "--bin", "andante", "--target-dir"])
-        .arg(&target)
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
-        .env("RUSTFLAGS", "--cfg andante_no_sync")
-        .status()
-        .expect("cargo runs");
-    assert!(status.success(), "the build failed");
+/// Builds a program that does not sync its log. The build shares the compiled dependencies with the tests, but neither
+/// replaces the ordinary program nor makes it stale.
+fn build_without_syncs() -> PathBuf {
+    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let target = scratch.join("without-syncs");
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.current_dir(env!("CARGO_MANIFEST_DIR")).env("ANDANTE_BUILD_WITHOUT_SYNCS", "1");
+    // Naming the examples selects the same features of the dependencies as the tests do.
+    cargo.args(["build", "--locked", "--bin", "andante", "--examples"]);
+    // Only the finished program goes to the target folder. The intermediate files are those of the tests.
+    cargo.arg("--target-dir").arg(&target).env("CARGO_BUILD_BUILD_DIR", scratch.parent().expect("the build folder"));
+    // With a profile setting of its own, this crate and its dependents get other file names than the ordinary ones.
+    cargo.args(["--config", "profile.dev.package.andante-storage.debug=false"]);
+    // Cargo sets these variables for a test, and some build scripts run again when they change.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(name);
+        }
+    }
+    succeed(&mut cargo).unwrap_or_else(|why| panic!("{why}"));
     target.join("debug/andante")
 }

@@ -1,91 +1,78 @@
 //! The power fails in the middle of a replay.
 
-use serde_json::Value;
-
-use crate::durability::{
-    digests::stored,
-    disk::Disk,
+use andante_testkit::{
+    cluster::Cluster,
     inject::{Injection, skip, strace},
-    node::{FATAL, Home, Node},
-    replay::{Replay, must_be_kept},
-    tools::{moments, tell},
+};
+
+use super::{
+    digests,
+    disk::Disk,
+    node::{self, FATAL},
+    replay::{Replay, moments},
 };
 
 const LOSSES: usize = 2;
-/// Streams acknowledged until syncs falsely report success.
-const LYING: usize = 400;
-/// Streams acknowledged until the power fails.
-pub(crate) const CUT: usize = 1_000;
+/// The billings that are acknowledged without a real sync before the power fails.
+const UNSYNCED_BILLINGS: usize = 300;
+/// The exit code of a command that does not find a campaign.
+const NOT_FOUND: i32 = 3;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_power_loss_loses_nothing_acknowledged_bills_nothing_twice_and_overspends_nothing() {
-    let scratch = tempfile::tempdir().expect("a temporary folder");
-    let disk = match Disk::new(scratch.path()) {
+#[test]
+fn a_power_loss_loses_nothing_acknowledged_bills_nothing_twice_and_overspends_nothing() {
+    let disk = match Disk::new() {
         Ok(disk) => disk,
         Err(why) => return skip("the test of power losses", &why),
     };
-    let home = Home::new(&disk.path().join("data"), scratch.path());
-    let mut node = Node::start(&home);
-    let mut replay = Replay::start(&home, scratch.path());
-    for moment in moments("power losses", LOSSES) {
-        replay.wait_until_billed(moment);
+    let mut node = node::prepare_on(&disk.path());
+    node.restart(0);
+    let mut replay = Replay::start(&node);
+    let mut small_budgets = node::spend_small_budgets(&node);
+    for moment in moments(LOSSES) {
+        replay.until_billed(moment);
         disk.cut_power();
-        assert_eq!(node.ended("to end when its disk fails").code(), Some(FATAL));
+        assert_eq!(node.until_ended(0).code(), Some(FATAL));
         disk.power_on();
-        stored(&home, scratch.path());
-        node = Node::start(&home);
+        digests::stored(&node);
+        node.restart(0);
     }
-    must_be_kept(&home, &mut replay).await;
-    // Before its disk is unmounted.
-    assert!(node.terminate().success());
+    replay.check_promises(&node);
+    small_budgets.end_outage();
+    small_budgets.finish();
 }
 
 #[test]
 fn the_test_of_power_losses_fails_when_syncs_lie() {
-    let scratch = tempfile::tempdir().expect("a temporary folder");
-    let disk = match strace().and_then(|()| Disk::new(scratch.path())) {
+    let disk = match strace().and_then(|()| Disk::new()) {
         Ok(disk) => disk,
         Err(why) => return skip("the proof that the test of power losses can fail", &why),
     };
-    let home = Home::new(&disk.path().join("data"), scratch.path());
-    let node = Node::start(&home);
-    let mut replay = Replay::start(&home, scratch.path());
-    // Node and campaigns are on the disk at this point.
-    replay.wait_until_billed(LYING);
-    let liar = Injection::attach(node.pid(), "fsync,fdatasync:retval=0");
-    replay.wait_until_billed(CUT);
+    let mut node = node::prepare_on(&disk.path());
+    node.restart(0);
+    let mut replay = Replay::start(&node);
+    // After the first billing, the node's identity and the campaigns are on the disk.
+    replay.until_billed(1);
+    let _lies = Injection::attach(node.members[0].pid().expect("the node runs"), "fsync,fdatasync:retval=0");
+    lose_unsynced_billings(&disk, &mut node, &mut replay);
+}
+
+/// Cuts the power of a node whose syncs do nothing, and checks that the loss is noticed. Either the node refuses to
+/// start, or the replay finds that something is missing.
+pub(super) fn lose_unsynced_billings(disk: &Disk, node: &mut Cluster, replay: &mut Replay) {
+    let synced = replay.until_billed(1);
+    replay.until_billed(synced + UNSYNCED_BILLINGS);
     disk.cut_power();
-    node.kill();
-    drop(liar);
+    node.kill(0);
     disk.power_on();
-    must_be_found(&home, &mut replay);
-}
-
-/// After a power loss that cost acknowledged events, either the node refuses to start or the replay finds the loss.
-pub(crate) fn must_be_found(home: &Home, replay: &mut Replay) {
-    let found = match Node::try_start(home, &[]) {
-        Ok(_node) => match replay.finish() {
-            Ok(verdict) => {
-                assert_eq!(verdict["ok"], false, "{verdict}");
-                let wrong = |name: &str| verdict[name].as_u64() > Some(0);
-                assert!(wrong("lost_outcomes") || wrong("double_billed"), "{verdict}");
-                found(&verdict)
-            }
-            Err(why) => {
-                assert!(why.contains("there is no campaign"), "{why}");
-                why
-            }
-        },
-        // The node itself detects that its disk lost acknowledged writes.
-        Err(why) => {
-            assert!(why.contains("damage"), "{why}");
-            why
+    node.run(0);
+    if node.until_ready_or_ended(0).is_err() {
+        return assert!(node.members[0].tail().contains("damage"), "the node refuses to start for another reason");
+    }
+    match replay.finish() {
+        Ok(verdict) => {
+            let found = |name: &str| verdict[name].as_u64() > Some(0);
+            assert!(verdict["ok"] == false && (found("lost_outcomes") || found("double_billed")), "{verdict}");
         }
-    };
-    tell(&format!("a power loss without syncs is found: {found}"));
-}
-
-fn found(verdict: &Value) -> String {
-    let names = ["lost_outcomes", "double_billed", "overspend_micros", "wrong_answers"];
-    names.map(|name| format!("{name} {}", verdict[name])).join(", ")
+        Err((exit, printed)) => assert_eq!(exit.code(), Some(NOT_FOUND), "{printed}"),
+    }
 }

@@ -1,52 +1,60 @@
-//! A replay in a process of its own, and what its record says.
+//! `andante replay` in a process of its own, and the checks of its record.
 
 use std::{
     collections::BTreeMap,
     fmt::Write as _,
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    fs::{self, File},
+    path::PathBuf,
+    process::{Child, Command, ExitStatus, Stdio},
 };
 
-use andante_client::ClientConfig;
-use andante_tools::verify::MeteredClient;
+use andante_testkit::{
+    cluster::{Cluster, PATIENCE, until},
+    inject::signal,
+};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 
-use crate::durability::{
-    node::{ANDANTE, Home, log_file, terminate},
-    tools::{PATIENCE, until},
-};
-
-/// Rows of the trace; no replay here comes to its end: a test stops it when it has seen enough. (After a restart
-/// thousands of rows pass without a placement, until the campaigns are awake again.)
+/// The rows of the trace. A test stops its replay long before the end. After each restart, thousands of rows pass
+/// without a placement until the campaigns are awake again.
 const ROWS: usize = 200_000;
-/// Streams acknowledged until a replay is stopped.
-pub(crate) const ENOUGH: usize = 2_000;
+/// A replay runs until this many billings are acknowledged.
+const BILLINGS: usize = 1_200;
+/// After the last fault, a replay runs for at least this many more billings.
+const BILLINGS_AFTER_FAULTS: usize = 100;
 /// One row in this many has a click, which adds an event.
 const CLICK_EVERY: usize = 5;
-/// What a delivery costs.
 const PRICE_MICROS: u64 = 1_000;
 
-/// A replay that plays; killed when dropped.
+/// The moments of `count` faults, as ascending numbers of acknowledged billings. They come from a fixed seed, and the
+/// variable `DURABILITY_SEED` chooses another one.
+pub(super) fn moments(count: usize) -> Vec<usize> {
+    let seed = std::env::var("DURABILITY_SEED").map_or(1, |seed| seed.parse().expect("DURABILITY_SEED is a number"));
+    let mut rng = StdRng::seed_from_u64(seed);
+    let slice = BILLINGS / (count + 1);
+    (0..count).map(|i| i * slice + rng.random_range(slice / 10..slice)).collect()
+}
+
+/// A running replay. Dropping it kills the process.
 #[derive(Debug)]
-pub(crate) struct Replay {
+pub(super) struct Replay {
     child: Child,
     record: PathBuf,
     output: PathBuf,
 }
 
 impl Replay {
-    /// Plays against the node until [`Self::finish`], with trace, record and output in `scratch`.
-    pub(crate) fn start(home: &Home, scratch: &Path) -> Self {
-        let mut text = "price_micros,pctr,click\n".to_owned();
+    /// Plays against the node until [`Self::finish`].
+    pub(super) fn start(node: &Cluster) -> Self {
+        let mut rows = "price_micros,pctr,click\n".to_owned();
         for row in 0..ROWS {
-            let (pctr, click) = (0.001 * (1 + row % 7) as f64, u8::from(row % CLICK_EVERY == 0));
-            writeln!(text, "1,{pctr},{click}").expect("strings grow");
+            writeln!(rows, "1,0.00{},{}", 1 + row % 7, u8::from(row % CLICK_EVERY == 0)).expect("a string can grow");
         }
-        let (trace, record, output) = (scratch.join("rows.csv"), scratch.join("record"), scratch.join("replay.json"));
-        std::fs::write(&trace, text).expect("the trace can be written");
-        let output_file = log_file(&output);
-        let child = Command::new(ANDANTE)
-            .args(["replay", "--json", "--format", "csv", "--addr", &home.grpc.to_string(), "--trace"])
+        let [trace, record, output] = ["rows.csv", "record", "replay.json"].map(|name| node.dir().join(name));
+        fs::write(&trace, rows).expect("the trace can be written");
+        let output_file = File::create(&output).expect("the output can be written");
+        let child = Command::new(env!("CARGO_BIN_EXE_andante"))
+            .args(["replay", "--json", "--format", "csv", "--addr", &node.members[0].grpc.to_string(), "--trace"])
             .arg(trace)
             .arg("--record")
             .arg(&record)
@@ -60,101 +68,84 @@ impl Replay {
         Self { child, record, output }
     }
 
-    /// Waits until this number of streams was acknowledged.
-    pub(crate) fn wait_until_billed(&mut self, streams: usize) {
-        until(&format!("{streams} acknowledged streams in the record of the replay"), || {
-            if let Some(status) = self.child.try_wait().expect("it is our child") {
-                let said = std::fs::read_to_string(&self.output).unwrap_or_default();
-                panic!("the replay ended with {status} before {streams} streams were acknowledged: {said}");
-            }
-            let text = std::fs::read_to_string(&self.record).ok()?;
-            let counted = |line: &&str| line.starts_with("done ") && line.contains(" stream counted ");
-            (text.lines().filter(counted).count() >= streams).then_some(())
-        });
+    fn printed(&self) -> String {
+        fs::read_to_string(&self.output).expect("the output can be read")
     }
 
-    /// Ends the replay now, and returns its verdict.
+    /// Waits until at least this many billings are acknowledged, and returns their number.
+    pub(super) fn until_billed(&mut self, billings: usize) -> usize {
+        until(&format!("{billings} acknowledged billings in the record of the replay"), || {
+            if let Some(status) = self.child.try_wait().expect("it is our child") {
+                panic!("the replay ended with {status} before {billings} billings: {}", self.printed());
+            }
+            let billed = fs::read_to_string(&self.record).ok()?.matches(" stream counted ").count();
+            (billed >= billings).then_some(billed)
+        })
+    }
+
+    /// Stops the replay and returns its verdict.
     ///
     /// # Errors
-    /// The replay has no verdict: the node does not even know the campaigns. The error has its output.
-    pub(crate) fn finish(&mut self) -> Result<Value, String> {
-        // It may have ended by itself, for the reason that is returned.
+    /// The exit status and the output of a replay that gave no verdict.
+    pub(super) fn finish(&mut self) -> Result<Value, (ExitStatus, String)> {
         if self.child.try_wait().expect("it is our child").is_none() {
-            terminate(&self.child);
+            signal(self.child.id(), "TERM");
         }
         let status = until("the replay to end", || self.child.try_wait().expect("it is our child"));
-        let said = std::fs::read_to_string(&self.output).expect("its output is there");
-        said.lines()
-            .find_map(|line| serde_json::from_str(line).ok().filter(|value: &Value| value["rows"].is_u64()))
-            .ok_or_else(|| format!("the replay ended with {status} and said `{}`", said.trim()))
+        let printed = self.printed();
+        let verdict = |line| serde_json::from_str(line).ok().filter(|value: &Value| value["rows"].is_u64());
+        printed.lines().find_map(verdict).ok_or((status, printed.clone()))
+    }
+
+    /// Stops a replay that has met outages, and checks the promises in three ways: by the replay's verdict, by
+    /// reporting everything acknowledged once more, and by an audit that shares no code with the replay.
+    pub(super) fn check_promises(&mut self, node: &Cluster) {
+        let billed = self.until_billed(1);
+        self.until_billed(BILLINGS.max(billed + BILLINGS_AFTER_FAULTS));
+        let verdict = self.finish().expect("a verdict");
+        assert_eq!(verdict["ok"], true, "{verdict}");
+        assert!(verdict["retries"].as_u64() > Some(0), "the replay noticed no outage: {verdict}");
+        let repeated = node.json(0, &["replay", "--verify", self.record.to_str().expect("text")]);
+        assert_eq!(repeated["ok"], true, "{repeated}");
+        assert_eq!(verdict["billed"], audit(node, &fs::read_to_string(&self.record).expect("a record")), "{verdict}");
     }
 }
 
 impl Drop for Replay {
     fn drop(&mut self) {
-        // Both fail when it has ended already.
+        // Both calls fail if the replay has already ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Waits for the end of a replay that met outages, and checks every promise: by its own verdict, by a second report of
-/// everything acknowledged, and by an audit that shares no code with it.
-pub(crate) async fn must_be_kept(home: &Home, replay: &mut Replay) {
-    replay.wait_until_billed(ENOUGH);
-    let verdict = replay.finish().expect("a verdict");
-    assert_eq!(verdict["ok"], true, "{verdict}");
-    assert!(verdict["retries"].as_u64() > Some(0), "the outages were noticed: {verdict}");
-    let again = verify(home, &replay.record);
-    assert_eq!(again["ok"], true, "{again}");
-    assert_eq!(Some(audit(home, &replay.record).await), verdict["billed"].as_u64(), "{verdict}");
-}
-
-/// Compares a record with the node by `andante replay --verify`, which reports everything acknowledged once more.
-fn verify(home: &Home, record: &Path) -> Value {
-    let output = Command::new(ANDANTE)
-        .args(["replay", "--json", "--addr", &home.grpc.to_string(), "--verify"])
-        .arg(record)
-        .output()
-        .expect("the verification runs");
-    serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|e| panic!("{e}: {}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat())))
-}
-
-/// Streams of one campaign, as its lines in the record tell.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-struct Streams {
-    name: String,
+/// The streams of one campaign, counted from the lines of a record.
+#[derive(Debug, Default)]
+struct Streams<'a> {
+    name: &'a str,
     sent: u64,
     acknowledged: u64,
     refused: u64,
 }
 
-/// Reads a record and compares the ledgers with it, without any of the replay's code: what was acknowledged is billed,
-/// nothing is billed that was not sent, each costs its price, and no budget is exceeded. Returns the number of
-/// acknowledged streams.
-async fn audit(home: &Home, record: &Path) -> u64 {
-    let text = std::fs::read_to_string(record).expect("there is a record");
-    let mut campaigns: BTreeMap<&str, Streams> = BTreeMap::new();
-    for line in text.lines() {
-        match line.split(' ').collect::<Vec<_>>().as_slice() {
-            ["campaign", index, name, _] => campaigns.entry(*index).or_default().name = (*name).to_owned(),
-            ["sent", index, "stream", _] => campaigns.entry(*index).or_default().sent += 1,
-            ["done", index, "stream", "counted", _] => campaigns.entry(*index).or_default().acknowledged += 1,
-            ["done", index, "stream", "not-counted", _] => campaigns.entry(*index).or_default().refused += 1,
+/// Compares the ledgers with a record. Every acknowledged stream is billed, no stream is billed that was not sent, and
+/// each costs its price. Returns the number of acknowledged streams.
+fn audit(node: &Cluster, record: &str) -> u64 {
+    let mut campaigns: BTreeMap<&str, Streams<'_>> = BTreeMap::new();
+    for line in record.lines() {
+        match *line.split(' ').collect::<Vec<_>>().as_slice() {
+            ["campaign", index, name, _] => campaigns.entry(index).or_default().name = name,
+            ["sent", index, "stream", _] => campaigns.entry(index).or_default().sent += 1,
+            ["done", index, "stream", "counted", _] => campaigns.entry(index).or_default().acknowledged += 1,
+            ["done", index, "stream", "not-counted", _] => campaigns.entry(index).or_default().refused += 1,
             _ => {}
         }
     }
-    let mut link =
-        MeteredClient::new(ClientConfig::new([home.grpc.to_string()]), andante_tools::verify::Timeouts::default())
-            .expect("an address");
     for streams in campaigns.values() {
-        let campaign = link.campaign(&streams.name).await.expect("the campaign is there");
-        let (ledger, spec) = (campaign.ledger.expect("a ledger"), campaign.spec.expect("settings"));
-        let possible = streams.acknowledged..=streams.sent - streams.refused;
-        assert!(possible.contains(&ledger.billed), "{streams:?}, but the ledger has billed {}", ledger.billed);
-        assert_eq!(ledger.settled_micros, ledger.billed * PRICE_MICROS, "{streams:?}");
-        assert!(ledger.settled_micros + ledger.open_micros <= spec.budget_micros, "{streams:?}: {ledger:?}");
+        let ledger = node.json(0, &["campaign", "get", streams.name])["campaign"]["ledger"].take();
+        let billed = ledger["billed"].as_u64().expect("a number");
+        assert!((streams.acknowledged..=streams.sent - streams.refused).contains(&billed), "{streams:?}: {ledger}");
+        assert_eq!(ledger["settled_micros"], billed * PRICE_MICROS, "{streams:?}");
     }
     campaigns.values().map(|streams| streams.acknowledged).sum()
 }

@@ -6,9 +6,9 @@ use std::collections::HashMap;
 /// a call's end precedes another call's start, the first call had returned before the second was made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Call {
-    /// Where it was made.
+    /// The line in which the call was made.
     pub(crate) start: usize,
-    /// Where it returned; `None`: it never did.
+    /// The line in which the call returned, if it did.
     pub(crate) end: Option<usize>,
     /// Time of day when it was made.
     pub(crate) time: String,
@@ -31,7 +31,7 @@ impl Call {
 /// All calls of a trace, ordered by when they were made.
 ///
 /// # Errors
-/// The line that is no line of such a trace, or shows only a part of what a connection carried.
+/// A line has an unknown form, or shows only a part of what a connection carried.
 pub(crate) fn parse<'a>(trace: &'a str) -> Result<Vec<Call>, String> {
     let mut calls: Vec<(Call, String)> = Vec::new();
     let mut pending: HashMap<&'a str, usize> = HashMap::new();
@@ -78,7 +78,7 @@ pub(crate) fn parse<'a>(trace: &'a str) -> Result<Vec<Call>, String> {
     calls.into_iter().map(|(call, args)| finish(call, &args)).collect()
 }
 
-/// Sets what the arguments contain, once they are complete.
+/// Takes the file and the data from a call's complete arguments.
 fn finish(mut call: Call, args: &str) -> Result<Call, String> {
     if let Some((_, file)) = args.split_once('<')
         && let Some(end) = if file.starts_with("TCP") { file.find("]>").map(|end| end + 1) } else { file.find('>') }

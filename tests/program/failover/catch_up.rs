@@ -1,65 +1,57 @@
-//! A node that was down for long catches up by snapshots, while the others serve.
+//! A node that was down for long catches up by snapshots while the others serve.
 
 use std::time::Duration;
 
-use crate::failover::{
-    SHARDS, alone,
-    asker::Asker,
-    cluster::{Cluster, Setup, until},
-    program, slow, tell,
-    workload::{Workload, audit},
+use andante_testkit::{
+    cluster::{Cluster, until},
+    inject::show,
 };
 
-/// Log entries that the node misses: with an optimised program, and with a slow one.
-const MISSED_ENTRIES: [u32; 2] = [50_000, 5_000];
-/// A quarter of what a shard misses, so that the missed entries are purged before the node is back.
-const SNAPSHOT_EVERY: [&str; 2] = ["settings.snapshot_every_entries=1000", "settings.snapshot_every_entries=100"];
-/// Duration of each measurement of score times for comparison.
-const UNDISTURBED: Duration = Duration::from_secs(5);
-const CAMPAIGNS: usize = 96;
-const WORKERS: usize = 16;
+use super::{Mode, RETRY_LOST_SCORES, Workload, workload::Period};
+
+/// The position of the node that is down.
+const ABSENT: usize = 2;
+/// The absent node misses the entries of this many snapshots in each shard, so the leaders have purged what it needs.
+const SNAPSHOTS_MISSED: u64 = 3;
+
+/// Returns what the load saw while the node caught up.
+fn catch_up(mode: &Mode, snapshot_every_entries: u64) -> Period {
+    let setting = format!("settings.snapshot_every_entries={snapshot_every_entries}");
+    let mut cluster = Cluster::start(mode.setup(3).with_args(&["--set", &setting]));
+    cluster.until_healthy();
+    let mut load = Workload::start(&cluster, mode, RETRY_LOST_SCORES);
+    load.run_one_phase();
+
+    cluster.kill(ABSENT);
+    let before = cluster
+        .until_status("every shard to have a leader", |status| status.shards.iter().all(|shard| shard.leader != 0));
+    cluster.until_status("the logs to grow", |now| {
+        let mut shards = now.shards.iter().zip(&before.shards);
+        shards.all(|(now, before)| now.last_log >= before.last_log + SNAPSHOTS_MISSED * snapshot_every_entries)
+    });
+    load.end_period("while the node was down");
+
+    cluster.restart(ABSENT);
+    until("the node to install a snapshot of every shard", || {
+        let installed = cluster.members[ABSENT].metric("andante_snapshot_installed_snapshots_total")?;
+        (installed >= f64::from(mode.shards)).then_some(())
+    });
+    until("the node to be in sync", || cluster.is_in_step(ABSENT).then_some(()));
+    let catching_up = load.end_period("while the node caught up");
+    load.finish();
+    catching_up
+}
 
 #[test]
-fn a_node_that_missed_much_catches_up_by_snapshots_while_the_others_serve() {
-    let _alone = alone();
-    let mut setup = Setup::new(program(), 3, SHARDS);
-    let which = usize::from(slow());
-    setup.args = vec!["--set".into(), SNAPSHOT_EVERY[which].into()];
-    let mut cluster = Cluster::start(setup);
-    cluster.until_healthy();
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let asker = runtime.block_on(async { Asker::new(cluster.addresses()) });
-    let load = runtime.block_on(Workload::start(&asker, CAMPAIGNS, WORKERS));
-    let away = 2;
-    let undisturbed = || {
-        load.record.take_score_micros();
-        std::thread::park_timeout(UNDISTURBED);
-        load.record.take_score_micros().value_at_quantile(0.99)
-    };
-    let p99_of_three = undisturbed();
-    cluster.kill(away);
-    let entries = |cluster: &Cluster| cluster.members[0].metric("andante_log_entries_total");
-    let before = until("the log's metric", || entries(&cluster));
-    until("enough entries to be missed", || {
-        (entries(&cluster)? - before >= f64::from(MISSED_ENTRIES[which])).then_some(())
-    });
+fn no_request_fails_while_a_node_catches_up_by_snapshots() {
+    catch_up(&Mode::counted(), 16);
+}
 
-    let p99_of_two = undisturbed();
-    load.record.take_failures();
-    cluster.run(away);
-    cluster.until_ready(away);
-    until("the node to be in step with the others", || cluster.is_in_step(away).then_some(()));
-    let meanwhile = load.record.take_score_micros();
-    let (failed, _) = load.record.take_failures();
-    let record = runtime.block_on(load.stop());
-    // Nodes update their metrics at intervals.
-    let installed = || cluster.members[away].metric("andante_snapshot_installed_snapshots_total");
-    let installed = until("an installed snapshot to be counted", || installed().filter(|installed| *installed >= 1.0));
-    let p99 = meanwhile.value_at_quantile(0.99);
-    tell(format!(
-        "{installed} snapshots installed; score p99 {p99} us while catching up ({} scores), {p99_of_three} us before, \
-         {p99_of_two} us while the node was away; {failed} failed",
-        meanwhile.len()
-    ));
-    runtime.block_on(audit(&asker, &record, CAMPAIGNS));
+#[test]
+#[ignore = "judges durations: needs ANDANTE_PROGRAM and a quiet machine"]
+fn timed_scores_stay_quick_while_a_node_catches_up_by_snapshots() {
+    const SCORE_P99_MAX: Duration = Duration::from_millis(100);
+    let catching_up = catch_up(&Mode::timed(), 1_000);
+    show(format!("while a node caught up: {catching_up}"));
+    assert!(catching_up.score_p99() <= SCORE_P99_MAX);
 }

@@ -1,93 +1,64 @@
-//! `kill -9` of a node under load, repeated.
+//! `kill -9` of a leader under load.
 
 use std::time::{Duration, Instant};
 
-use crate::failover::{
-    SHARDS, SLOW_PART, alone,
-    asker::Asker,
-    cluster::{Cluster, Setup, until},
-    probe::Probes,
-    program, slow, tell, workers,
-    workload::{Workload, audit, spec},
+use andante_client::{Incomplete, ScoreRetries};
+use andante_testkit::inject::show;
+
+use super::{
+    Mode, RETRY_LOST_SCORES, Workload,
+    probe::{Gaps, Probes, Success},
 };
 
-/// Number of kills; `FAILOVER_KILLS` overrides this.
-const KILLS: usize = 6;
-/// Time after a kill in which its gaps are measured.
-const WINDOW: Duration = Duration::from_secs(5);
-/// Load before each kill: a node that has just started holds no tokens yet, and gets none without a leader.
-const WARM_UP: Duration = Duration::from_secs(3);
-/// Bounds of the gap of a shard whose leader died: the 95th percentile, and the maximum.
-const GAP_P95: Duration = Duration::from_millis(1_500);
-const GAP_MAX: Duration = Duration::from_secs(3);
-const CAMPAIGNS: usize = 96;
+/// The client does not repeat a score whose reply lacks a shard, so the test sees every such reply.
+const RETRIES: ScoreRetries = ScoreRetries { incomplete: Incomplete::Accept, ..RETRY_LOST_SCORES };
 
-fn kills() -> usize {
-    std::env::var("FAILOVER_KILLS").ok().map_or(KILLS, |kills| kills.parse().expect("a number"))
+/// Kills the node that leads most shards and starts it again, `kills` times. Before each kill, every shard acknowledges
+/// `warm_up_reports` probes. Returns the gaps of the shards that lost their leader.
+fn kill_leaders(mode: &Mode, kills: usize, warm_up_reports: usize) -> Gaps {
+    let mut cluster = mode.start(3);
+    let mut load = Workload::start(&cluster, mode, RETRIES);
+    let probes = Probes::start(&cluster, mode, RETRIES);
+    let mut gaps = Gaps::default();
+    for _ in 0..kills {
+        probes.until_reported(warm_up_reports);
+        let status = cluster.until_healthy();
+        let leader = status.nodes.iter().max_by_key(|node| node.leads).expect("three nodes").node_id;
+        let victim = cluster.position(&status, leader);
+        let killed = Instant::now();
+        cluster.kill(victim);
+        probes.until_reported(2);
+        load.run_one_phase();
+        for shard in status.shards.iter().filter(|shard| shard.leader == leader) {
+            gaps.add(&probes, shard.shard as usize, killed);
+        }
+        load.end_period("while a leader was dead");
+        cluster.restart(victim);
+        cluster.until_healthy();
+        load.end_period("while a killed node came back");
+    }
+    probes.finish();
+    load.finish();
+    gaps
 }
 
 #[test]
-fn a_killed_node_costs_its_shards_a_moment_and_nobody_any_money() {
-    let _alone = alone();
-    let mut cluster = Cluster::start(Setup::new(program(), 3, SHARDS));
-    cluster.until_healthy();
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let asker = runtime.block_on(async { Asker::insisting(cluster.addresses()) });
-    let load = runtime.block_on(Workload::start(&asker, CAMPAIGNS, workers()));
-    let probed = Asker::campaign_of_each_shard(CAMPAIGNS..2 * CAMPAIGNS);
-    runtime.block_on(asker.import(probed.iter().map(|i| spec(*i)).collect()));
-    let probes = runtime.block_on(async { Probes::start(&asker, &probed) });
-    runtime.block_on(asker.until_placing(&probed));
+fn when_a_leader_is_killed_no_reply_lacks_a_shard_no_billing_is_lost_and_no_budget_is_overspent() {
+    kill_leaders(&Mode::counted(), 3, 2);
+}
 
-    let mut moments = Vec::new();
-    for round in 0..kills() {
-        let victim = round % cluster.members.len();
-        if !slow() {
-            std::thread::park_timeout(WARM_UP);
-        }
-        let leaders = cluster.leaders();
-        let at = Instant::now();
-        cluster.kill(victim);
-        std::thread::park_timeout(WINDOW);
-        until("others to serve what the killed node led", || {
-            let mut orphans = probes.shards.iter().zip(&leaders).filter(|(_, leader)| **leader == victim);
-            orphans.all(|(shard, _)| shard.lock().scores.succeeded(at + WINDOW, Instant::now()) > 0).then_some(())
-        });
-        moments.push((at, victim, leaders));
-        cluster.run(victim);
-        cluster.until_ready(victim);
-        cluster.until_healthy();
-    }
-    let shards = runtime.block_on(probes.stop());
-    let record = runtime.block_on(load.stop());
-
-    let (mut scores, mut placements, mut reports, mut lacking) = (Vec::new(), Vec::new(), Vec::new(), 0);
-    let (mut elsewhere, mut failed) = (0, Vec::new());
-    for (at, victim, leaders) in moments {
-        let to = at + WINDOW;
-        for (shard, leader) in leaders.into_iter().enumerate() {
-            let times = shards[shard].lock();
-            if leader == victim {
-                scores.push(times.scores.gap(at, to));
-                placements.push(times.placements.gap(at, to));
-                lacking += times.scores.failed(at, to).len();
-                reports.push(times.reports.gap(at, to));
-            } else {
-                elsewhere += times.scores.succeeded(at, to);
-                failed.extend(times.scores.failed(at, to).into_iter().map(|why| format!("shard {shard}, {why}")));
-            }
-        }
-    }
-    let excused = if slow() { elsewhere / SLOW_PART as usize } else { 0 };
-    tell(format!("led elsewhere: {elsewhere} scores, {} failed", failed.len()));
-    tell(format!("led by the killed node: {lacking} scores failed or lacked their shard"));
-    assert!(failed.len() <= excused, "scores of shards led elsewhere failed: {failed:#?}");
-    for (what, gaps) in [("scores", &mut scores), ("placements", &mut placements), ("reports", &mut reports)] {
-        gaps.sort();
-        let (p95, max) = (gaps[gaps.len() * 95 / 100], gaps[gaps.len() - 1]);
-        let median = gaps[gaps.len() / 2];
-        tell(format!("{what}: {} gaps, median {median:?}, p95 {p95:?}, max {max:?}", gaps.len()));
-        assert!(slow() || p95 <= GAP_P95 && max <= GAP_MAX, "{what} were away for {p95:?} (p95), {max:?} (max)");
-    }
-    runtime.block_on(audit(&asker, &record, CAMPAIGNS));
+#[test]
+#[ignore = "judges durations: needs ANDANTE_PROGRAM and a quiet machine"]
+fn timed_placements_go_on_when_a_leader_is_killed_and_reports_wait_about_a_second() {
+    /// This is shorter than any election, so scores and placements cannot have waited for one.
+    const SERVING_GAP_MAX: Duration = Duration::from_millis(500);
+    const REPORT_GAP_P95: Duration = Duration::from_millis(1_500);
+    const REPORT_GAP_MAX: Duration = Duration::from_secs(3);
+    // The warm-up takes three seconds. A node that has just started holds no tokens, and gets none without a leader.
+    let gaps = kill_leaders(&Mode::timed(), 6, 75);
+    show(format!("gaps of the shards whose leader was killed:{gaps}"));
+    assert!(gaps.longest(Success::Score) <= SERVING_GAP_MAX);
+    assert!(gaps.longest(Success::Placement) <= SERVING_GAP_MAX);
+    assert!(gaps.percentile(Success::Report, 95) <= REPORT_GAP_P95);
+    assert!(gaps.longest(Success::Report) <= REPORT_GAP_MAX);
 }

@@ -1,7 +1,9 @@
-//! How long each shard was unavailable: for each shard, repeated scores of one campaign and reports of one event.
+//! Probes that find out for how long each shard did not serve.
+//!
+//! Each shard gets scores for one campaign and reports of one token at fixed intervals. Unlike the workload, a probe
+//! does not wait for the previous answer, so scores go on while reports wait for a new leader.
 
 use std::{
-    collections::VecDeque,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -9,163 +11,194 @@ use std::{
     time::{Duration, Instant},
 };
 
-use andante_client::Reported;
+use andante_campaign::token::campaign_key;
+use andante_client::{Client, ScoreRetries};
+use andante_cluster::{BUCKETS, bucket_of};
+use andante_testkit::cluster::{Cluster, until};
 use parking_lot::Mutex;
 use tokio::{
+    runtime::Runtime,
     task::JoinSet,
     time::{MissedTickBehavior, interval},
 };
 
-use crate::failover::{
-    asker::Asker,
-    patience,
-    workload::{request, streamed},
+use super::{
+    Mode,
+    workload::{CAMPAIGNS, import, name, request, score, spec, stream},
 };
 
-/// Resolution of the pauses. At shorter intervals the probes of all shards fill two cores, and cause every pause.
-const SCORE_EVERY: Duration = Duration::from_millis(20);
-const REPORT_EVERY: Duration = Duration::from_millis(50);
-/// Tokens kept for reports; older ones are dropped.
-const TOKENS_KEPT: usize = 100;
-/// Probes of one kind in flight per shard.
-const IN_FLIGHT: usize = 64;
+/// A shard gets this many scores for each report.
+const SCORES_PER_REPORT: u32 = 2;
+/// A shard gets no more probes of a kind while those of this much time are unanswered.
+const BACKLOG_MAX: Duration = Duration::from_secs(2);
 
-/// Times at which one kind of probe of one shard succeeded or failed.
-#[derive(Debug, Default)]
-pub(crate) struct Times {
-    succeeded: Vec<Instant>,
-    failed: Vec<(Instant, String)>,
+/// What a probe can achieve.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Success {
+    /// A reply that lacks no shard.
+    Score,
+    /// A reply with a placement.
+    Placement,
+    /// An acknowledged report.
+    Report,
 }
 
-impl Times {
-    /// The longest time without a success from `from` to `to`.
-    pub(crate) fn gap(&self, from: Instant, to: Instant) -> Duration {
-        let inside = self.succeeded.iter().copied().filter(|at| (from..to).contains(at));
-        let mut last = from;
-        let mut gap = Duration::ZERO;
-        for at in inside.chain([to]) {
-            gap = gap.max(at - last);
-            last = last.max(at);
-        }
-        gap
+/// The results of one shard's probes.
+#[derive(Default)]
+struct Results {
+    /// When each successful probe was sent and answered, by [`Success`] and in the order of the answers.
+    successes: [Vec<(Instant, Instant)>; 3],
+    failures: Vec<String>,
+    /// The tokens that are not reported yet.
+    tokens: Vec<Vec<u8>>,
+}
+
+impl Results {
+    fn succeed(&mut self, success: Success, sent: Instant) {
+        self.successes[success as usize].push((sent, Instant::now()));
     }
 
-    /// Number of successes from `from` to `to`.
-    pub(crate) fn succeeded(&self, from: Instant, to: Instant) -> usize {
-        self.succeeded.iter().filter(|at| (from..to).contains(*at)).count()
-    }
-
-    /// Failures from `from` to `to`.
-    pub(crate) fn failed(&self, from: Instant, to: Instant) -> Vec<String> {
-        let inside = self.failed.iter().filter(|(at, _)| (from..to).contains(at));
-        inside.map(|(at, why)| format!("after {:?}: {why}", *at - from)).collect()
+    fn fail(&mut self, why: &str) {
+        self.failures.push(format!("{}: {why}", prost_types::Timestamp::from(std::time::SystemTime::now())));
     }
 }
 
-/// Probe results of one shard.
-#[derive(Debug, Default)]
-pub(crate) struct ShardTimes {
-    /// Scores.
-    pub(crate) scores: Times,
-    /// Scores with a placement.
-    pub(crate) placements: Times,
-    /// Reports.
-    pub(crate) reports: Times,
-    tokens: VecDeque<Vec<u8>>,
-}
-
-/// Probes of all shards.
-pub(crate) struct Probes {
-    /// By shard.
-    pub(crate) shards: Vec<Arc<Mutex<ShardTimes>>>,
+/// The probes of all shards.
+pub(super) struct Probes {
+    shards: Vec<Arc<Mutex<Results>>>,
     stop: Arc<AtomicBool>,
-    running: JoinSet<()>,
+    tasks: JoinSet<()>,
+    runtime: Runtime,
 }
 
 impl Probes {
-    /// Probes each shard by one of its campaigns, without retries of the client's.
-    pub(crate) fn start(asker: &Asker, campaign_of_shard: &[usize]) -> Self {
-        let stop = Arc::<AtomicBool>::default();
-        let mut running = JoinSet::new();
-        let shards: Vec<_> = campaign_of_shard.iter().map(|_| Arc::<Mutex<ShardTimes>>::default()).collect();
-        for (campaign, times) in campaign_of_shard.iter().copied().zip(&shards) {
-            running.spawn(score(asker.clone(), campaign, times.clone(), stop.clone()));
-            running.spawn(report(asker.clone(), times.clone(), stop.clone()));
+    /// Creates a campaign in each shard and starts probing it.
+    pub(super) fn start(cluster: &Cluster, mode: &Mode, score_retries: ScoreRetries) -> Self {
+        let runtime = Runtime::new().expect("a runtime");
+        let client = mode.client(&runtime, cluster.addresses(), score_retries);
+        let shard_of = |i: usize| u32::from(bucket_of(campaign_key(&name(i)))) * mode.shards / u32::from(BUCKETS);
+        let campaign_in = |shard: u32| (CAMPAIGNS..).find(|i| shard_of(*i) == shard).expect("numbers do not run out");
+        let campaigns: Vec<usize> = (0..mode.shards).map(campaign_in).collect();
+        runtime.block_on(import(&client, campaigns.iter().copied().map(spec)));
+
+        let mut probes = Self { shards: Vec::new(), stop: Arc::default(), tasks: JoinSet::new(), runtime };
+        for campaign in campaigns {
+            let shard = Arc::<Mutex<Results>>::default();
+            let (caller, results) = (client.clone(), shard.clone());
+            probes.repeat(mode.probe_every, move || probe_score(caller.clone(), campaign, results.clone()));
+            let (caller, results) = (client.clone(), shard.clone());
+            probes.repeat(mode.probe_every * SCORES_PER_REPORT, move || probe_report(caller.clone(), results.clone()));
+            probes.shards.push(shard);
         }
-        Self { shards, stop, running }
+        probes
     }
 
-    /// Stops probing.
-    pub(crate) async fn stop(mut self) -> Vec<Arc<Mutex<ShardTimes>>> {
+    fn repeat<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        every: Duration,
+        probe: impl Fn() -> F + Send + 'static,
+    ) {
+        let stop = self.stop.clone();
+        let task = async move {
+            let (mut ticks, mut calls) = (interval(every), JoinSet::new());
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+            while !stop.load(Ordering::Relaxed) {
+                ticks.tick().await;
+                while let Some(ended) = calls.try_join_next() {
+                    ended.expect("a probe does not panic");
+                }
+                if every * (calls.len() as u32) < BACKLOG_MAX {
+                    calls.spawn(probe());
+                }
+            }
+            calls.join_all().await;
+        };
+        self.tasks.spawn_on(task, self.runtime.handle());
+    }
+
+    /// Waits until every shard has acknowledged `reports` reports that are sent from now on.
+    #[track_caller]
+    pub(super) fn until_reported(&self, reports: usize) {
+        let now = Instant::now();
+        let has_enough = |shard: &Arc<Mutex<Results>>| {
+            shard.lock().successes[Success::Report as usize].iter().filter(|(sent, _)| *sent > now).count() >= reports
+        };
+        until("every shard to acknowledge reports", || self.shards.iter().all(has_enough).then_some(()));
+    }
+
+    /// The longest time between `from` and now in which a shard had no such success.
+    pub(super) fn gap(&self, shard: usize, success: Success, from: Instant) -> Duration {
+        let results = self.shards[shard].lock();
+        let answers = results.successes[success as usize].iter().map(|(_, answered)| *answered).filter(|at| *at > from);
+        let moments: Vec<Instant> = [from].into_iter().chain(answers).chain([Instant::now()]).collect();
+        moments.windows(2).map(|pair| pair[1] - pair[0]).max().expect("at least two moments")
+    }
+
+    /// Stops probing, and checks that no probe failed and no reply lacked its shard.
+    #[track_caller]
+    pub(super) fn finish(self) {
         self.stop.store(true, Ordering::Relaxed);
-        while let Some(ended) = self.running.join_next().await {
-            ended.expect("a probe does not panic");
+        self.runtime.block_on(self.tasks.join_all());
+        for (shard, results) in self.shards.iter().enumerate() {
+            let failures = &results.lock().failures;
+            assert!(failures.is_empty(), "{} probes of shard {shard} failed: {failures:#?}", failures.len());
         }
-        self.shards
     }
 }
 
-async fn score(asker: Asker, campaign: usize, times: Arc<Mutex<ShardTimes>>, stop: Arc<AtomicBool>) {
-    let mut every = interval(SCORE_EVERY * patience());
-    every.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut calls = JoinSet::new();
-    let mut turn = 0u64;
-    while !stop.load(Ordering::Relaxed) {
-        every.tick().await;
-        while calls.len() >= IN_FLIGHT || calls.try_join_next().is_some() {
-            if calls.len() >= IN_FLIGHT {
-                calls.join_next().await;
+async fn probe_score(client: Client, campaign: usize, results: Arc<Mutex<Results>>) {
+    let sent = Instant::now();
+    let answer = score(&client, request([campaign], 1)).await;
+    let mut results = results.lock();
+    match answer {
+        Ok(placements) => {
+            results.succeed(Success::Score, sent);
+            for placement in placements {
+                results.succeed(Success::Placement, sent);
+                results.tokens.push(placement.token);
             }
         }
-        turn += 1;
-        let (asker, times) = (asker.clone(), times.clone());
-        calls.spawn(async move {
-            let answer = asker.score(request(format!("probe-{turn}"), [campaign].into_iter(), 1)).await;
-            let mut times = times.lock();
-            match answer {
-                Ok(reply) if reply.coverage.as_ref().is_some_and(|c| c.missing.is_empty()) => {
-                    let now = Instant::now();
-                    times.scores.succeeded.push(now);
-                    if !reply.placements.is_empty() {
-                        times.placements.succeeded.push(now);
-                    }
-                    times.tokens.extend(reply.placements.into_iter().map(|placement| placement.token));
-                    let extra = times.tokens.len().saturating_sub(TOKENS_KEPT);
-                    times.tokens.drain(..extra);
-                }
-                Ok(reply) => {
-                    let why = format!("coverage {:?}", reply.coverage);
-                    times.scores.failed.push((Instant::now(), why));
-                }
-                Err(why) => times.scores.failed.push((Instant::now(), why)),
-            }
-        });
+        Err(why) => results.fail(&why),
     }
-    while calls.join_next().await.is_some() {}
 }
 
-async fn report(asker: Asker, times: Arc<Mutex<ShardTimes>>, stop: Arc<AtomicBool>) {
-    let mut every = interval(REPORT_EVERY * patience());
-    every.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut calls = JoinSet::new();
-    while !stop.load(Ordering::Relaxed) {
-        every.tick().await;
-        while calls.len() >= IN_FLIGHT || calls.try_join_next().is_some() {
-            if calls.len() >= IN_FLIGHT {
-                calls.join_next().await;
-            }
-        }
-        let Some(token) = times.lock().tokens.pop_back() else { continue };
-        let (asker, times) = (asker.clone(), times.clone());
-        calls.spawn(async move {
-            let fates = asker.report(vec![streamed(token)]).await;
-            let mut times = times.lock();
-            match fates {
-                Ok(fates) if fates.iter().all(Reported::acknowledged) => times.reports.succeeded.push(Instant::now()),
-                Ok(fates) => times.reports.failed.push((Instant::now(), format!("{:?}", fates[0].status))),
-                Err(why) => times.reports.failed.push((Instant::now(), why)),
-            }
-        });
+async fn probe_report(client: Client, results: Arc<Mutex<Results>>) {
+    let Some(token) = std::mem::take(&mut results.lock().tokens).pop() else { return };
+    let sent = Instant::now();
+    match client.report(vec![stream(token)]).await {
+        Ok(answers) if answers[0].acknowledged() => results.lock().succeed(Success::Report, sent),
+        other => results.lock().fail(&format!("report: {other:?}")),
     }
-    while calls.join_next().await.is_some() {}
+}
+
+/// The gaps of several shards, by [`Success`].
+#[derive(Default)]
+pub(super) struct Gaps([Vec<Duration>; 3]);
+
+impl Gaps {
+    /// Adds the gaps that a shard had between `from` and now.
+    pub(super) fn add(&mut self, probes: &Probes, shard: usize, from: Instant) {
+        for success in [Success::Score, Success::Placement, Success::Report] {
+            self.0[success as usize].push(probes.gap(shard, success, from));
+            self.0[success as usize].sort_unstable();
+        }
+    }
+
+    pub(super) fn percentile(&self, success: Success, percent: usize) -> Duration {
+        let gaps = &self.0[success as usize];
+        gaps[(gaps.len() * percent / 100).min(gaps.len() - 1)]
+    }
+
+    pub(super) fn longest(&self, success: Success) -> Duration {
+        self.percentile(success, 100)
+    }
+}
+
+impl std::fmt::Display for Gaps {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        [Success::Score, Success::Placement, Success::Report].into_iter().try_for_each(|success| {
+            let [median, p95, longest] = [50, 95, 100].map(|percent| self.percentile(success, percent));
+            write!(f, "\n  {success:?}: median {median:.0?}, p95 {p95:.0?}, longest {longest:.0?}")
+        })
+    }
 }
