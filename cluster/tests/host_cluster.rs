@@ -106,13 +106,45 @@ async fn when_a_node_dies_the_others_lead_its_shards_and_it_comes_back_with_anot
 async fn all_nodes_may_stop_and_start_again_with_other_addresses() {
     let mut trio = Trio::start(true).await;
     trio.host(1).submit(S0, add(1, 5), soon()).await.expect("applied");
-    for node in 0..3 {
-        trio.host(node).shutdown().await.expect("stops");
-        trio.crash(node);
-    }
+    trio.stop_all().await;
     // No process listens at the addresses in the directory.
     trio.start_all_again().await;
     assert_eq!(counter(trio.host(2), S0, 1).await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_moved_node_that_is_given_only_a_followers_address_finds_the_leader() {
+    for secure in [true, false] {
+        let mut trio = Trio::start(secure).await;
+        trio.host(1).submit(S0, add(1, 5), soon()).await.expect("applied");
+        trio.stop_all().await;
+        trio.start_again(0).await;
+        trio.start_again_at(1, vec![trio.host(0).peer_addr().to_string()]).await;
+        trio.addresses_known(&[0, 1]).await;
+        // The directory can't tell the last node where the leader is, because only the leader sends the directory.
+        let leads = matches!(*trio.host(0).directory_leadership().borrow(), Leadership::Leader { .. });
+        let follower = usize::from(leads);
+        trio.start_again_at(2, vec![trio.host(follower).peer_addr().to_string()]).await;
+        trio.addresses_known(&[0, 1, 2]).await;
+        assert_eq!(counter(trio.host(2), S0, 1).await, 5);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_majority_keeps_looking_for_a_moved_node_that_was_given_no_address() {
+    let mut trio = Trio::start(true).await;
+    trio.host(1).submit(S0, add(1, 5), soon()).await.expect("applied");
+    trio.stop_all().await;
+    trio.wires.isolate(0, [1, 2]);
+    let mut addresses = Vec::new();
+    for node in 0..3 {
+        trio.start_again_at(node, addresses.clone()).await;
+        addresses.push(trio.host(node).peer_addr().to_string());
+    }
+    trio.addresses_known(&[1, 2]).await;
+    trio.wires.heal();
+    trio.addresses_known(&[0, 1, 2]).await;
+    assert_eq!(counter(trio.host(0), S0, 1).await, 5);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -339,7 +371,7 @@ async fn a_node_of_another_cluster_is_refused_in_words_and_changes_nothing() {
     let refused = "a connection was refused";
     for (secure, other_secure, here, there) in [
         // The other node detects this by itself, and closes the connection.
-        (true, true, None, "node 1 belongs to another cluster"),
+        (true, true, None, "the node at this address belongs to another cluster"),
         (true, false, Some("does not speak TLS"), "does one of the two use TLS"),
         (false, true, Some("does one of the two use TLS"), "does it use TLS"),
         (false, false, Some("belongs to another cluster"), "belongs to another cluster"),

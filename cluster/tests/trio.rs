@@ -135,6 +135,24 @@ impl Trio {
         }
     }
 
+    /// Stops all nodes in an orderly way.
+    pub(crate) async fn stop_all(&mut self) {
+        for node in 0..self.nodes.len() {
+            self.host(node).shutdown().await.expect("stops");
+            self.crash(node);
+        }
+    }
+
+    /// Waits until the directory on each of these nodes lists the current addresses of all of them.
+    pub(crate) async fn addresses_known(&self, nodes: &[usize]) {
+        let knows = |node: usize, other: &Host| {
+            let directory = self.host(node).directory().borrow().clone();
+            directory.nodes[&other.identity().node_id].address == other.peer_addr().to_string()
+        };
+        let all_know = || nodes.iter().all(|node| nodes.iter().all(|other| knows(*node, self.host(*other))));
+        until(&format!("the nodes at {nodes:?} know each other's addresses"), all_know).await;
+    }
+
     /// Waits until every shard has as many confirmed replicas as there are nodes, and every node knows that nothing else is
     /// to move.
     pub(crate) async fn settled(&self) {

@@ -74,6 +74,7 @@ mutants! {
     GrantedToAnybody: "the owner of a campaign tells a node of allowances that were granted to others",
     CapPerNode: "for frequency caps a node counts only what it handed out itself",
     NothingHeldBack: "a cluster that goes on without its majority holds no money back",
+    ReportedAddressIgnored: "a node ignores the addresses that its peers report for nodes that have moved",
 }
 
 /// The position of the active one plus 1; 0: none.

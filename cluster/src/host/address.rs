@@ -1,28 +1,41 @@
-//! The addresses of the nodes, from the directory and from the nodes themselves.
+//! How nodes find each other after their addresses have changed.
+//!
+//! A node takes the address of a peer from only two sources: the directory, and the peer itself. Any other address may
+//! be out of date, whether it comes from the `join` setting or from a third node. Such an address is used only after the
+//! peer has answered there, so a wrong guess never replaces a correct address.
+//!
+//! While a link is missing, a node repeats these steps:
+//! 1. It announces its address to all peers, and to whichever node answers at an address where a peer may be.
+//! 2. Each answer lists the addresses that the other node knows. The node tries those of the missing peers.
+//! 3. It announces itself to each peer that it has found, because the one with the lower id must open the link.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Request};
+use tonic::{Code, Request, transport::Channel};
 
 use super::shared::Shared;
 use crate::{
     NodeId,
     directory::Directory,
+    env::Backoff,
     fatal::FatalReason,
+    mutant,
     proto::{AnnounceRequest, PeerAddress, UpdateNode, directory_command, peer_service_client::PeerServiceClient},
 };
 
-/// One announcement to one peer.
+/// Timeout of one announcement.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
-/// One try to write this node's address into the directory.
+/// Pauses between rounds of announcements. They are short after a start, when the peers may be starting too.
+const ROUNDS: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
+/// Timeout of one attempt to write this node's record into the directory.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time between two rounds; peers may be starting too.
-const ROUND: Duration = Duration::from_millis(250);
-/// Time between two announcements to peers that have not opened their link.
-const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
-/// Different errors of peers that are logged, each once: the rounds never end.
+/// Pause between two such attempts.
+const UPDATE_PAUSE: Duration = Duration::from_millis(250);
+/// The most reported addresses that one round tries. Peers usually agree on one address for each missing node.
+const REPORTED_MAX: usize = 128;
+/// The most distinct errors of peers that are logged. Each is logged once, because the rounds never end.
 const ERRORS_LOGGED_MAX: usize = 32;
 
 /// Keeps links to exactly the nodes that the directory lists, for ever.
@@ -52,75 +65,129 @@ pub(super) fn take_addresses(shared: &Shared, directory: &Directory) {
     }
 }
 
-/// Announces this node's address to the peers and updates its record in the directory, if address, feature level or
-/// zone differ there. Ends when a majority has acknowledged and the directory is up to date. `hints` are possible
-/// addresses of other nodes: if all nodes have moved, the directory's addresses are useless.
-pub(super) async fn announce(shared: Arc<Shared>, hints: Vec<String>) {
-    let mut acknowledged: BTreeSet<NodeId> = [shared.node_id].into();
-    let mut logged: BTreeSet<(NodeId, String)> = BTreeSet::new();
-    for round in 0.. {
-        let directory = shared.directory.borrow().clone();
-        let known = directory.nodes.get(&shared.node_id).is_some_and(|node| {
-            node.address == shared.member.address
-                && node.feature_level == shared.feature_level
-                && node.zone == shared.zone
-        });
-        if known || shared.gate.is_stopping() {
-            return;
+/// Whether the directory lists this node with another address, feature level or zone than it has now.
+fn is_outdated(shared: &Shared, directory: &Directory) -> bool {
+    directory.nodes.get(&shared.node_id).is_some_and(|node| {
+        node.address != shared.member.address || node.feature_level != shared.feature_level || node.zone != shared.zone
+    })
+}
+
+/// Keeps this node's record in the directory current, until the node stops. One check at the start is not enough,
+/// because the local copy of the directory may not yet contain what an earlier start of this node wrote.
+pub(super) async fn keep_record_current(shared: Arc<Shared>) {
+    let mut directory = shared.directory.clone();
+    while directory.wait_for(|directory| is_outdated(&shared, directory)).await.is_ok() && !shared.gate.is_stopping() {
+        let (node_id, feature_level) = (shared.node_id, shared.feature_level);
+        let (address, zone) = (shared.member.address.clone(), shared.zone.clone());
+        let command = directory_command::Command::UpdateNode(UpdateNode { node_id, address, feature_level, zone });
+        match shared.tell_directory(command, Instant::now() + UPDATE_TIMEOUT).await {
+            Ok(reply) => tracing::info!(?reply, "updated this node's address, feature level and zone in the directory"),
+            Err(error) => tracing::warn!(%error, "this node's address could not be updated in the directory"),
         }
-        let peers = shared.peers.addresses();
-        let unaware = peers.keys().copied().filter(|node| !acknowledged.contains(node));
-        let results = join_all(unaware.map(async |node| (node, announce_to(&shared, node).await))).await;
-        for (node, result) in results {
-            match result {
-                Ok(()) => drop(acknowledged.insert(node)),
-                Err(why) if logged.len() < ERRORS_LOGGED_MAX && logged.insert((node, why.clone())) => {
-                    tracing::warn!(peer = node, why, "a peer did not accept this node's address");
-                }
-                Err(_) => {}
-            }
-        }
-        let missing = directory.nodes.iter().filter(|(node, _)| !acknowledged.contains(node));
-        if acknowledged.len() <= directory.nodes.len() / 2 {
-            for (place, (node, info)) in missing.enumerate().filter(|_| !hints.is_empty()) {
-                // A connection to a wrong guess fails, because the peer proves its node id.
-                let guesses: Vec<&String> = hints.iter().chain([&info.address]).collect();
-                shared.peers.learn_address(*node, guesses[(round + place) % guesses.len()].clone());
-            }
-        } else {
-            for (node, info) in missing.filter(|_| !hints.is_empty()) {
-                // Guessing ends: the node may return at its old address.
-                shared.peers.learn_address(*node, info.address.clone());
-            }
-            let (node_id, feature_level) = (shared.node_id, shared.feature_level);
-            let (address, zone) = (shared.member.address.clone(), shared.zone.clone());
-            let update = UpdateNode { node_id, address, feature_level, zone };
-            let command = directory_command::Command::UpdateNode(update);
-            match shared.tell_directory(command, Instant::now() + UPDATE_TIMEOUT).await {
-                Ok(reply) => {
-                    tracing::info!(?reply, "updated this node's address, feature level and zone in the directory")
-                }
-                Err(error) => tracing::warn!(%error, "this node's address could not be updated in the directory"),
-            }
-        }
-        sleep(ROUND).await;
+        sleep(UPDATE_PAUSE).await;
     }
 }
 
-/// Announces this node to the peers that have not opened their link to it, for ever. A peer that was down while this
-/// node joined does not know its address, and if this node leads the directory, no other node can send it. A node that
-/// was removed from the cluster learns it from the answer, and stops.
-pub(super) async fn announce_to_unlinked(shared: Arc<Shared>) {
+/// Announces this node whenever a link is missing or its record in the directory is outdated, until the node stops.
+/// `hints` are the addresses of the `join` setting.
+///
+/// The search must not end once a majority is linked. A missing peer may know no current address at all, and it gets no
+/// newer directory until the directory's leader has found it.
+pub(super) async fn find_peers(shared: Arc<Shared>, hints: Vec<String>) {
+    let mut logged: BTreeSet<Failure> = BTreeSet::new();
+    let mut pause = ROUNDS;
     while !shared.gate.is_stopping() {
-        sleep(ANNOUNCE_EVERY).await;
-        // Errors need no log: the missing link is reported elsewhere.
-        let _ = join_all(shared.peers.unlinked().into_iter().map(|node| announce_to(&shared, node))).await;
+        let outdated = is_outdated(&shared, &shared.directory.borrow());
+        if outdated || !shared.peers.unlinked().is_empty() {
+            let (reported, failures) = announce_everywhere(&shared, &hints).await;
+            // Otherwise the failures only repeat that a link is missing, which is reported elsewhere.
+            for failure in failures.into_iter().filter(|_| outdated) {
+                if logged.len() < ERRORS_LOGGED_MAX && logged.insert(failure.clone()) {
+                    tracing::warn!(peer = failure.peer, why = failure.why, "a peer did not accept this node's address");
+                }
+            }
+            if !mutant!(ReportedAddressIgnored) {
+                try_reported(&shared, reported).await;
+            }
+        }
+        pause.sleep().await;
     }
 }
 
-/// Announces this node's address to one peer, and takes the addresses of the others from its answer.
-pub(super) async fn announce_to(shared: &Shared, node: NodeId) -> Result<(), String> {
-    let channel = shared.peers.channel(node).ok_or("the node has no known address")?;
+/// An announcement that failed.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Failure {
+    /// The id of the peer, or the address from the `join` setting.
+    peer: String,
+    why: String,
+}
+
+/// Announces this node to every peer, and at every address where a peer without a link may be. Returns the addresses
+/// in all answers, and the failures.
+async fn announce_everywhere(shared: &Shared, hints: &[String]) -> (Vec<PeerAddress>, Vec<Failure>) {
+    let peers = shared.peers.addresses().into_keys().filter(|node| *node != shared.node_id);
+    let to_peers = join_all(peers.map(|node| async move { (node.to_string(), announce_to(shared, node).await) }));
+    let at_guesses = join_all(guesses(shared, hints).into_iter().map(|address| async move {
+        let answer = announce_at(shared, &address).await;
+        (address, answer)
+    }));
+    let (of_peers, mut of_guesses) = join(to_peers, at_guesses).await;
+    // The other guesses are known addresses of peers, whose failures are listed already.
+    of_guesses.retain(|(address, answer)| answer.is_ok() || hints.contains(address));
+
+    let (mut reported, mut failures) = (Vec::new(), Vec::new());
+    for (peer, answer) in of_peers.into_iter().chain(of_guesses) {
+        match answer {
+            Ok(addresses) => reported.extend(addresses),
+            Err(why) => failures.push(Failure { peer, why }),
+        }
+    }
+    (reported, failures)
+}
+
+/// The addresses where a peer without a link may be. The known addresses of these peers are among them, because nodes
+/// may have swapped addresses.
+fn guesses(shared: &Shared, hints: &[String]) -> BTreeSet<String> {
+    let unlinked = shared.peers.unlinked();
+    if unlinked.is_empty() {
+        return BTreeSet::new();
+    }
+    let known = unlinked.iter().flat_map(|node| shared.peers.possible_addresses(*node));
+    let mut guesses: BTreeSet<String> = known.chain(hints.iter().cloned()).collect();
+    guesses.remove(&shared.member.address);
+    for (_, address) in shared.peers.addresses().iter().filter(|(node, _)| !unlinked.contains(node)) {
+        guesses.remove(address);
+    }
+    guesses
+}
+
+/// Tries the new addresses that other nodes have reported for the peers without a link.
+async fn try_reported(shared: &Shared, reported: Vec<PeerAddress>) {
+    let (known, unlinked) = (shared.peers.addresses(), shared.peers.unlinked());
+    let is_new =
+        |peer: &PeerAddress| unlinked.contains(&peer.node_id) && known.get(&peer.node_id) != Some(&peer.address);
+    let new: BTreeSet<_> = reported.into_iter().filter(is_new).map(|peer| (peer.node_id, peer.address)).collect();
+    join_all(new.into_iter().take(REPORTED_MAX).map(|(node, address)| async move {
+        if shared.peers.try_address(node, address).await {
+            // If this fails, the next round repeats it.
+            let _ = announce_to(shared, node).await;
+        }
+    }))
+    .await;
+}
+
+/// Announces this node's address to one peer. Returns the addresses that the peer knows.
+pub(super) async fn announce_to(shared: &Shared, node: NodeId) -> Result<Vec<PeerAddress>, String> {
+    announce(shared, shared.peers.channel(node).ok_or("the node has no known address")?).await
+}
+
+/// Announces this node's address to whichever node of the cluster answers at an address.
+async fn announce_at(shared: &Shared, address: &str) -> Result<Vec<PeerAddress>, String> {
+    announce(shared, shared.peers.channel_at(address).await.map_err(|e| e.to_string())?).await
+}
+
+/// A node that was removed from the cluster learns it from the answer, and stops.
+async fn announce(shared: &Shared, channel: Channel) -> Result<Vec<PeerAddress>, String> {
     let from = PeerAddress { node_id: shared.node_id, address: shared.member.address.clone() };
     let mut request = Request::new(AnnounceRequest {
         cluster_id: shared.cluster_id.to_vec().into(),
@@ -136,13 +203,5 @@ pub(super) async fn announce_to(shared: &Shared, node: NodeId) -> Result<(), Str
         }
         status.message().to_owned()
     })?;
-    let known = shared.peers.addresses();
-    for peer in answer.into_inner().peers {
-        let news = known.get(&peer.node_id).is_some_and(|address| *address != peer.address);
-        // The peer's own address is the one that was just used, and this node knows its own.
-        if news && peer.node_id != shared.node_id && peer.node_id != node {
-            shared.peers.learn_address(peer.node_id, peer.address);
-        }
-    }
-    Ok(())
+    Ok(answer.into_inner().peers)
 }

@@ -32,7 +32,7 @@ use super::{
 use crate::{
     NodeId,
     env::{Env, Io},
-    proto::Hello,
+    proto::{Hello, NodeStart},
     security::PeerSecurity,
 };
 
@@ -197,21 +197,50 @@ impl Connector {
         Hello { cluster_id, node_id: self.node_id, to_node_id, start, ..Hello::default() }
     }
 
+    /// Greets a node, or any node if `node` is 0, and takes note if it refuses this start as a copy.
+    async fn greet(&self, io: &mut Box<dyn Io>, node: NodeId) -> io::Result<Option<NodeStart>> {
+        hello::greet(io, &self.hello(node)).await.inspect_err(|e| {
+            if let Some(by) = hello::superseded(e) {
+                self.starts.refused_by_peer(by);
+            }
+        })
+    }
+
+    /// Connects to whichever node of the cluster answers at an address. A certificate outlives the removal of its node,
+    /// so a certified node must also pass `is_member`.
+    pub(super) async fn connect_any(&self, address: &str, is_member: impl Fn(NodeId) -> bool) -> io::Result<Channel> {
+        let connected = async {
+            let io = self.env.network.connect(address).await?;
+            let (mut io, certified) = self.security.connect_any(io).await?;
+            if let Some(node) = certified.filter(|node| *node != self.node_id && !is_member(*node)) {
+                return Err(io::Error::other(format!("node {node} at {address} is not a peer of this node")));
+            }
+            if self.greet(&mut io, 0).await?.is_some_and(|start| start.nonce == self.starts.own().nonce) {
+                return Err(io::Error::other("this address belongs to this node itself"));
+            }
+            let io = PeerIo::of_node(io, certified.unwrap_or_default(), self.stats.clone(), self.closed.child_token());
+            channel_over(io).await.map_err(|e| io::Error::other(with_causes(&e)))
+        };
+        timeout(CONNECT_TIMEOUT, connected).await?
+    }
+
     async fn connect(&self, node: NodeId) -> io::Result<PeerIo> {
         let address = self.address(node);
         let address = address.ok_or_else(|| io::Error::other(format!("the address of node {node} is not known")))?;
+        self.connect_at(node, &address).await
+    }
+
+    /// Connects to a node at an address. Fails if another node answers there, or a copy of the node.
+    pub(super) async fn connect_at(&self, node: NodeId, address: &str) -> io::Result<PeerIo> {
         let connected = async {
-            let mut io = self.open(&address, node).await?;
-            let start = hello::greet(&mut io, &self.hello(node)).await?;
+            let mut io = self.open(address, node).await?;
+            let start = self.greet(&mut io, node).await?;
             io::Result::Ok((io, start))
         };
         let (io, start) = match timeout(CONNECT_TIMEOUT, connected).await {
-            Ok(connected) => connected.map_err(|e| {
-                if let Some(by) = hello::superseded(&e) {
-                    self.starts.refused_by_peer(by);
-                }
-                io::Error::new(e.kind(), format!("node {node} at {address}: {e}"))
-            })?,
+            Ok(connected) => {
+                connected.map_err(|e| io::Error::new(e.kind(), format!("node {node} at {address}: {e}")))?
+            }
             Err(_) => {
                 let what = format!("node {node} at {address} did not answer within {} ms", CONNECT_TIMEOUT.as_millis());
                 return Err(io::Error::new(io::ErrorKind::TimedOut, what));
@@ -245,8 +274,18 @@ impl Connector {
     }
 }
 
+/// A channel over one connection. It never reconnects.
+pub(super) async fn channel_over(io: impl Io) -> Result<Channel, tonic::transport::Error> {
+    let io = Mutex::new(Some(TokioIo::new(io)));
+    let connector = service_fn(move |_: Uri| {
+        let io = io.lock().take();
+        async move { io.ok_or_else(|| io::Error::other("the connection broke")) }
+    });
+    endpoint().connect_with_connector(connector).await
+}
+
 /// Settings of connections between nodes.
-pub(super) fn endpoint() -> Endpoint {
+fn endpoint() -> Endpoint {
     // The name is never resolved: the connector knows the address.
     Endpoint::from_static("http://node.andante")
         .http2_keep_alive_interval(KEEPALIVE)

@@ -2,15 +2,12 @@
 
 use std::{fmt, io, time::Duration};
 
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
-use tonic::{Code, Request, Status, transport::Uri};
-use tower::service_fn;
+use tonic::{Code, Request, Status};
 
 use super::{
-    connect::{CONNECT_TIMEOUT, endpoint, with_causes},
+    connect::{CONNECT_TIMEOUT, channel_over, with_causes},
     hello,
 };
 use crate::{
@@ -98,14 +95,7 @@ async fn ask(
     let unavailable = |e: &dyn ToString| Status::unavailable(e.to_string());
     let io = timeout(CONNECT_TIMEOUT * 2, connect(env, address, token)).await;
     let io = io.map_err(|_| unavailable(&"no connection"))?.map_err(|e| unavailable(&e))?;
-    // Taken by the first connection attempt; the channel never reconnects.
-    let io = Mutex::new(Some(TokioIo::new(io)));
-    let connector = service_fn(move |_: Uri| {
-        let io = io.lock().take();
-        async move { io.ok_or_else(|| io::Error::other("the connection broke")) }
-    });
-    let channel = endpoint().connect_with_connector(connector).await;
-    let channel = channel.map_err(|e| unavailable(&with_causes(&e)))?;
+    let channel = channel_over(io).await.map_err(|e| unavailable(&with_causes(&e)))?;
     let mut request = Request::new(request);
     request.set_timeout(limit);
     Ok(PeerServiceClient::new(channel).join(request).await?.into_inner())

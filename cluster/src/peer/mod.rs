@@ -42,6 +42,7 @@ mod transport;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -165,7 +166,7 @@ impl Inner {
     /// cluster because its data was missing.
     fn warn_of_strangers(&self, hello: &Hello) {
         let is_stranger = hello.node_id != 0 && hello.cluster_id != self.connector.cluster_id[..];
-        let looks_for_this = hello.to_node_id == self.node_id;
+        let looks_for_this = [0, self.node_id].contains(&hello.to_node_id);
         if is_stranger && looks_for_this && !self.strangers_logged.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 caller = hello.node_id,
@@ -374,9 +375,16 @@ impl Peers {
         self.inner.connector.starts.superseded().await
     }
 
-    /// A peer tells its start and the copies that it has refused.
+    /// Takes in what a linked peer sends regularly: its start, which includes its address, and the copies that it has
+    /// refused. A peer that opened the link itself may be known here under an old address.
     pub(crate) fn heard(&self, from: NodeId, start: Option<NodeStart>, refused_copies: Vec<String>) {
-        self.inner.connector.starts.heard(from, start, refused_copies);
+        let Connector { starts, addresses, .. } = &*self.inner.connector;
+        let tells_start = start.is_some();
+        starts.heard(from, start, refused_copies);
+        // The notice itself may come from an earlier start of the peer, so the admitted start decides.
+        if tells_start && let Some(address) = starts.address(from) {
+            addresses.lock().correct(from, address);
+        }
     }
 
     /// The copies that this node has refused of late.
@@ -396,7 +404,7 @@ impl Peers {
     pub fn set_addresses(&self, from_directory: BTreeMap<NodeId, String>, newest: NodeId) {
         self.inner.newest.fetch_max(newest, Ordering::Relaxed);
         self.inner.connector.starts.retain(|node| node > newest || from_directory.contains_key(&node));
-        self.inner.connector.addresses.lock().set_directory(from_directory);
+        self.inner.connector.addresses.lock().set_directory(from_directory, newest);
         self.inner.update_links();
     }
 
@@ -409,9 +417,27 @@ impl Peers {
         }
     }
 
+    /// Adopts an address for a known node if the node answers there. Returns whether it did.
+    pub(crate) async fn try_address(&self, node: NodeId, address: String) -> bool {
+        if self.inner.connector.connect_at(node, &address).await.is_err() {
+            return false;
+        }
+        self.inner.connector.addresses.lock().correct(node, address);
+        if let Some(link) = self.inner.links.read().get(&node) {
+            link.redial.notify_one();
+        }
+        true
+    }
+
     /// The known addresses of all nodes.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.inner.connector.addresses.lock().all()
+    }
+
+    /// Every address under which this node knows another one: announced, in the directory, and of its latest start.
+    pub(crate) fn possible_addresses(&self, node: NodeId) -> Vec<String> {
+        let of_start = self.inner.connector.starts.address(node);
+        self.inner.connector.addresses.lock().both(node).cloned().chain(of_start).collect()
     }
 
     /// The nodes to which there is no link.
@@ -432,6 +458,12 @@ impl Peers {
         }
         let mut channels = self.inner.channels.lock();
         Some(channels.entry(node).or_insert_with(|| self.inner.connector.channel(node)).clone())
+    }
+
+    /// A channel to whichever other node of the cluster answers at an address. It does not reconnect. The node's start
+    /// is not checked for being a copy, so the channel serves only for announcements.
+    pub(crate) async fn channel_at(&self, address: &str) -> io::Result<Channel> {
+        self.inner.connector.connect_any(address, |node| self.inner.may_call(node)).await
     }
 
     /// Asks the layer above on another node. Many questions share a message of the link, which is cheaper than unary

@@ -168,7 +168,7 @@ impl Logged {
     }
 }
 
-/// Identifies a caller. `None`: it only wanted to know who answers here.
+/// Identifies a caller. Returns `None` if the connection ends after the greeting.
 async fn welcome(inner: &Inner, io: Box<dyn Io>, anonymous: &Arc<Semaphore>) -> io::Result<Option<PeerIo>> {
     let connector = &inner.connector;
     let (mut io, certified) = connector.security.accept(io).await?;
@@ -187,6 +187,10 @@ async fn welcome(inner: &Inner, io: Box<dyn Io>, anonymous: &Arc<Semaphore>) -> 
     };
     if hello.claimed_by != 0 {
         connector.starts.claimed(hello.claimed_by);
+        return hello::accept(&mut io, connector.starts.own()).await.map(|()| None);
+    }
+    // A node that looks for its peers may reach itself under another name.
+    if caller.node == Some(connector.node_id) {
         return hello::accept(&mut io, connector.starts.own()).await.map(|()| None);
     }
     if let Some(node) = caller.node {

@@ -24,6 +24,9 @@ use super::{
 };
 use crate::env::{Clock, Io};
 
+/// The name to connect to with a [`Pinned`] verifier. rustls needs one, but the certificate shows which node answers.
+pub(super) const ANY_NODE: &str = "any-node.andante";
+
 /// Connects to any node of the cluster whose authority the token pins, and verifies it. Has no timeout.
 pub async fn connect_for_join(io: Box<dyn Io>, token: &JoinToken, clock: &Arc<dyn Clock>) -> io::Result<Box<dyn Io>> {
     let (provider, time) = (provider(), Arc::new(ClockTime(clock.clone())));
@@ -33,8 +36,7 @@ pub async fn connect_for_join(io: Box<dyn Io>, token: &JoinToken, clock: &Arc<dy
     let mut config = builder.with_no_client_auth();
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
-    // rustls needs a name; the certificate shows which node answers.
-    let name = ServerName::try_from("any-node.andante").map_err(io::Error::other)?;
+    let name = ServerName::try_from(ANY_NODE).map_err(io::Error::other)?;
     match TlsConnector::from(Arc::new(config)).connect(name, io).await {
         Ok(stream) => Ok(Box::new(stream)),
         Err(e) if is_unknown_issuer(&e) => {
@@ -49,11 +51,11 @@ fn is_unknown_issuer(error: &io::Error) -> bool {
     matches!(cause, Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)))
 }
 
-/// Trusts one authority by its fingerprint; the server sends the authority's certificate.
+/// Accepts any node of one authority, which it knows by its fingerprint. The server sends the authority's certificate.
 #[derive(Debug)]
-struct Pinned {
-    authority_fingerprint: [u8; 32],
-    provider: Arc<CryptoProvider>,
+pub(super) struct Pinned {
+    pub(super) authority_fingerprint: [u8; 32],
+    pub(super) provider: Arc<CryptoProvider>,
 }
 
 impl ServerCertVerifier for Pinned {

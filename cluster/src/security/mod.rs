@@ -5,7 +5,7 @@
 //!   .sign(request, id)  certificate of one node: its name contains cluster and node
 //! NodeCertificate       key and certificate of this node, in <data_dir>/tls/
 //! MutualTls             the certificate in use; can be replaced while connections are open
-//! PeerSecurity          .accept(io) / .connect(io, node): a connection with a verified node
+//! PeerSecurity          .accept(io) / .connect(io, node) / .connect_any(io): a connection with a verified node
 //! JoinToken             pins the authority and contains a secret; JoinSecrets has the secret's hash
 //! client_port_certificate   a certificate for the clients' port, by the same authority; not valid for nodes
 //! connect_for_join      a connection to any node of the cluster whose authority the token pins

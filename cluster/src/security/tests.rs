@@ -140,6 +140,23 @@ async fn another_node_than_the_requested_one_is_refused() {
 }
 
 #[tokio::test]
+async fn a_connection_to_any_node_names_the_node_and_refuses_other_clusters() {
+    let ours = authority(OURS);
+    let one = node(&ours, 1);
+    let (here, there) = pipe();
+    let two = node(&ours, 2);
+    let (connected, accepted) = tokio::join!(one.connect_any(here), two.accept(there));
+    assert_eq!((connected.expect("connected").1, accepted.expect("accepted").1), (Some(2), Some(1)));
+    // Even one that claims the same cluster id, with an authority of its own.
+    for foreign in [authority([6; 16]), authority(OURS)] {
+        let ((here, there), foreign) = (pipe(), node(&foreign, 2));
+        let (connected, _) = tokio::join!(one.connect_any(here), foreign.accept(there));
+        let heard = why(connected);
+        assert!(heard.contains("belongs to another cluster"), "{heard}");
+    }
+}
+
+#[tokio::test]
 async fn nodes_of_another_cluster_are_refused_on_both_sides() {
     let (ours, theirs) = (authority(OURS), authority([6; 16]));
     // Even one that claims the same cluster id, with an authority of its own.

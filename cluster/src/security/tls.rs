@@ -7,7 +7,7 @@ use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier},
     crypto::CryptoProvider,
-    pki_types::ServerName,
+    pki_types::{CertificateDer, ServerName},
     server::WebPkiClientVerifier,
     version::TLS13,
 };
@@ -15,7 +15,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{
     NodeCertificate, SecurityError,
+    authority::fingerprint,
     explain::{explain, explain_connecting, refusal},
+    join::{ANY_NODE, Pinned},
     name::{Contents, node_name},
     time::ClockTime,
 };
@@ -51,6 +53,15 @@ impl PeerSecurity {
             Self::Mutual(mutual) => mutual.connect(io, node).await,
         }
     }
+
+    /// Like [`connect`](Self::connect), but the other end may be any node of this cluster. Returns the verified node,
+    /// or `None` if there is no TLS.
+    pub async fn connect_any(&self, io: Box<dyn Io>) -> io::Result<(Box<dyn Io>, Option<NodeId>)> {
+        match self {
+            Self::Plaintext => Ok((io, None)),
+            Self::Mutual(mutual) => mutual.connect_any(io).await.map(|(io, node)| (io, Some(node))),
+        }
+    }
 }
 
 /// The certificate that a node uses for its peers. Without one, every connection is refused.
@@ -64,6 +75,8 @@ struct InUse {
     certificate: Arc<NodeCertificate>,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    /// Like `client`, but it accepts any node of the cluster.
+    client_of_any: Arc<ClientConfig>,
 }
 
 impl MutualTls {
@@ -97,7 +110,7 @@ impl MutualTls {
 
         let servers = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
         let servers = servers.map_err(|e| unusable(&e))?;
-        let mut client = ClientConfig::builder_with_details(provider, self.time.clone())
+        let mut client = ClientConfig::builder_with_details(provider.clone(), self.time.clone())
             .with_protocol_versions(&[&TLS13])
             .and_then(|builder| builder.with_webpki_verifier(servers).with_client_auth_cert(chain, key()))
             .map_err(|e| unusable(&e))?;
@@ -105,8 +118,12 @@ impl MutualTls {
         // The name would be sent in plain text, and the server has only one certificate.
         client.enable_sni = false;
 
-        let (server, client) = (Arc::new(server), Arc::new(client));
-        self.in_use.store(Some(Arc::new(InUse { certificate: Arc::new(certificate), server, client })));
+        let mut client_of_any = client.clone();
+        let pinned = Pinned { authority_fingerprint: fingerprint(certificate.authority_der()), provider };
+        client_of_any.dangerous().set_certificate_verifier(Arc::new(pinned));
+
+        let (server, client, client_of_any) = (Arc::new(server), Arc::new(client), Arc::new(client_of_any));
+        self.in_use.store(Some(Arc::new(InUse { certificate: Arc::new(certificate), server, client, client_of_any })));
         Ok(())
     }
 
@@ -127,9 +144,15 @@ impl MutualTls {
         let Some(certificate) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) else {
             return Ok((Box::new(stream), None));
         };
+        let node = self.node_of(certificate, whose)?;
+        Ok((Box::new(stream), Some(node)))
+    }
+
+    /// The node that a verified certificate names. It must belong to this cluster.
+    fn node_of(&self, certificate: &CertificateDer<'_>, whose: &str) -> io::Result<NodeId> {
         let node = Contents::read(certificate).and_then(|contents| contents.node());
         match node.map_err(|e| refusal(format_args!("{whose}: {e}")))? {
-            (cluster_id, node_id) if cluster_id == self.cluster_id => Ok((Box::new(stream), Some(node_id))),
+            (cluster_id, node_id) if cluster_id == self.cluster_id => Ok(node_id),
             _ => Err(refusal(format_args!("{whose} belongs to another cluster"))),
         }
     }
@@ -138,6 +161,17 @@ impl MutualTls {
         let name = ServerName::try_from(node_name(self.cluster_id, node)).map_err(io::Error::other)?;
         let connected = TlsConnector::from(self.in_use()?.client.clone()).connect(name, io).await;
         Ok(Box::new(connected.map_err(|e| explain_connecting(e, &format!("node {node}")))?))
+    }
+
+    async fn connect_any(&self, io: Box<dyn Io>) -> io::Result<(Box<dyn Io>, NodeId)> {
+        let whose = "the node at this address";
+        let name = ServerName::try_from(ANY_NODE).map_err(io::Error::other)?;
+        let connected = TlsConnector::from(self.in_use()?.client_of_any.clone()).connect(name, io).await;
+        let stream = connected.map_err(|e| explain_connecting(e, whose))?;
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let certificate = certificate.ok_or_else(|| refusal(format_args!("{whose} has no certificate")))?;
+        let node = self.node_of(certificate, whose)?;
+        Ok((Box::new(stream), node))
     }
 }
 

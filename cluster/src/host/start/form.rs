@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     directory::{Cluster, Directory},
     host::{
-        address::announce_to_unlinked,
+        address::find_peers,
         error::StartError,
         group::{Group, Leadership, follow::is_alone},
         shared::Shared,
@@ -61,7 +61,7 @@ pub(super) async fn await_membership(shared: &Arc<Shared>) -> Result<Cluster, St
     let joined = tokio::select! {
         joined = await_directory(shared, deadline(), |directory| directory.nodes.contains_key(&shared.node_id)) => joined.ok(),
         // Ends when this node fails or was removed; the start then returns that reason.
-        () = announce_to_unlinked(shared.clone()) => None,
+        () = find_peers(shared.clone(), Vec::new()) => None,
     };
     let waited_s = DIRECTORY_TIMEOUT.as_secs();
     let late = || StartError::Join(format!("the directory did not arrive within {waited_s} s; start the node again"));

@@ -26,7 +26,7 @@ use self::{
 };
 use super::{
     Host, Tasks,
-    address::{announce, announce_to_unlinked, follow_addresses, take_addresses},
+    address::{find_peers, follow_addresses, keep_record_current, take_addresses},
     balance::balance,
     config::{HostConfig, Identity, MachineFactory},
     coordinator::coordinate,
@@ -212,8 +212,8 @@ impl Host {
         self.tasks.spawn(shared.disk.clone().run(stores, blocking, config.data_dir.clone()));
         self.tasks.spawn(follow_directory(shared.clone()));
         let hints = config.join.as_ref().map(|join| join.addresses.clone()).unwrap_or_default();
-        self.tasks.spawn(announce(shared.clone(), hints));
-        self.tasks.spawn(announce_to_unlinked(shared.clone()));
+        self.tasks.spawn(find_peers(shared.clone(), hints));
+        self.tasks.spawn(keep_record_current(shared.clone()));
         self.tasks.spawn(coordinate(shared.clone()));
         self.tasks.spawn(reconcile(shared.clone()));
         self.tasks.spawn(balance(shared.clone()));
