@@ -41,19 +41,23 @@ impl Display for Superseded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node_id, boot_id, address, .. } = self;
         match (self.runs, self.is_ahead) {
-            (true, false) => write!(f, "node {node_id} runs at {address} already, with the same data as here")?,
-            (true, true) => write!(f, "node {node_id} runs at {address}, and the data here is an old copy of its own")?,
+            (true, false) => {
+                write!(f, "node {node_id} runs at {address} already, and the data here is a copy of its data")?
+            }
+            (true, true) => {
+                write!(f, "node {node_id} runs at {address}, and the data here is an old copy of its data")?
+            }
             (false, _) => write!(
                 f,
-                "the data here is an old copy: node {node_id} has written more since, in start {boot_id} at {address}"
+                "the data here is an old copy: node {node_id} wrote newer data during its start {boot_id} at {address}"
             )?,
         }
         f.write_str(if self.runs {
-            ". Keep that one; for a further node start this one with an empty data directory and --join"
+            ". Keep that process. To add a node, start this one with an empty data directory and --join"
         } else {
-            ". Start the node with its latest data. If that is lost, --take-over lets this one join as a new node in \
-             its place: it needs --join and a join token, like any new node. If most nodes have only old data, use \
-             `andante cluster recover`, and tell it with --lost-at until when the cluster served"
+            ". Start the node with its latest data. If that data is lost, start it with --take-over, --join and a join \
+             token, so that it joins as a new node and replaces the old one. If most nodes have only old data, run \
+             `andante cluster recover` and set --lost-at to the time when the cluster stopped serving"
         })
     }
 }

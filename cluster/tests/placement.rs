@@ -477,8 +477,8 @@ fn a_plan_is_wrong_if_somebody_leads_who_can_not_or_a_zone_gets_more_replicas() 
     let observed = PlanInput { nodes, replicas: [(ShardId(0), here)].into(), ..PlanInput::default() };
     let table: [(Goal, [NodeId; 3], Result<(), &str>); 4] = [
         (Goal::Balance, [2, 1, 3], Ok(())),
-        (Goal::Balance, [3, 1, 2], Err("step 0, shard 0: node 3 can't lead")),
-        (Goal::Balance, [1, 2, 4], Err("shard 0: [1, 2, 4] have more replicas in one zone than before")),
+        (Goal::Balance, [3, 1, 2], Err("step 0, shard 0: node 3 can't lead the shard")),
+        (Goal::Balance, [1, 2, 4], Err("shard 0: nodes [1, 2, 4] would put more replicas in one zone than before")),
         (Goal::Empty(3), [1, 2, 4], Ok(())),
     ];
     for (goal, to, expected) in table {
@@ -496,11 +496,11 @@ fn no_shard_is_wanted_where_it_can_not_be() {
     let table: [(&[NodeId], Result<(), &str>); 7] = [
         (&[2, 3, 5], Ok(())),
         (&[3, 1, 2], Ok(())),
-        (&[1, 2, 4], Err("node 4 takes nothing")),
+        (&[1, 2, 4], Err("node 4 accepts no new replicas")),
         (&[1, 2, 6], Err("there is no node 6")),
-        (&[1, 2], Err("[1, 2] is no better place than [1, 2, 3]")),
-        (&[1, 2, 2], Err("[1, 2, 2] is no better place than [1, 2, 3]")),
-        (&[1, 2, 3], Err("[1, 2, 3] is no better place than [1, 2, 3]")),
+        (&[1, 2], Err("the shard needs 3 replicas, but the new nodes are [1, 2]")),
+        (&[1, 2, 2], Err("the new nodes [1, 2, 2] include one node twice")),
+        (&[1, 2, 3], Err("the shard is already assigned to nodes [1, 2, 3]")),
     ];
     for (to, expected) in table {
         assert_eq!(check_change(&observed, &here, to), expected.map_err(str::to_owned), "{to:?}");
@@ -669,7 +669,7 @@ fn what_can_not_be_done_with_two_nodes_is_refused_with_the_reason() {
     };
     assert_eq!(removed(&two(Place::open()), 1), Ok(vec![vec![2]]));
     assert_eq!(removed(&two(away.clone()), 2), Ok(vec![vec![1]]), "it is lost");
-    let why = "without node 1 shard 0 would be left to node 2, which does not answer; start that one first";
+    let why = "without node 1 shard 0 would depend on node 2, which does not answer; start that node first";
     assert_eq!(removed(&two(away), 1), Err(why.to_owned()));
     let lead = plan(&two(Place::open()), Goal::Lead { shard: ShardId(0), node: 2 });
     let why = "node 2 is a standby of shard 0: only a shard with three replicas can change its leader";
@@ -698,7 +698,10 @@ fn votes_for_the_directory_move_like_replicas() {
         (moved(5, &[1, 2, 3], 4, 5), refused("the directory is not on node 4, but on [1, 2, 3]")),
         (moved(5, &[1, 2, 3], 2, 5), refused("node 5 does not answer")),
         (moved(5, &[1, 2, 3], 2, 6), refused("there is no node 6")),
-        (moved(2, &[1], 1, 2), refused("of two nodes the older one, node 1, keeps the directory; add a node first")),
+        (
+            moved(2, &[1], 1, 2),
+            refused("in a cluster of two, the directory stays on the older node 1; add a node first"),
+        ),
     ];
     for (moved, expected) in table {
         assert_eq!(moved, expected);

@@ -14,7 +14,7 @@ const REASONS: &[&str] = &[
     "No space left on device",
     "taken out of the cluster",
     // `liveness` checks that it joins once that is possible.
-    "no node has let this one join",
+    "no node admitted this node",
     "the directory did not arrive",
 ];
 

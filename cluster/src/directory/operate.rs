@@ -119,7 +119,7 @@ impl DirectoryMachine {
     fn open_operation(&self, id: u64) -> Result<Operation, String> {
         let operation = self.state.operations.get(&id).ok_or_else(|| format!("there is no operation {id}"))?;
         if !operation.is_open() {
-            return Err(format!("operation {id} is over"));
+            return Err(format!("operation {id} has ended"));
         }
         Ok(Operation::clone(operation))
     }
@@ -186,7 +186,7 @@ impl DirectoryMachine {
         let node = operation.node_id;
         let is_about_one = operation.is_cordon() || operation.empties_node();
         if operation.kind() == OperationKind::Unspecified || is_about_one == (node == 0) {
-            return Err("an operation has a kind, and names a node if it is about one".into());
+            return Err("the operation lacks its kind or its node".into());
         }
         if node == 0 {
             return Ok(());
@@ -335,7 +335,7 @@ impl DirectoryMachine {
         }
         self.check_steps(&command.steps)?;
         if operation.state() != OperationState::Running || operation.steps.len() + command.steps.len() > MAX_STEPS {
-            return Err(format!("operation {} gets no more steps", command.operation_id));
+            return Err(format!("operation {} accepts no more steps", command.operation_id));
         }
         // A shard that another operation worked on until now is planned for the first time.
         let has_failed = |new: &OperationStep| {

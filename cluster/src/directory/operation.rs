@@ -116,7 +116,9 @@ impl Directory {
     /// Refuses a node that another operation is about.
     pub(crate) fn check_only(&self, node: NodeId) -> Result<(), String> {
         match self.open_operations().find(|other| other.node_id == node) {
-            Some(other) => Err(format!("operation {} is about node {node}; cancel it first", other.operation_id)),
+            Some(other) => {
+                Err(format!("operation {} already works on node {node}; cancel it first", other.operation_id))
+            }
             None => Ok(()),
         }
     }

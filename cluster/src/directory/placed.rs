@@ -72,7 +72,9 @@ impl DirectoryMachine {
     fn check_level(&self, feature_level: u32) -> Result<(), String> {
         let level = self.cluster()?.feature_level;
         if feature_level < level {
-            return Err(format!("the cluster has feature level {level}, the node knows {feature_level} only"));
+            return Err(format!(
+                "the cluster has feature level {level}, but the node supports only level {feature_level}"
+            ));
         }
         Ok(())
     }
@@ -202,7 +204,7 @@ impl DirectoryMachine {
     pub(super) fn confirm_level(&mut self, index: u64, node: NodeId) -> Result<Reply, String> {
         let cluster = self.cluster()?;
         if !(cluster.balanced_node_id..=cluster.last_node_id).contains(&node) {
-            return Err(format!("node {node} is not one of those that have joined since"));
+            return Err(format!("node {node} did not join after the last rebalancing"));
         }
         if let Some(cluster) = &mut Arc::make_mut(&mut self.state).cluster {
             cluster.balanced_node_id = node;
@@ -217,7 +219,7 @@ impl DirectoryMachine {
             return Err(format!("the cluster has feature level {now} already"));
         }
         if let Some((id, node)) = self.state.nodes.iter().find(|(_, node)| node.feature_level < level) {
-            return Err(format!("node {id} knows feature level {} only", node.feature_level));
+            return Err(format!("node {id} supports only feature level {}", node.feature_level));
         }
         if let Some(cluster) = &mut Arc::make_mut(&mut self.state).cluster {
             cluster.feature_level = level;

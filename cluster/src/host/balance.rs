@@ -86,7 +86,7 @@ pub(super) async fn balance(shared: Arc<Shared>) {
             if !done || begun.elapsed() >= SLOW_HAND_OVER {
                 history.last_slow = Some(Instant::now());
             }
-            tracing::info!(group = %id, to, done, "hands the leadership to the preferred node");
+            tracing::info!(group = %id, to, done, "transferring the leadership to the preferred node");
         }
         history.last_end = Instant::now();
     }
@@ -148,8 +148,8 @@ pub(super) async fn pass_on(group: &Group, to: NodeId) -> bool {
             crash_point("after-leader-hands-over");
             return successor == to;
         }
-        tracing::warn!(group = %group.id(), successor, "did not take over in time");
+        tracing::warn!(group = %group.id(), successor, "the successor did not take over the leadership in time");
     }
-    tracing::error!(group = %group.id(), "no voter takes over; the group can't be written until one is elected");
+    tracing::error!(group = %group.id(), "no voter took over the leadership, so writes fail until an election");
     false
 }

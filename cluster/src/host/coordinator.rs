@@ -223,7 +223,7 @@ fn next(shared: &Shared, directory: &Directory, state: &mut LeaderState) -> Opti
         tracing::info!(
             from = cluster.feature_level,
             to = feature_level,
-            "raises the feature level: every node knows it"
+            "raising the feature level, because every node supports it"
         );
         return Some(Command::RaiseFeatureLevel(RaiseFeatureLevel { feature_level }));
     }
@@ -244,7 +244,7 @@ fn next(shared: &Shared, directory: &Directory, state: &mut LeaderState) -> Opti
             Command::EndOperation(end) if end.state() == OperationState::Failed => {
                 tracing::error!(operation = end.operation_id, why = end.result, "an operation has failed");
             }
-            command => tracing::info!(?command, "an operation goes on"),
+            command => tracing::info!(?command, "an operation made progress"),
         }
         return Some(command);
     }
@@ -268,7 +268,7 @@ fn judged(mut steps: Vec<Step>, observed: &PlanInput) -> Vec<Step> {
         match here.and_then(|here| check_change(observed, here, to)) {
             Ok(()) => true,
             Err(wrong) => {
-                tracing::error!(%shard, ?to, why, wrong, "a plan was judged to be wrong");
+                tracing::error!(%shard, ?to, why, wrong, "a plan failed the safety check");
                 false
             }
         }
@@ -278,7 +278,7 @@ fn judged(mut steps: Vec<Step>, observed: &PlanInput) -> Vec<Step> {
 
 fn set_targets(steps: Vec<Step>, placement_generation: u64) -> Command {
     for Step { shard, to, why, .. } in &steps {
-        tracing::info!(%shard, ?to, why, "a shard gets another target");
+        tracing::info!(%shard, ?to, why, "assigning a shard to other nodes");
     }
     let targets = steps.into_iter().map(|step| Target { shard: step.shard.0, node_ids: step.to }).collect();
     Command::SetTargets(SetTargets { targets, placement_generation })
@@ -330,7 +330,7 @@ impl LeaderState {
             let away_s = away.as_secs();
             match automatic::heal(directory, seen, node) {
                 Ok(begin) => {
-                    tracing::warn!(node, away_s, "a node has been away for long: its replicas are rebuilt");
+                    tracing::warn!(node, away_s, "rebuilding the replicas of a node that stays unreachable");
                     return Some(Command::BeginOperation(begin));
                 }
                 Err(why) => {
@@ -338,7 +338,7 @@ impl LeaderState {
                         node,
                         away_s,
                         why,
-                        "a node has been away for long, and no other node can take its replicas"
+                        "a node stays unreachable, and no other node can take its replicas"
                     );
                 }
             }

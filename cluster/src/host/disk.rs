@@ -71,7 +71,7 @@ impl DiskGuard {
         let full = low && free_bytes < room::RESERVE_BYTES;
         let before = (self.low.swap(low, Ordering::Relaxed), self.full.swap(full, Ordering::Relaxed));
         if before != (low, full) {
-            tracing::warn!(low, full, free_bytes, limit_bytes, "free space of the disk");
+            tracing::warn!(low, full, free_bytes, limit_bytes, "the free disk space crossed a threshold");
         }
     }
 }

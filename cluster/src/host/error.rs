@@ -15,7 +15,10 @@ pub enum StartError {
     },
     /// The data was written by a newer program, or its node has announced a higher feature level to the cluster: start
     /// the newer program.
-    #[error("the data directory needs a program of feature level {found}, this one supports level {known} only")]
+    #[error(
+        "the data directory needs a program of feature level {found}, but this program supports only level {known}. \
+         Install the newer program"
+    )]
     FormatTooNew {
         /// Format of the data: the feature level it needs.
         found: u32,
@@ -23,7 +26,7 @@ pub enum StartError {
         known: u32,
     },
     /// The number of shards is chosen once, when the cluster is formed.
-    #[error("this cluster has {stored} shards, which can't be changed to {asked}; omit the number to keep it")]
+    #[error("this cluster has {stored} shards, which can't be changed to {asked}. Remove the `shards` setting")]
     ShardCountDiffers {
         /// What the cluster has.
         stored: u32,
@@ -76,8 +79,8 @@ pub enum StartError {
         /// Why.
         source: io::Error,
     },
-    /// The data directory belongs to a node that has not finished joining its cluster. Name the cluster again.
-    #[error("this node has not joined its cluster yet: name the cluster to join again")]
+    /// The data directory belongs to a node that has not finished joining its cluster. Start it with `join` again.
+    #[error("this node has not joined its cluster yet. Start it again with --join")]
     NotJoined,
     /// The join token is invalid, the cluster refuses this node, or it can't be reached. The request's nonce was
     /// written, so that the next try is the same request.
@@ -101,7 +104,7 @@ pub enum StartError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Not applied: this node does not lead the shard. Retry at the leader.
-    #[error("not the leader (which is {leader:?})")]
+    #[error("this node is not the leader{}", leader.map(|node| format!("; node {node} is")).unwrap_or_default())]
     NotLeader {
         /// The leader, if known.
         leader: Option<NodeId>,

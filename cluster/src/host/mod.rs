@@ -418,7 +418,7 @@ impl Host {
                 // Keeps the reason of an earlier failure, which usually caused this one.
                 self.shared.gate.fatal.fail(format_args!("state store: {e}"));
             },
-            () = tokio::time::sleep(FLUSH_TIMEOUT) => tracing::info!("not all records are written: the next start takes the rest from the log"),
+            () = tokio::time::sleep(FLUSH_TIMEOUT) => tracing::info!("some records were not written; the next start will recover them from the log"),
             // The flush would wait for ever for a log that has failed.
             _ = fatal.wait_for(Option::is_some) => {}
         }

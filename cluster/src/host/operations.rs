@@ -108,7 +108,7 @@ fn again(known: Arc<Operation>, asked: &Operation, begin: &Begin) -> Result<Arc<
     if does(&known, asked, begin) {
         return Ok(known);
     }
-    let why = format!("the request id is that of operation {}, which is about something else", known.operation_id);
+    let why = format!("the request id was already used for operation {}, with a different request", known.operation_id);
     Err(OperationError::Refused(why))
 }
 
@@ -119,7 +119,7 @@ fn is_about_directory(goal: Goal) -> bool {
 
 /// Refuses a shard that an operation works on, and says what to do.
 fn check_free(directory: &Directory, shard: ShardId) -> Result<(), OperationError> {
-    let refused = |why| OperationError::Refused(format!("{why}; wait until it is over, or cancel it first"));
+    let refused = |why| OperationError::Refused(format!("{why}; wait until it has ended, or cancel it first"));
     directory.check_free(shard).map_err(refused)
 }
 
@@ -151,7 +151,7 @@ impl Host {
         let observed = PlanInput { loads: loads.clone(), ..self.observed(directory, goal) };
         let mut steps = plan(&observed, goal).map_err(OperationError::Refused)?;
         check(&observed, goal, &steps)
-            .map_err(|why| OperationError::Refused(format!("the plan was judged to be wrong: {why}")))?;
+            .map_err(|why| OperationError::Refused(format!("the plan failed the safety check: {why}")))?;
         steps.retain(|step| !is_later(directory, goal, step.shard));
         steps.iter().try_for_each(|step| check_free(directory, step.shard))?;
         let placement_generation = directory.cluster.as_ref().map_or(0, |cluster| cluster.placement_generation);

@@ -178,7 +178,7 @@ async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
                 continue;
             }
             Step::HandOver(to) => {
-                tracing::info!(%id, to, "hands over before it leaves the group");
+                tracing::info!(%id, to, "transferring the leadership before leaving the group");
                 balance::pass_on(&group, *to).await.then_some(()).ok_or_else(|| format!("{to} did not take over"))
             }
             Step::AddLearners(_) | Step::ChangeVoters(_) if !is_current(&shared, id, &now).await => {
@@ -200,7 +200,7 @@ async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
             Ok(()) => (retry, wait_log) = (RETRY, WaitLog::default()),
             Err(why) => {
                 if retry.has_waited() {
-                    tracing::warn!(group = %id, ?step, why, "a change of members failed; it is tried again");
+                    tracing::warn!(group = %id, ?step, why, "a change of members failed; retrying");
                 }
                 retry.sleep().await;
             }
@@ -302,7 +302,7 @@ impl WaitLog {
             let progress = seen.group.progress.get(node).copied().unwrap_or_default();
             let missing = seen.group.last_log.saturating_sub(progress.matched.unwrap_or(0));
             let (waited_s, heard_ago) = (waited.as_secs(), progress.heard_ago);
-            tracing::warn!(%group, node, waited_s, missing, ?heard_ago, "a replica is not close yet: is its node up?");
+            tracing::warn!(%group, node, waited_s, missing, ?heard_ago, "a replica has not caught up; is its node up?");
         }
     }
 }

@@ -120,7 +120,7 @@ async fn leaders_say(shared: &Arc<Shared>, deadline: Instant) -> BTreeMap<ShardI
 }
 
 async fn report_at(shared: &Shared, node: NodeId, probes: bool, deadline: Instant) -> Result<NodeReport, String> {
-    let mut client = shared.client(node).ok_or("there is no way to the node")?;
+    let mut client = shared.client(node).ok_or("the node's address is not known")?;
     let mut request = Request::new(ReportRequest { without_probe: !probes });
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));
     match timeout_at(deadline, client.report(request)).await {

@@ -44,7 +44,7 @@ pub enum JoinError {
     #[error("the cluster refuses this node: {}", .0.message())]
     Refused(Status),
     /// No node has admitted it before the deadline; with the last error of each address.
-    #[error("no node has let this one join before the deadline: {0}")]
+    #[error("no node admitted this node before the deadline: {0}")]
     Unavailable(String),
 }
 

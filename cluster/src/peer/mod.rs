@@ -170,8 +170,8 @@ impl Inner {
         if is_stranger && looks_for_this && !self.strangers_logged.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 caller = hello.node_id,
-                "a node of another cluster looks for its node {} here: if this data directory was empty by mistake (a \
-                 volume that is not mounted), stop this node and start it with its data",
+                "a node of another cluster expects its node {} at this address. If this data directory was empty by \
+                 mistake (for example, its volume was not mounted), stop this node and start it with its data",
                 self.node_id
             );
         }

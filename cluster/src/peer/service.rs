@@ -48,7 +48,7 @@ impl PeerService for PeerCalls {
     async fn frames(&self, request: Request<Streaming<FramesRequest>>) -> Result<Response<Self::FramesStream>, Status> {
         let peer = caller(&request)?;
         if peer >= self.inner.node_id {
-            return Err(Status::failed_precondition("of two nodes the one with the lower id opens the link"));
+            return Err(Status::failed_precondition("the node with the lower id must open the link"));
         }
         let link = self.inner.links.read().get(&peer).cloned();
         let link = link.ok_or_else(|| Status::permission_denied("unknown node"))?;

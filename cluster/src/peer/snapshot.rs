@@ -175,7 +175,7 @@ impl Inner {
             let sent_bytes = *sent.borrow_and_update();
             self.transfers.lock().insert(listed.1, Transfer { sent_bytes, size_bytes, begun });
             if sent_bytes < size_bytes && reader.staleness() >= 1.0 {
-                return Err(unreachable("the snapshot is too old by now: a newer one follows".to_owned()).into());
+                return Err(unreachable("the snapshot is out of date, so a newer one will be sent".to_owned()).into());
             }
             let idle_limit = if sent_bytes < size_bytes { stall } else { INSTALL };
             let stalled = (Instant::now() + idle_limit).min(end);

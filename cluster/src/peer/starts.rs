@@ -214,12 +214,12 @@ impl Starts {
         let (here, there) = (at(start), at(&by));
         let why = match runs {
             true => format!(
-                "node {node} runs at {there}; the process at {here} has a copy of its data and is refused; if it is to \
-                 be a node of its own, give it an empty data directory and a join token"
+                "node {node} runs at {there}; the process at {here} has a copy of its data and is refused. To make it \
+                 a separate node, give it an empty data directory and a join token"
             ),
             false => format!(
-                "the process at {here} has an old copy of the data of node {node} and is refused: start it with the \
-                 latest data; if that is lost, let it join anew with --take-over and a join token"
+                "the process at {here} has an old copy of the data of node {node} and is refused. Start it with the \
+                 latest data. If that data is lost, let it join as a new node with --take-over and a join token"
             ),
         };
         self.refused.lock().insert(node, (Instant::now(), why.clone()));

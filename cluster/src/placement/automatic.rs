@@ -71,7 +71,7 @@ pub(super) fn free_steps(
 ) -> Result<Option<Vec<OperationStep>>, String> {
     let observed = seen.observed(directory);
     let mut steps = plan(&observed, goal)?;
-    check(&observed, goal, &steps).map_err(|why| format!("the plan was judged to be wrong: {why}"))?;
+    check(&observed, goal, &steps).map_err(|why| format!("the plan failed the safety check: {why}"))?;
     let planned = steps.len();
     steps.retain(|step| directory.operation_on(step.shard).is_none());
     // Nodes are balanced only all together.
@@ -221,7 +221,7 @@ pub fn turn_back(directory: &Directory, gone: &BTreeSet<NodeId>) -> Vec<Step> {
         let left = here.nodes.iter().filter(|node| !here.target.contains(node));
         let places = here.target.len().max(here.nodes.len().min(REPLICATION));
         let to = stay.chain(left).take(places).copied().collect();
-        Step { shard: *shard, from: here.target.clone(), to, why: "a node that it waits for is gone".into() }
+        Step { shard: *shard, from: here.target.clone(), to, why: "a node that the shard was moving to is gone".into() }
     });
     back.collect()
 }

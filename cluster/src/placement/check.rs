@@ -1,4 +1,4 @@
-//! Judges plans by rules of its own, independent of the planner.
+//! Checks plans against safety rules, independently of the planner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ pub fn check_change(observed: &PlanInput, here: &Replicas, to: &[NodeId]) -> Res
     check_target(observed, here, to, REPLICATION)
 }
 
-/// The same, where a shard has at most so many replicas in the end.
+/// Like [`check_change`], for a cluster that can hold at most `most` replicas of a shard after the change.
 fn check_target(observed: &PlanInput, here: &Replicas, to: &[NodeId], most: usize) -> Result<(), String> {
     let is_known = |node: &&NodeId| observed.nodes.contains_key(node);
     // A growing shard may go back to a smaller target, but never below its present number of voters.
@@ -26,23 +26,31 @@ fn check_target(observed: &PlanInput, here: &Replicas, to: &[NodeId], most: usiz
     let needed = wanted.min(voters).clamp(1, most.max(1));
     let nodes: BTreeSet<NodeId> = to.iter().copied().collect();
     if to.len() > wanted.max(REPLICATION) {
-        return Err(format!("{to:?} are more nodes than the {REPLICATION} of a shard"));
+        return Err(format!("a shard has at most {REPLICATION} replicas, but the new nodes are {to:?}"));
     }
-    if nodes.len() != to.len() || to.len() < needed || to == here.target {
-        return Err(format!("{to:?} is no better place than {:?}", here.target));
+    if nodes.len() != to.len() {
+        return Err(format!("the new nodes {to:?} include one node twice"));
+    }
+    if to.len() < needed {
+        return Err(format!("the shard needs {needed} replicas, but the new nodes are {to:?}"));
+    }
+    if to == here.target {
+        return Err(format!("the shard is already assigned to nodes {to:?}"));
     }
     let has_it: BTreeSet<NodeId> = here.all().collect();
     for node in nodes {
         match observed.nodes.get(&node) {
             None => return Err(format!("there is no node {node}")),
-            Some(place) if !place.takes && !has_it.contains(&node) => return Err(format!("node {node} takes nothing")),
+            Some(place) if !place.takes && !has_it.contains(&node) => {
+                return Err(format!("node {node} accepts no new replicas"));
+            }
             Some(_) => {}
         }
     }
     let leads = |node: &NodeId| observed.nodes.get(node).is_some_and(|place| place.leads);
     // A shard that turns back halfway keeps its former preferred leader, even if that one is away for a moment.
     match to.first().filter(|first| here.settled() && here.target.first() != Some(first) && !leads(first)) {
-        Some(first) => Err(format!("node {first} can't lead")),
+        Some(first) => Err(format!("node {first} can't lead the shard")),
         None => Ok(()),
     }
 }
@@ -53,7 +61,7 @@ fn check_target(observed: &PlanInput, here: &Replicas, to: &[NodeId], most: usiz
 /// The first rule that it breaks, in words.
 pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), String> {
     let mut replicas = observed.replicas.clone();
-    // Only with its last three nodes a cluster shrinks.
+    // Shards lose replicas only when one of the last three nodes is removed.
     let most = match goal {
         Goal::Remove(_) if observed.has_standbys => REPLICATION.min(observed.nodes.len().saturating_sub(1)),
         _ => REPLICATION,
@@ -62,22 +70,28 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
         let wrong = |what: String| format!("step {at}, shard {}: {what}", step.shard.0);
         let here = replicas.get_mut(&step.shard).ok_or_else(|| wrong("there is no such shard".into()))?;
         if here.target != step.from {
-            return Err(wrong(format!("it is on {:?} by then, not on {:?}", here.target, step.from)));
+            return Err(wrong(format!(
+                "the step expects the shard on nodes {1:?}, but it will be on {0:?}",
+                here.target, step.from
+            )));
         }
         check_target(observed, here, &step.to, most).map_err(wrong)?;
         let leads = |node: &NodeId| observed.nodes.get(node).is_some_and(|place| place.leads);
         if step.to.len() < step.from.len() && !step.to.iter().all(leads) {
-            return Err(wrong(format!("it would be left to {:?}, of which not all answer", step.to)));
+            return Err(wrong(format!(
+                "only nodes {:?} would hold the shard, and some of them do not answer",
+                step.to
+            )));
         }
         // One node that has the data must stay.
         if !step.to.iter().any(|node| step.from.contains(node)) {
-            return Err(wrong("all its nodes change at once".into()));
+            return Err(wrong("the step replaces all replicas of the shard at once".into()));
         }
         *here = Replicas { nodes: step.to.clone(), target: step.to.clone(), ..Replicas::default() };
     }
     let mut wanted = replicas.iter().map(|(shard, here)| (shard, &here.target));
     let reached = match goal {
-        // Balanced is what a second plan leaves alone; the planner's property tests check that.
+        // The planner's property tests check the balance itself: a second plan must change nothing.
         Goal::Balance | Goal::Replicate => {
             let is_crowded = |(shard, nodes): &(&ShardId, &Vec<NodeId>)| {
                 let before = observed.replicas[shard].target.iter().copied();
@@ -86,10 +100,13 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
                 crowd(observed, nodes) > crowd(observed, &before) + nodes.len().saturating_sub(before.len())
             };
             if let Some((shard, nodes)) = wanted.find(is_crowded) {
-                return Err(format!("shard {}: {nodes:?} have more replicas in one zone than before", shard.0));
+                return Err(format!(
+                    "shard {}: nodes {nodes:?} would put more replicas in one zone than before",
+                    shard.0
+                ));
             }
             if let Some((node, led)) = leads_too_many(observed, &replicas) {
-                return Err(format!("node {node} would lead {led} shards, more than any other now"));
+                return Err(format!("node {node} would lead {led} shards, which is more than any node leads now"));
             }
             true
         }
@@ -99,10 +116,10 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
         }
         Goal::Lead { shard, node } => replicas.get(&shard).is_some_and(|here| here.target.first() == Some(&node)),
     };
-    if reached { Ok(()) } else { Err(format!("it does not lead to {goal:?}")) }
+    if reached { Ok(()) } else { Err(format!("the steps do not reach the goal {goal:?}")) }
 }
 
-/// Whether a node is one of two with a shard, and gone: another one takes its place.
+/// Whether a node holds one of a shard's two replicas and is gone, so that another node will replace it.
 fn is_lost_standby(observed: &PlanInput, shard: ShardId, node: NodeId) -> bool {
     let is_pair = observed.replicas.get(&shard).is_some_and(|here| here.target.len() == 2);
     observed.has_standbys && is_pair && observed.nodes.get(&node).is_some_and(|place| place.is_gone)
@@ -113,7 +130,7 @@ fn is_lost_standby(observed: &PlanInput, shard: ShardId, node: NodeId) -> bool {
 fn leads_too_many(observed: &PlanInput, planned: &BTreeMap<ShardId, Replicas>) -> Option<(NodeId, usize)> {
     let most = |replicas: &BTreeMap<ShardId, Replicas>, has_standbys: bool| {
         let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
-        // Who leads a shard with a standby is not a matter of choice.
+        // The planner cannot choose the leader of a shard with a standby.
         let by_choice = replicas.values().filter(|here| !has_standbys || here.target.len() != 2);
         by_choice.filter_map(|here| here.target.first()).for_each(|node| *led.entry(*node).or_default() += 1);
         led.into_iter().max_by_key(|(_, led)| *led)

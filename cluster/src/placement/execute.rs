@@ -146,9 +146,9 @@ fn advance(
             let why = match silent {
                 Some(node) => format!("node {node} does not answer"),
                 None if operation.bytes_per_second != 0 => {
-                    format!("it did not arrive at {} bytes per second", operation.bytes_per_second)
+                    format!("the replica did not arrive at {} bytes per second", operation.bytes_per_second)
                 }
-                None => "it did not arrive".to_owned(),
+                None => "the replica did not arrive".to_owned(),
             };
             Some((StepState::Failing, format!("{why} within {} s", operation.step_timeout_ms / 1_000)))
         }
@@ -188,7 +188,7 @@ fn obstacle(
     seen: &Observation,
 ) -> Option<String> {
     if here.target != step.from_ids {
-        return Some(format!("the target of the shard is {:?} by now", here.target));
+        return Some(format!("the shard has since been assigned to nodes {:?}", here.target));
     }
     let is_new = |node: &&NodeId| !step.from_ids.contains(node);
     let leader = step.to_ids.first().filter(|node| step.from_ids.first() != Some(node));
@@ -234,7 +234,7 @@ pub fn waits_for(directory: &Directory, operation: &Operation) -> Option<String>
             Some(format!("it is not confirmed yet that node {node} is empty"))
         }
         None if operation.forgets_node() => {
-            Some(format!("node {node} is a voter of the directory until a majority of the next voters answers"))
+            Some(format!("node {node} stays a voter of the directory until most of the new voters answer"))
         }
         None => None,
     }

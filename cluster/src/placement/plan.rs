@@ -176,7 +176,7 @@ fn empty(observed: &PlanInput, node: NodeId, shrinks: bool) -> Result<Vec<Step>,
             shard: step.shard,
             from: step.from.clone(),
             to,
-            why: format!("node {node} gives its leaderships up"),
+            why: format!("node {node} is giving up its leaderships"),
         });
     }
     for step in moves {
@@ -199,7 +199,7 @@ fn no_successor(observed: &PlanInput, shard: ShardId, node: NodeId, shrinks: boo
     let silent = target.iter().find(|left| **left != node && !answers(left));
     if let Some(silent) = silent.filter(|_| is_small && shrinks) {
         return format!(
-            "without node {node} shard {} would be left to node {silent}, which does not answer; start that one first",
+            "without node {node} shard {} would depend on node {silent}, which does not answer; start that node first",
             shard.0
         );
     }
@@ -226,13 +226,13 @@ fn move_replica(observed: &PlanInput, shard: ShardId, from: NodeId, to: NodeId) 
         return Err(format!("{name} is not on node {from}, but on {:?}", here.target));
     }
     if here.target.contains(&to) {
-        return Err(format!("{name} is on node {to} already, beside node {from}"));
+        return Err(format!("{name} already has replicas on both node {from} and node {to}"));
     }
     if !place.takes {
         return Err(format!("node {to} {}", place.why_not()));
     }
     if shard.0 == OperationStep::DIRECTORY && observed.nodes.len() == 2 {
-        return Err(format!("of two nodes the older one, node {from}, keeps the directory; add a node first"));
+        return Err(format!("in a cluster of two, the directory stays on the older node {from}; add a node first"));
     }
     let mut target: Vec<NodeId> = here.target.iter().map(|node| if *node == from { to } else { *node }).collect();
     order_pair(&observed.nodes, observed.has_standbys, &mut target);

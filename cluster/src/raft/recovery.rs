@@ -68,7 +68,7 @@ pub(crate) fn check(
         Ok(None) => None,
         Ok(Some(info)) => codec::decode_applied(info.meta)?.last.map(|id| id.index),
         Err(e) if e.kind() == io::ErrorKind::InvalidData => {
-            tracing::error!(%group, error = %e, "the snapshot file is damaged: removed, a new one is built when due");
+            tracing::error!(%group, error = %e, "the snapshot file was damaged and has been removed; a new one will be built");
             snapshots.remove_group(group)?;
             None
         }

@@ -195,7 +195,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 Err(e) if self.is_needed || would_come_again(&e) => return Err(e),
                 Err(e) => {
                     let group = self.replica.group();
-                    tracing::warn!(%group, error = %e, "no new snapshot: the log grows until there is one");
+                    tracing::warn!(%group, error = %e, "no new snapshot could be written, so the log keeps growing");
                 }
             }
             self.replica.or_stopped(retry.sleep()).await?;

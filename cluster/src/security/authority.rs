@@ -186,7 +186,7 @@ fn params(common_name: &str, now_ms: u64, life: Duration) -> Result<CertificateP
     let at = |ms: u64| {
         let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
         OffsetDateTime::from_unix_timestamp(seconds)
-            .map_err(|_| SecurityError::unusable("this node's clock", format_args!("{now_ms} ms is no date")))
+            .map_err(|_| SecurityError::unusable("this node's clock", format_args!("{now_ms} ms is not a valid date")))
     };
     let mut params = CertificateParams::default();
     params.not_before = at(now_ms.saturating_sub(BACKDATED.as_millis() as u64))?;

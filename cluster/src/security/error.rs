@@ -5,15 +5,15 @@ use std::io;
 /// Why a key or certificate cannot be made, read or used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum SecurityError {
-    /// It does not decode, or its parts do not match. Restore it, or create a new one.
+    /// It does not decode, or its parts do not match. Restore it or create a new one.
     #[error("{what}: {why}")]
     Unusable {
-        /// What is unusable.
+        /// The key or certificate that is unusable.
         what: &'static str,
-        /// Why.
+        /// What is wrong with it.
         why: String,
     },
-    /// The request is invalid: the caller's fault.
+    /// The caller made an invalid request.
     #[error("{0}")]
     Refused(String),
     /// A file could not be read or written.
@@ -21,7 +21,7 @@ pub enum SecurityError {
     Io {
         /// Which file.
         what: &'static str,
-        /// Why.
+        /// The operating system's error.
         source: io::Error,
     },
 }

@@ -20,20 +20,20 @@ pub(super) fn explain_connecting(error: io::Error, whose: &str) -> io::Error {
     }
 }
 
-/// The meaning of a failed handshake with `whose`.
+/// Explains a failed handshake with the other end, which `whose` names.
 pub(super) fn explain(error: io::Error, whose: &str) -> io::Error {
     let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) else {
         return io::Error::new(error.kind(), format!("TLS handshake with {whose}: {error}"));
     };
     match cause {
         Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => refusal(format_args!(
-            "the certificate of {whose} expired at {}; here it is {}. Compare the clocks; if they are right, start \
-             that node again so that it renews it",
+            "the certificate of {whose} expired at {}; the time on this node is {}. Compare the clocks. If they are \
+             right, restart that node, which renews its certificate",
             date(not_after),
             date(time)
         )),
         Error::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before }) => refusal(format_args!(
-            "the certificate of {whose} is valid from {}; here it is {}. Compare the clocks",
+            "the certificate of {whose} is not valid before {}; the time on this node is {}. Compare the clocks",
             date(not_before),
             date(time)
         )),
@@ -44,17 +44,17 @@ pub(super) fn explain(error: io::Error, whose: &str) -> io::Error {
             "another node answers at the address of {whose}: the certificate there is for {}",
             presented.join(", ")
         )),
-        Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            refusal(format_args!("to {whose} this node's certificate is expired or not valid yet: compare the clocks"))
-        }
+        Error::AlertReceived(AlertDescription::CertificateExpired) => refusal(format_args!(
+            "{whose} considers this node's certificate expired or not yet valid. Compare the clocks"
+        )),
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
             refusal(format_args!("{whose} belongs to another cluster: it does not know this node's authority"))
         }
         Error::InvalidMessage(_) => io::Error::new(
             io::ErrorKind::InvalidData,
             format!(
-                "{whose} does not speak TLS: is this its address for clients, or are there nodes with and without TLS \
-                 in the cluster?"
+                "{whose} does not speak TLS. Check that this is its peer address, not its client address, and that \
+                 all nodes of the cluster use TLS"
             ),
         ),
         other => io::Error::new(error.kind(), format!("TLS handshake with {whose}: {other}")),

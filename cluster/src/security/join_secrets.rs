@@ -71,7 +71,7 @@ impl JoinSecrets {
         let unusable = |why: &dyn ToString| SecurityError::unusable("join secrets", why.to_string());
         let record = JoinSecretsRecord::decode(value).map_err(|e| unusable(&e))?;
         let secrets = record.secrets.into_iter().map(|secret| {
-            let sha256 = secret.sha256.as_ref().try_into().map_err(|_| unusable(&"a hash has not 32 bytes"))?;
+            let sha256 = secret.sha256.as_ref().try_into().map_err(|_| unusable(&"a hash does not have 32 bytes"))?;
             Ok(Secret { sha256, created_ms: secret.created_ms, expires_ms: secret.expires_ms })
         });
         Ok(Self { secrets: secrets.collect::<Result<_, _>>()? })
@@ -88,7 +88,9 @@ impl JoinSecrets {
     ) -> Result<JoinToken, SecurityError> {
         if life.is_zero() || life > MAX_LIFE {
             let days = MAX_LIFE.as_secs() / (24 * 60 * 60);
-            return Err(SecurityError::Refused(format!("a join token's life must be above 0 and at most {days} days")));
+            return Err(SecurityError::Refused(format!(
+                "a join token's lifetime must be above 0 and at most {days} days"
+            )));
         }
         self.secrets.retain(|secret| secret.expires_ms > now_ms);
         if self.secrets.len() >= MAX_SECRETS {

@@ -31,16 +31,16 @@ pub struct JoinToken {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// There is none.
-    #[error("there is no join token: `andante access join-token` makes one")]
+    #[error("there is no join token: create one with `andante access join-token`")]
     Missing,
     /// It is something else.
-    #[error("this is no join token: those start with {PREFIX}{VERSION}-")]
+    #[error("this is not a join token: join tokens start with {PREFIX}{VERSION}-")]
     NotAToken,
     /// It was made by a later version of Andante.
     #[error("this join token is from a newer version of Andante: this one reads {PREFIX}{VERSION}-")]
     OtherVersion,
     /// It is incomplete or too long.
-    #[error("the join token has {found} characters behind {PREFIX}{VERSION}-, not {TOKEN_CHARACTERS}: copy all of it")]
+    #[error("the join token has {found} characters after {PREFIX}{VERSION}-, not {TOKEN_CHARACTERS}: copy all of it")]
     Length {
         /// Characters behind the prefix.
         found: usize,

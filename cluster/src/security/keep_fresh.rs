@@ -80,7 +80,9 @@ async fn renew(
     mutual.install(certificate)?;
     match saved {
         Ok(()) => tracing::info!(node_id, not_after_ms, "the node has a new certificate"),
-        Err(e) => tracing::warn!(node_id, not_after_ms, error = %e, "the node has a new certificate, not saved"),
+        Err(e) => {
+            tracing::warn!(node_id, not_after_ms, error = %e, "the node has a new certificate but could not save it")
+        }
     }
     Ok(())
 }

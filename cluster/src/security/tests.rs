@@ -198,7 +198,7 @@ async fn expired_certificates_and_those_of_the_future_are_refused_with_their_dat
     let authority = authority(OURS);
     let later = NOW_MS + 30 * DAY_MS + 1_000;
     let earlier = NOW_MS - DAY_MS - 1_000;
-    for (clock_ms, words) in [(later, "expired at 2027-02-14"), (earlier, "valid from 2027-01-14")] {
+    for (clock_ms, words) in [(later, "expired at 2027-02-14"), (earlier, "not valid before 2027-01-14")] {
         let (right, off) = (node(&authority, 1), node_at(&authority, 2, clock_ms));
         // The side with the wrong clock refuses; the other side receives the reason.
         let (connected, accepted) = shake(&off, 1, &right).await;

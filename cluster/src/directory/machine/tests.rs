@@ -199,10 +199,10 @@ fn what_a_node_says_of_itself_is_checked() {
         (add("there:1", 2, &[1; 15]), "16 bytes"),
         (add("", 2, &NONCE), "1 to 255 bytes"),
         (add(&long, 2, &NONCE), "1 to 255 bytes"),
-        (add("there:1", 1, &NONCE), "feature level 2, the node knows 1 only"),
-        (add("there:1", 1, &[2; 16]), "feature level 2, the node knows 1 only"),
+        (add("there:1", 1, &NONCE), "feature level 2, but the node supports only level 1"),
+        (add("there:1", 1, &[2; 16]), "feature level 2, but the node supports only level 1"),
         (update(2, "", 2), "1 to 255 bytes"),
-        (update(2, "there:1", 1), "feature level 2, the node knows 1 only"),
+        (update(2, "there:1", 1), "feature level 2, but the node supports only level 1"),
         (update(3, "there:1", 2), "no node 3"),
     ];
     for (asked, why) in table {
@@ -281,9 +281,9 @@ fn a_shard_has_arrived_when_its_leader_says_so_and_old_news_is_refused() {
 fn the_feature_level_is_never_above_a_nodes_and_never_falls() {
     let (mut machine, watch, _) = cluster(4, 2);
     reply(&mut machine, 3, &update(1, "here:1", 3));
-    refused(reply(&mut machine, 4, &raise(2)), "node 2 knows feature level 1 only");
+    refused(reply(&mut machine, 4, &raise(2)), "node 2 supports only feature level 1");
     reply(&mut machine, 5, &update(2, "there:1", 2));
-    refused(reply(&mut machine, 6, &raise(3)), "node 2 knows feature level 2 only");
+    refused(reply(&mut machine, 6, &raise(3)), "node 2 supports only feature level 2");
     assert_eq!(reply(&mut machine, 7, &raise(2)), done(7));
     assert_eq!(reply(&mut machine, 8, &raise(2)), done(8), "again");
     refused(reply(&mut machine, 9, &raise(1)), "feature level 2 already");

@@ -268,7 +268,7 @@ impl World {
     fn check(&self) {
         let now = self.now();
         for operation in now.operations.values() {
-            assert!(!operation.result.contains("judged to be wrong"), "{operation:?}");
+            assert!(!operation.result.contains("failed the safety check"), "{operation:?}");
         }
         for (shard, here) in &now.replicas {
             assert!(here.all().all(|node| now.nodes.contains_key(&node)), "{shard}: {here:?}");

@@ -55,7 +55,7 @@ async fn write_probe(raft: Raft, clock: Arc<dyn Clock>, mut last: OwnedMutexGuar
     let mut probe = match timeout(PROBE_TIMEOUT, raft.write_blank()).await {
         Ok(Ok(_)) => Probe::ended(""),
         Ok(Err(e)) => Probe::ended(e.to_string()),
-        Err(_) => Probe::ended("no quorum has written it in time"),
+        Err(_) => Probe::ended("no quorum wrote the probe in time"),
     };
     if probe.error.is_empty() {
         probe.micros = (clock.monotonic_micros() - begun_micros).max(1);

@@ -66,7 +66,7 @@ impl DataDir {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(e),
             Ok(()) => {
-                tracing::error!(moved_to = %to.display(), "data put into quarantine: the node does without it");
+                tracing::error!(moved_to = %to.display(), "data was moved into quarantine, and the node continues without it");
                 File::open(&self.path)?.sync_all()
             }
         }

@@ -56,7 +56,7 @@ pub(super) async fn join(
     let certificate = match secure {
         None => None,
         Some((token, _)) if !token.pins(&answer.authority) => {
-            return Err(refused(&"the answer comes from another cluster than that of the join token"));
+            return Err(refused(&"the answer comes from a cluster that did not issue the join token"));
         }
         Some((_, key)) => {
             let certificate = NodeCertificate::new(key, answer.certificate.to_vec(), answer.authority.to_vec());
@@ -118,7 +118,7 @@ pub(super) async fn security(
             match env.blocking.call(move || NodeCertificate::load(&dir)).await {
                 Some(Ok(certificate)) => certificate,
                 Some(Err(e)) => {
-                    tracing::warn!(error = %e, "the node's certificate can't be used; a new one is made");
+                    tracing::warn!(error = %e, "the node's certificate can't be used; creating a new one");
                     None
                 }
                 None => return Err(StartError::Security("reading the certificate panicked".into())),

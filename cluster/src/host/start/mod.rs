@@ -280,14 +280,16 @@ async fn secure(shared: &Shared, directory: &Group) -> Result<(), StartError> {
     match (shared.is_secure, has_authority) {
         (true, true) | (false, false) => return Ok(()),
         (false, true) if alone => return Ok(()),
-        (false, true) => return Err(refused(&"the nodes of this cluster use TLS; this one is configured without")),
+        (false, true) => {
+            return Err(refused(&"the nodes of this cluster use TLS, but this node is configured without it"));
+        }
         (true, false) if !alone => {
-            return Err(refused(&"the nodes of this cluster use no TLS; this one is configured with"));
+            return Err(refused(&"the nodes of this cluster do not use TLS, but this node is configured with it"));
         }
         (true, false) => {}
     }
     if !matches!(*directory.leadership.borrow(), Leadership::Leader { .. }) {
-        return Err(refused(&"the cluster has no authority, and this node does not lead it"));
+        return Err(refused(&"the cluster has no certificate authority, and only its leader can create one"));
     }
     let authority = Authority::generate(shared.cluster_id, shared.env.clock.now_ms()).map_err(|e| refused(&e))?;
     let (name, value) = (Authority::SETTING.to_owned(), Some(Bytes::from(authority.encode())));

@@ -123,7 +123,7 @@ pub(super) async fn restore_records(
             let restored = iter::from_fn(next).map(|(position, (group, mut machine))| {
                 let records = recovery::restore_records(group, &mut *machine, &*state);
                 if begun.elapsed() >= PROGRESS_AFTER {
-                    tracing::info!(%group, groups, waiting = waiting.lock().len(), "starting: records are read");
+                    tracing::info!(%group, groups, waiting = waiting.lock().len(), "starting: reading the stored records");
                 }
                 (position, RestoredRecords { group, machine, records })
             });
@@ -143,7 +143,7 @@ impl OpenStores {
         let snapshots = stores.open_snapshots(&data.part(SNAPSHOT_DIR), blocking).map_err(failed("snapshots"))?;
         let state = match stores.open_state(&data.part(STATE_DIR), blocking) {
             Err(e) if e.kind() == io::ErrorKind::InvalidData => {
-                tracing::error!(error = %e, "the state store is damaged; it is rebuilt from snapshots and logs");
+                tracing::error!(error = %e, "the state store is damaged; rebuilding it from snapshots and logs");
                 data.quarantine(STATE_DIR, boot_id).map_err(failed("quarantine"))?;
                 stores.open_state(&data.part(STATE_DIR), blocking)
             }
@@ -168,7 +168,7 @@ impl OpenStores {
             if let Err(e) = records
                 && e.kind() == io::ErrorKind::InvalidData
             {
-                tracing::error!(%group, error = %e, "the records are damaged; all are rebuilt from snapshots and logs");
+                tracing::error!(%group, error = %e, "the records are damaged; rebuilding all of them from snapshots and logs");
                 damaged = true;
             }
         }

@@ -49,7 +49,10 @@ impl Host {
             _ => None,
         };
         let Some(former) = former else { return launched };
-        tracing::warn!(former, "the data here is an old copy: this node joins as a new one in its former self's place");
+        tracing::warn!(
+            former,
+            "the data here is an old copy, so this node joins as a new node and replaces the old one"
+        );
         rejoin(&env, &config).await?;
         let host = Box::pin(Self::launch(env, config, factory, services)).await?;
         host.replace(former).await;
@@ -61,7 +64,7 @@ impl Host {
         let mut operation = Operation {
             node_id: former,
             owner: format!("node {}", self.identity.node_id),
-            reason: "it takes the place of its former self".into(),
+            reason: "the node joined again with --take-over".into(),
             moves_at_once: MOVES_AT_ONCE,
             step_timeout_ms: STEP_TIMEOUT_MS,
             ..Operation::default()
@@ -74,7 +77,7 @@ impl Host {
                 Ok(_) => return tracing::info!(former, "the former node is being replaced"),
                 Err(_) if backoff.ends_before(deadline) => backoff.sleep().await,
                 Err(error) => {
-                    return tracing::warn!(former, %error, "replace the former node by `andante cluster replace`");
+                    return tracing::warn!(former, %error, "the former node was not replaced; run `andante cluster replace`");
                 }
             }
         }

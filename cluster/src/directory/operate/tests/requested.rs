@@ -33,7 +33,7 @@ fn what_can_not_succeed_is_refused_with_the_reason() {
     assert!(why.contains("node 1 does not answer"), "{why}");
     world.away.clear();
     world.drain(2).expect("begins");
-    assert_eq!(world.drain(2).expect_err("refused"), "operation 1 is about node 2; cancel it first");
+    assert_eq!(world.drain(2).expect_err("refused"), "operation 1 already works on node 2; cancel it first");
     let move_it = Goal::Move { shard: ShardId(1), from: 3, to: 1 };
     let why = world.begin(OperationKind::Move, 0, move_it).expect_err("refused");
     assert_eq!(why, "operation 1 works on shard 1");
@@ -479,7 +479,7 @@ fn a_plan_that_is_judged_to_be_wrong_is_not_carried_out() {
     world.done(Command::SetTargets(SetTargets { targets, placement_generation }));
     world.arrive(0);
     // The only replica can't be on two nodes on its way.
-    let wrong = "the plan was judged to be wrong: step 0, shard 0: [3] is no better place than [3]";
+    let wrong = "the plan failed the safety check: step 0, shard 0: the shard is already assigned to nodes [3]";
     assert_eq!(automatic::heal(&world.now(), &world.seen(Duration::ZERO), 3), Err(wrong.to_owned()));
 }
 
