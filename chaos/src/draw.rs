@@ -14,6 +14,8 @@ const KINDS: std::ops::RangeInclusive<u64> = 3..=7;
 const PAUSES_MS: &[u64] = &[800, 2_000, 2_000, 4_000, 6_000];
 /// One plan in this many has a mistake of an operator.
 const MISTAKES_ONE_IN: u64 = 3;
+/// One plan in this many has an occasional fault.
+const OCCASIONAL_ONE_IN: u64 = 4;
 /// Time before a mistake in which no other fault is left: the cluster has recovered by then.
 const CALM_MS: u64 = 12_000;
 /// Faults by which the latest data of nodes is lost.
@@ -45,6 +47,7 @@ impl Plan {
             faults_ms: dice.within(60_000..=75_000),
             beyond: dice.one_in(20),
             schedule: Vec::new(),
+            expects: Vec::new(),
         };
         if skewed {
             let most = (plan.settings.skew_margin_ms / 5) as i64;
@@ -69,8 +72,9 @@ impl Plan {
         let dice = Dice::new(seed, "faults of operations");
         if plan.load.operations && dice.one_in(2) {
             plan.schedule.extend(inject(&plan, &dice, faults::OF_OPERATIONS));
-            plan.schedule.sort_by_key(|injection| injection.at_ms);
         }
+        plan.schedule.extend(occasional(&plan));
+        plan.schedule.sort_by_key(|injection| injection.at_ms);
         // Every node must take part in a restore. A node that has lost its disk never does again, until an operation
         // removes it.
         plan.load.restores = !loses_disk && Dice::new(seed, "restores").one_in(4);
@@ -83,9 +87,9 @@ impl Plan {
         plan
     }
 
-    /// A short plan of a seed with one mistake of an operator and no other fault; `None`: there is no such mistake.
-    pub fn with_mistake(seed: u64, name: &str) -> Option<Self> {
-        let fault = faults::MISTAKES.iter().find(|fault| fault.name() == name)?;
+    /// A short plan of a seed with only one fault, usually a mistake. Returns `None` if there is no such fault.
+    pub fn with_only(seed: u64, name: &str) -> Option<Self> {
+        let fault = faults::by_name(name)?;
         let (mut plan, dice) = (Self::draw(seed), Dice::new(seed, "mistake"));
         // The largest cluster that can have each of them, and the one of two nodes.
         let shape = [3, 2].into_iter().find_map(|nodes| {
@@ -98,9 +102,22 @@ impl Plan {
         (plan.shards, plan.queue_places, plan.beyond) = (plan.shards.min(4), 0, false);
         plan.skews_ms = vec![0; (plan.nodes + plan.load.clients) as usize];
         plan.faults_ms = CALM_MS + shape.for_ms;
-        plan.schedule = vec![last(*fault, shape, plan.faults_ms)];
+        plan.schedule = vec![last(fault, shape, plan.faults_ms)];
         Some(plan)
     }
+}
+
+/// In some plans, one or two occasional faults at random times.
+fn occasional(plan: &Plan) -> Vec<Injection> {
+    let dice = Dice::new(plan.seed, "occasional faults");
+    let count = if dice.one_in(OCCASIONAL_ONE_IN) { dice.within(1..=2) } else { 0 };
+    let draw = |_| {
+        let fault = dice.pick(faults::OCCASIONAL);
+        let Shape { for_ms, on, amount } = fault.draw(plan, &dice)?;
+        let at_ms = dice.within(0..=plan.faults_ms - for_ms);
+        Some(Injection { fault: fault.name().to_owned(), at_ms, for_ms, on, amount })
+    };
+    (0..count).filter_map(draw).collect()
 }
 
 /// A mistake of an operator, in some plans; one that their clusters can have.
@@ -233,11 +250,31 @@ mod tests {
         }
         assert_eq!(seen.len(), faults::MISTAKES.len(), "{seen:?}");
         for fault in faults::MISTAKES {
-            let plan = Plan::with_mistake(7, fault.name()).expect("a plan");
+            let plan = Plan::with_only(7, fault.name()).expect("a plan");
             plan.settings.validate().expect("valid settings");
             assert_eq!((plan.schedule.len(), &*plan.schedule[0].fault), (1, fault.name()));
         }
-        assert_eq!(Plan::with_mistake(7, "crash"), None);
+        assert_eq!(Plan::with_only(7, "no-such-fault"), None);
+    }
+
+    #[test]
+    fn the_checked_in_plans_are_valid() {
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("plans");
+        let files: Vec<_> =
+            std::fs::read_dir(folder).expect("plans").map(|file| file.expect("listed").path()).collect();
+        assert!(!files.is_empty());
+        for file in files {
+            let plan = Plan::read(&file).expect("a plan");
+            plan.settings.validate().expect("valid settings");
+            assert!(plan.schedule.is_sorted_by_key(|injection| injection.at_ms), "{file:?}");
+            for injection in &plan.schedule {
+                assert!(faults::by_name(&injection.fault).is_some(), "{file:?}: {injection:?}");
+                assert!(injection.at_ms + injection.for_ms <= plan.faults_ms, "{file:?}: {injection:?}");
+            }
+            for situation in &plan.expects {
+                assert!(crate::markers::ALL.iter().any(|(name, _)| name == situation), "{file:?}: {situation}");
+            }
+        }
     }
 
     #[test]

@@ -7,13 +7,13 @@ use parking_lot::Mutex;
 /// Every situation, by name, with what it means.
 pub const ALL: &[(&str, &str)] = &[
     ("leader-changed-with-open-allowances", "a shard got another leader while allowances were open"),
-    ("handed-out-beside-the-owner", "a node handed out tokens of a campaign whose owner was on another node"),
+    ("handed-out-beside-the-owner", "a node issued tokens of a campaign whose leader was another node"),
     ("snapshot-installed-after-purge", "a follower got a snapshot because the log it missed was purged"),
     ("crash-during-snapshot", "a machine stopped right after a snapshot was written, or while one was being installed"),
     ("retry-met-open-bitmap", "a token reported again was answered by the bitmap of an open allowance"),
     ("retry-met-closed-bitmap", "a token reported again was answered by the bitmap of a closed allowance"),
     ("torn-tail-cut", "a node truncated the torn tail of its log at its start"),
-    ("settled-on-later-leader", "a token settled under a later leader than the one that handed it out"),
+    ("settled-on-later-leader", "a token settled under a later leader than the one that issued it"),
     ("close-raced-settle", "a token was reported within a second of its allowance's closing"),
     ("shrink-raced-take", "an allowance shrank within a second of a token being taken from it"),
     ("sync-error-stopped-node", "a failed sync stopped a node"),
@@ -26,7 +26,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("refused-after-closing", "an outcome came after its allowance had closed and was refused"),
     ("forged-token-refused", "a forged token was refused"),
     ("token-of-deleted-campaign", "a token came back after its campaign was deleted"),
-    ("budget-cut-refused", "a budget below what is billed and set aside was refused"),
+    ("budget-cut-refused", "a budget below what is billed and reserved was refused"),
     ("shard-missing-told", "a score reply named a shard that did not answer"),
     ("full-queue-told", "a score reply named an overloaded shard"),
     ("actor-quarantined", "a campaign's actor failed so often that it was quarantined"),
@@ -42,6 +42,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("node-forgotten-and-rejoined", "a node was removed from the cluster and came back as a new one"),
     ("shard-backed-up", "a whole shard was read for a backup"),
     ("backup-restored", "a backup was restored into a cluster during faults"),
+    ("all-moved-with-one-hint-each", "all nodes restarted at new addresses, and each was given at most one of them"),
     ("more-lost-than-survives", "more disks were lost than shards are sure to survive"),
 ];
 

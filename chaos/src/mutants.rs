@@ -1,4 +1,4 @@
-//! The seeded bugs, if this program was built with them (`ANDANTE_MUTANTS=1`). The simulation does not know which one
+//! The seeded bugs, if this program was built with them (`chaos/build --mutants`). The simulation does not know which one
 //! is active.
 
 use serde::{Deserialize, Serialize};
@@ -30,16 +30,17 @@ pub fn choose(id: &str) -> anyhow::Result<()> {
     #[cfg(andante_mutants)]
     return Ok(andante_cluster::mutants::choose(id)?);
     #[cfg(not(andante_mutants))]
-    anyhow::bail!("there is no mutant {id}: this program was built without them (set ANDANTE_MUTANTS=1 for the build)")
+    anyhow::bail!("there is no mutant {id}: this program was built without them (build it with chaos/build --mutants)")
 }
 
-/// The mistake of an operator that a seeded bug makes dangerous; `None`: it shows with other faults.
-pub fn mistake_of(id: &str) -> Option<&'static str> {
+/// The only fault with which a seeded bug shows. `None` means that it shows under ordinary faults.
+pub fn fault_of(id: &str) -> Option<&'static str> {
     match id {
         "CloneAdmitted" => Some("cloned-node"),
         "OldCopyAdmitted" => Some("old-copy"),
         "StandbyVotes" => Some("second-node-off"),
         "NothingHeldBack" => Some("majority-lost"),
+        "ReportedAddressIgnored" => Some("new-addresses"),
         _ => None,
     }
 }

@@ -38,6 +38,9 @@ pub struct Plan {
     pub beyond: bool,
     /// The faults, by the time they begin.
     pub schedule: Vec<Injection>,
+    /// The marked situations that the plan is built to produce. A sweep fails if the run misses one of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expects: Vec<String>,
 }
 
 /// What clients do.

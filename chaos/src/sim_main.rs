@@ -2,7 +2,7 @@
 
 use std::{io::Write as _, path::PathBuf, process::ExitCode};
 
-use andante_chaos::{faults, logs::Logs, mutants, plan::Plan, report::Report, simulation};
+use andante_chaos::{logs::Logs, mutants, plan::Plan, report::Report, simulation};
 use anyhow::Context as _;
 use clap::Parser;
 use rand::{SeedableRng as _, rngs::StdRng};
@@ -13,8 +13,8 @@ use rand::{SeedableRng as _, rngs::StdRng};
 #[derive(Debug, Parser)]
 #[command(name = "andante-chaos-sim")]
 struct Args {
-    /// Play the plan of this seed.
-    #[arg(long, required_unless_present_any = ["plan", "draw", "mutants"], conflicts_with_all = ["plan", "draw"])]
+    /// Play the plan of this seed. With --plan, play that plan with this seed instead of its own.
+    #[arg(long, required_unless_present_any = ["plan", "draw", "mutants"], conflicts_with = "draw")]
     seed: Option<u64>,
     /// Play the plan in this file.
     #[arg(long)]
@@ -22,11 +22,11 @@ struct Args {
     /// Print the plan of a seed instead of playing it.
     #[arg(long, value_name = "SEED")]
     draw: Option<u64>,
-    /// Play or print a short plan of the seed with this mistake of an operator and no other fault.
-    #[arg(long, value_name = "NAME", conflicts_with = "plan")]
-    mistake: Option<String>,
-    /// Play it with this seeded bug; only in a program that was built with ANDANTE_MUTANTS=1. If the bug makes a
-    /// mistake dangerous, the seed draws a short plan with that mistake.
+    /// Play or print a short plan of the seed that has only this fault or mistake.
+    #[arg(long, visible_alias = "mistake", value_name = "NAME", conflicts_with = "plan")]
+    fault: Option<String>,
+    /// Play with this seeded bug. The program must be built with `chaos/build --mutants`. If the bug shows only with
+    /// one fault, the seed draws a short plan with that fault.
     #[arg(long, value_name = "ID")]
     mutant: Option<String>,
     /// Print the seeded bugs of this program.
@@ -58,7 +58,8 @@ fn play(args: &Args) -> anyhow::Result<bool> {
         return Ok(true);
     }
     let plan = match (&args.plan, args.seed.or(args.draw)) {
-        (Some(path), _) => Plan::read(path)?,
+        (Some(path), None) => Plan::read(path)?,
+        (Some(path), Some(seed)) => Plan { seed, ..Plan::read(path)? },
         (None, Some(seed)) => draw(seed, args)?,
         (None, None) => anyhow::bail!("a seed or a plan is needed"),
     };
@@ -87,12 +88,9 @@ fn play(args: &Args) -> anyhow::Result<bool> {
 }
 
 fn draw(seed: u64, args: &Args) -> anyhow::Result<Plan> {
-    let mistake = args.mistake.as_deref().or_else(|| mutants::mistake_of(args.mutant.as_deref()?));
-    let Some(mistake) = mistake else { return Ok(Plan::draw(seed)) };
-    Plan::with_mistake(seed, mistake).with_context(|| {
-        let known: Vec<&str> = faults::MISTAKES.iter().map(|fault| fault.name()).collect();
-        format!("{mistake} is no mistake; there are {}", known.join(", "))
-    })
+    let fault = args.fault.as_deref().or_else(|| mutants::fault_of(args.mutant.as_deref()?));
+    let Some(fault) = fault else { return Ok(Plan::draw(seed)) };
+    Plan::with_only(seed, fault).with_context(|| format!("there is no fault named {fault}; chaos/README.md lists them"))
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {

@@ -9,7 +9,6 @@ use std::{
 use anyhow::Context as _;
 use serde::Serialize;
 
-use super::git::Commit;
 use crate::report::{Report, Violation};
 
 /// Lines printed from the end of the timeline; the file has all of it.
@@ -20,7 +19,6 @@ const LINES_PRINTED: usize = 40;
 pub(super) struct Case {
     pub(super) seed: u64,
     pub(super) mutant: Option<String>,
-    pub(super) commit: Commit,
     pub(super) violation: Violation,
     /// Where report.json, plan.json and timeline.txt are.
     pub(super) folder: PathBuf,
@@ -36,12 +34,7 @@ pub(super) struct Case {
 ///
 /// # Errors
 /// A file can't be written.
-pub(super) fn write(
-    folder: &Path,
-    report: &Report,
-    mutant: Option<&str>,
-    commit: Commit,
-) -> anyhow::Result<Option<Case>> {
+pub(super) fn write(folder: &Path, report: &Report, mutant: Option<&str>) -> anyhow::Result<Option<Case>> {
     let Some(violation) = report.violation.clone() else { return Ok(None) };
     let plan = folder.join("plan.json");
     let files = [
@@ -53,16 +46,13 @@ pub(super) fn write(
     for (file, text) in files {
         fs::write(&file, text + "\n").with_context(|| format!("{} can't be written", file.display()))?;
     }
-    let this = std::env::current_exe().context("the path of this program is unknown")?;
-    let here = std::env::current_dir().context("the current folder is unknown")?;
     Ok(Some(Case {
         seed: report.seed,
         mutant: mutant.map(str::to_owned),
-        commit,
         violation,
         folder: folder.to_owned(),
-        command: command("replay", &this, &here, &plan, mutant),
-        shrink: command("shrink", &this, &here, &plan, mutant),
+        command: command("replay", &plan, mutant),
+        shrink: command("shrink", &plan, mutant),
         timeline: report.timeline[report.timeline.len().saturating_sub(LINES_PRINTED)..].to_vec(),
     }))
 }
@@ -78,29 +68,19 @@ pub(super) fn write_stderr(folder: &Path, stderr: &str) -> anyhow::Result<PathBu
     Ok(file)
 }
 
-/// The folder of a seed's case.
-pub(super) fn folder(out: &Path, seed: u64, mutant: Option<&str>, suffix: &str) -> PathBuf {
+/// The folder for the case of the run with this name.
+pub(super) fn folder(out: &Path, name: &str, mutant: Option<&str>, suffix: &str) -> PathBuf {
     let mutant = mutant.map(|mutant| format!("-{mutant}")).unwrap_or_default();
-    out.join(format!("seed-{seed}{mutant}{suffix}"))
+    out.join(format!("{name}{mutant}{suffix}"))
 }
 
-/// The shell command that builds both programs like this one and passes the plan to `verb`. `cargo run` would build
-/// only the driver.
-fn command(verb: &str, this: &Path, here: &Path, plan: &Path, mutant: Option<&str>) -> String {
-    let (flags, mutant) = match mutant {
-        Some(mutant) => ("ANDANTE_MUTANTS=1 ", format!(" --mutant {mutant}")),
-        None => ("", String::new()),
-    };
-    // With a folder in it: a shell looks for a bare name elsewhere.
-    let program = this.strip_prefix(here).ok().filter(|program| program.components().count() > 1).unwrap_or(this);
-    // <target>/sim/andante-chaos: cargo needs the target folder as an argument if it is not the default one.
-    let target = program.parent().and_then(Path::parent).filter(|target| *target != Path::new("target"));
-    let target = target.map(|target| format!(" --target-dir {}", quoted(target))).unwrap_or_default();
-    format!(
-        "{flags}cargo build --profile sim -p andante-chaos{target} && {} {verb} --plan {}{mutant}",
-        quoted(program),
-        quoted(plan)
-    )
+/// The shell command that builds the simulation and passes the plan to `verb`. It works at the repository's root.
+fn command(verb: &str, plan: &Path, mutant: Option<&str>) -> String {
+    let plan = quoted(plan);
+    match mutant {
+        Some(id) => format!("chaos/build --mutants && target/mutants/andante-chaos {verb} --plan {plan} --mutant {id}"),
+        None => format!("chaos/build && target/sim/andante-chaos {verb} --plan {plan}"),
+    }
 }
 
 /// Quotes a path for a shell.
@@ -117,7 +97,7 @@ impl Case {
     /// As text for people.
     pub(super) fn text(&self) -> String {
         let Violation { oracle, what, at_ms } = &self.violation;
-        let mut text = format!("seed      {}\ncommit    {}\n", self.seed, self.commit);
+        let mut text = format!("seed      {}\n", self.seed);
         if let Some(mutant) = &self.mutant {
             let _ = writeln!(text, "mutant    {mutant}");
         }
@@ -134,23 +114,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_builds_and_plays_from_where_it_was_printed() {
-        let replay = |this: &str, plan: &str, mutant| {
-            command("replay", Path::new(this), Path::new("/repo"), Path::new(plan), mutant)
-        };
+    fn the_command_builds_the_simulation_that_the_run_needs() {
         assert_eq!(
-            replay("/repo/target/sim/andante-chaos", "chaos-failures/seed-7/plan.json", None),
-            "cargo build --profile sim -p andante-chaos && \
-             target/sim/andante-chaos replay --plan chaos-failures/seed-7/plan.json"
+            command("replay", Path::new("chaos-failures/seed-7/plan.json"), None),
+            "chaos/build && target/sim/andante-chaos replay --plan chaos-failures/seed-7/plan.json"
         );
         assert_eq!(
-            replay("/else/sim/andante-chaos", "my plans/plan.json", Some("early-ack")),
-            "ANDANTE_MUTANTS=1 cargo build --profile sim -p andante-chaos --target-dir /else && \
-             /else/sim/andante-chaos replay --plan 'my plans/plan.json' --mutant early-ack"
-        );
-        assert!(
-            replay("/repo/andante-chaos", "plan.json", None)
-                .ends_with("&& /repo/andante-chaos replay --plan plan.json")
+            command("shrink", Path::new("my plans/plan.json"), Some("SealIgnored")),
+            "chaos/build --mutants && target/mutants/andante-chaos shrink --plan 'my plans/plan.json' --mutant SealIgnored"
         );
     }
 

@@ -56,7 +56,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     });
     let mut gate = Gate { seeds: 0, events: 0, differing: Vec::new(), broken: Vec::new() };
     {
-        let mut played = std::pin::pin!(in_order(&player, &progress, twice, |_| true));
+        let mut played = std::pin::pin!(in_order(&player, &progress, twice, || true));
         while let (Some((seed, first)), Some((_, second))) = (played.next().await, played.next().await) {
             let (first, second) = (first.map_err(Failure::from)?, second.map_err(Failure::from)?);
             gate.seeds += 1;

@@ -12,8 +12,8 @@ mod ci;
 mod cpu;
 mod ddmin;
 mod failure;
+mod fresh;
 mod gate;
-mod git;
 mod mutant_table;
 mod mutants;
 mod output;
@@ -58,10 +58,12 @@ enum Command {
     Replay(replay::Args),
     /// Shrink a plan that breaks a promise.
     Shrink(shrink::Args),
-    /// Count the seeds needed to detect each seeded bug.
+    /// Check that the simulation catches every seeded bug.
     Mutants(mutants::Args),
-    /// Play the seeds that must hold before a change lands.
+    /// Play the fixed seeds and the checked-in plans, which must hold before a change lands.
     Ci(ci::Args),
+    /// Play seeds from a random start.
+    Fresh(fresh::Args),
 }
 
 /// Parses the process's arguments and runs the command.
@@ -109,6 +111,7 @@ impl Command {
             Command::Shrink(args) => Box::pin(shrink::run(args)).await,
             Command::Mutants(args) => Box::pin(mutants::run(args)).await,
             Command::Ci(args) => Box::pin(ci::run(args)).await,
+            Command::Fresh(args) => Box::pin(fresh::run(args)).await,
         }
     }
 
@@ -121,6 +124,7 @@ impl Command {
             Command::Shrink(args) => args.common.json,
             Command::Mutants(args) => args.common.json,
             Command::Ci(args) => args.common.json,
+            Command::Fresh(args) => args.common.json,
         }
     }
 }

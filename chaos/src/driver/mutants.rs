@@ -1,156 +1,180 @@
-//! `andante-chaos mutants`: does the simulation detect bugs?
+//! `andante-chaos mutants`: checks that the simulation catches every seeded bug.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fmt::Write as _, fs, path::PathBuf};
 
 use anyhow::Context as _;
 use futures::StreamExt as _;
+use serde::Serialize;
 
 use super::{
     args,
     failure::{FAILED, Failure, NO_VERDICT},
-    mutant_table::{Caught, Mutant, updated},
+    mutant_table::{Catch, Page},
     output::{Progress, table},
-    player::{Player, Run, Source},
+    player::{Played, Player, Run, RunError, Source},
     queue::in_order,
 };
+use crate::mutants::Mutant;
 
-/// The first seed of start 1, and the distance between the first seeds of two starts.
-const START_SEEDS: u64 = 10_000;
+/// The search for a seed that catches a mutant begins here.
+const FIRST_SEED: u64 = 10_000;
 
-/// Activates seeded bugs, one at a time, and counts the seeds until the simulation detects each, from several starts. A
-/// bug is detected when a promise is broken in a run in which its line ran. Fails if a bug is not detected from every
-/// start.
+/// Plays each seeded bug with its recorded seed. If that seed no longer catches the bug, further seeds are played. A bug
+/// is caught when a promise is broken in a run in which its line ran. Fails unless every bug is caught.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Starts, each with seeds of its own: from 10000, from 20000 ...
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=100))]
-    starts: u64,
-    /// Seeds played from each start at most.
-    #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=START_SEEDS))]
+    /// The most further seeds to play for one mutant.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(0..=10_000))]
     seeds_max: u64,
     /// Try only these mutants.
     #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
     only: Vec<String>,
-    /// Write the table into this file, between its two comment lines; rows of others stay.
-    #[arg(long, value_name = "FILE")]
-    readme: Option<PathBuf>,
+    /// The page with the table of recorded seeds.
+    #[arg(long, value_name = "FILE", default_value = "chaos/mutants.md")]
+    table: PathBuf,
+    /// Write the seeds that caught the mutants into the table.
+    #[arg(long)]
+    record: bool,
     #[command(flatten)]
     pub(super) common: args::Common,
+}
+
+/// The runs of one mutant.
+#[derive(Debug, Serialize)]
+struct Trial {
+    #[serde(flatten)]
+    mutant: Mutant,
+    recorded_seed: Option<u64>,
+    caught: Option<Catch>,
+    runs: u64,
+    /// Seeds that broke a promise although the bug's line never ran. They show a bug of the product.
+    unrelated: Vec<u64>,
+    /// Seeds without a verdict, and why.
+    harness_failures: Vec<(u64, String)>,
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     let (player, output) = (args.common.player()?, args.common.output());
     let all: Vec<Mutant> = player.query("--mutants").await?;
     let chosen = chosen(&all, &args.only)?;
-    // A file without the lines is an error now, not after hours.
-    write(args.readme.as_deref(), &all, &[])?;
-    let mut tried = Vec::new();
-    for (position, mutant) in chosen.iter().enumerate() {
-        let progress = output.progress(None, "seeds");
-        let what = format!("{} ({} of {})", mutant.id, position + 1, chosen.len());
-        let caught = detect(&player, &progress, mutant, &args, &what).await?;
-        let [id, _, oracles, needed, _] = caught.cells();
-        progress.note(format!("{id}: {needed} seeds ({oracles})"));
-        for (seed, why) in &caught.harness_failures {
-            progress.note(format!("{id}: seed {seed}: {why}"));
+    let wrong = |why: String| Failure::usage(format!("{}: {why}", args.table.display()));
+    let page = fs::read_to_string(&args.table).map_err(|error| error.to_string());
+    let mut page = page.and_then(|text| Page::parse(&text)).map_err(wrong)?;
+    let mut trials: Vec<Trial> = chosen.into_iter().map(|mutant| Trial::new(mutant, &page)).collect();
+
+    let progress = output.progress(None, "runs");
+    play_recorded(&player, &progress, &mut trials).await?;
+    for trial in &mut trials {
+        if trial.caught.is_none() {
+            search(&player, &progress, trial, args.seeds_max).await?;
         }
-        tried.push(caught);
-        write(args.readme.as_deref(), &all, &tried)?;
+        // After each mutant, so that an interrupted search loses little.
+        if let Some(catch) = trial.caught.clone().filter(|_| args.record) {
+            page.catches.insert(trial.mutant.id.clone(), catch);
+            let written = fs::write(&args.table, page.text(&all));
+            written.with_context(|| format!("{} can't be written", args.table.display()))?;
+        }
     }
-    output.result(&tried, |tried| text(tried))?;
-    let all_detected = tried.iter().all(|caught| caught.always() && caught.unrelated.is_empty());
-    let played = tried.iter().all(|caught| caught.harness_failures.is_empty());
-    Ok(if !all_detected {
+    drop(progress);
+    output.result(&trials, |trials| text(trials, args.record))?;
+    Ok(if trials.iter().any(|trial| trial.caught.is_none() || !trial.unrelated.is_empty()) {
         FAILED
-    } else if played {
-        0
-    } else {
+    } else if trials.iter().any(|trial| !trial.harness_failures.is_empty()) {
         NO_VERDICT
+    } else {
+        0
     })
 }
 
 fn chosen(all: &[Mutant], only: &[String]) -> Result<Vec<Mutant>, Failure> {
     if all.is_empty() {
-        return Err(Failure::usage(
-            "the simulation was built without mutants; build it with: \
-             ANDANTE_MUTANTS=1 cargo build --profile sim -p andante-chaos",
-        ));
+        return Err(Failure::usage("the simulation was built without mutants; build it with: chaos/build --mutants"));
     }
     if let Some(unknown) = only.iter().find(|id| all.iter().all(|mutant| mutant.id != **id)) {
         let known: Vec<&str> = all.iter().map(|mutant| mutant.id.as_str()).collect();
-        return Err(Failure::usage(format!("{unknown} is no mutant; there are {}", known.join(", "))));
+        return Err(Failure::usage(format!("{unknown} is not a mutant; the mutants are {}", known.join(", "))));
     }
     Ok(all.iter().filter(|mutant| only.is_empty() || only.contains(&mutant.id)).cloned().collect())
 }
 
-async fn detect(
-    player: &Player,
-    progress: &Progress,
-    mutant: &Mutant,
-    args: &Args,
-    what: &str,
-) -> anyhow::Result<Caught> {
-    let mut caught = Caught {
-        mutant: mutant.clone(),
-        oracles: BTreeSet::new(),
-        seeds_needed: Vec::new(),
-        unrelated: Vec::new(),
-        harness_failures: Vec::new(),
-    };
-    for start in 1..=args.starts {
-        progress.set_message(format!("{what}, start {start} of {}", args.starts));
-        let first = start * START_SEEDS;
-        let runs = (first..first + args.seeds_max).map(|seed| {
-            let run = Run { source: Source::Seed(seed), mutant: Some(mutant.id.clone()), timeline: false };
-            (seed, run)
-        });
-        let mut played = std::pin::pin!(in_order(player, progress, runs, |_| true));
-        let mut needed = None;
-        while let Some((seed, result)) = played.next().await {
-            let report = match result {
-                Ok(played) => played.report,
-                Err(error) if error.is_usage_error => return Err(Failure::from(error).into()),
-                Err(error) => {
-                    caught.harness_failures.push((seed, error.what));
-                    continue;
-                }
-            };
-            match report.violation {
+/// Plays the recorded seeds of all mutants side by side.
+async fn play_recorded(player: &Player, progress: &Progress, trials: &mut [Trial]) -> Result<(), Failure> {
+    progress.set_message("the recorded seeds".to_owned());
+    let runs = trials.iter_mut().filter_map(|trial| {
+        let seed = trial.recorded_seed?;
+        let run = run_of(&trial.mutant, seed);
+        Some(((trial, seed), run))
+    });
+    let mut played = std::pin::pin!(in_order(player, progress, runs, || true));
+    while let Some(((trial, seed), result)) = played.next().await {
+        trial.add(seed, result)?;
+    }
+    Ok(())
+}
+
+/// Plays further seeds until one catches the mutant.
+async fn search(player: &Player, progress: &Progress, trial: &mut Trial, seeds_max: u64) -> Result<(), Failure> {
+    let (mutant, recorded) = (trial.mutant.clone(), trial.recorded_seed);
+    progress.note(format!("{}: no recorded seed catches it, so further seeds are played", mutant.id));
+    progress.set_message(mutant.id.clone());
+    let seeds = (FIRST_SEED..FIRST_SEED + seeds_max).filter(|seed| Some(*seed) != recorded);
+    let runs = seeds.map(|seed| (seed, run_of(&mutant, seed)));
+    let mut played = std::pin::pin!(in_order(player, progress, runs, || true));
+    while trial.caught.is_none()
+        && let Some((seed, result)) = played.next().await
+    {
+        trial.add(seed, result)?;
+    }
+    Ok(())
+}
+
+fn run_of(mutant: &Mutant, seed: u64) -> Run {
+    Run { source: Source::Seed(seed), mutant: Some(mutant.id.clone()), timeline: false }
+}
+
+impl Trial {
+    fn new(mutant: Mutant, page: &Page) -> Self {
+        let recorded_seed = page.catches.get(&mutant.id).map(|catch| catch.seed);
+        Self { mutant, recorded_seed, caught: None, runs: 0, unrelated: Vec::new(), harness_failures: Vec::new() }
+    }
+
+    fn add(&mut self, seed: u64, result: Result<Played, RunError>) -> Result<(), Failure> {
+        self.runs += 1;
+        match result {
+            Ok(Played { report, .. }) => match report.violation {
                 Some(violation) if report.mutant_hits > Some(0) => {
-                    caught.oracles.insert(violation.oracle);
-                    needed = Some(seed - first + 1);
-                    break;
+                    self.caught = Some(Catch { seed, oracle: violation.oracle });
                 }
-                Some(_) => caught.unrelated.push(seed),
+                Some(_) => self.unrelated.push(seed),
                 None => {}
-            }
+            },
+            Err(error) if error.is_usage_error => return Err(error.into()),
+            Err(error) => self.harness_failures.push((seed, error.what)),
         }
-        caught.seeds_needed.push(needed);
+        Ok(())
     }
-    Ok(caught)
 }
 
-fn write(readme: Option<&Path>, all: &[Mutant], tried: &[Caught]) -> anyhow::Result<()> {
-    let Some(readme) = readme else { return Ok(()) };
-    let text = fs::read_to_string(readme).with_context(|| format!("{} can't be read", readme.display()))?;
-    let text = updated(&text, all, tried).map_err(|why| Failure::usage(format!("{}: {why}", readme.display())))?;
-    fs::write(readme, text).with_context(|| format!("{} can't be written", readme.display()))
-}
-
-fn text(tried: &[Caught]) -> String {
-    let mut rows = table(["mutant", "what it does", "caught by", "seeds needed", "median"]);
-    for caught in tried {
-        rows.add_row(caught.cells());
+fn text(trials: &[Trial], is_recorded: bool) -> String {
+    let mut rows = table(["mutant", "oracle", "seed", "runs"]);
+    let mut notes = String::new();
+    for Trial { mutant: Mutant { id, .. }, caught, runs, unrelated, harness_failures, .. } in trials {
+        let (oracle, seed) = match caught {
+            Some(Catch { seed, oracle }) => (oracle.as_str(), seed.to_string()),
+            None => ("not caught", String::new()),
+        };
+        rows.add_row([id.as_str(), oracle, &seed, &runs.to_string()]);
+        if !unrelated.is_empty() {
+            let _ = writeln!(notes, "{id}: these seeds broke a promise although its line never ran: {unrelated:?}");
+        }
+        for (seed, why) in harness_failures {
+            let _ = writeln!(notes, "{id}: seed {seed} has no verdict: {why}");
+        }
     }
-    let not = tried.iter().filter(|caught| !caught.always()).count();
-    let mut text = format!("{}\n\n{} of {} caught from every start", rows.trim_fmt(), tried.len() - not, tried.len());
-    for caught in tried.iter().filter(|caught| !caught.unrelated.is_empty()) {
-        let (id, seeds) = (&caught.mutant.id, &caught.unrelated);
-        text += &format!("\n{id}: these seeds broke a promise although its line never ran: {seeds:?}");
+    let caught = || trials.iter().filter_map(|trial| Some((trial.caught.as_ref()?.seed, trial.recorded_seed)));
+    let outdated = caught().filter(|(seed, recorded)| Some(*seed) != *recorded).count();
+    if outdated > 0 && !is_recorded {
+        let _ = writeln!(notes, "mutants that needed further seeds: {outdated}; --record writes them into the table");
     }
-    text
+    format!("{}\n\n{notes}{} of {} caught", rows.trim_fmt(), caught().count(), trials.len())
 }

@@ -46,6 +46,20 @@ pub(super) enum Source {
     Seed(u64),
     /// A plan in a file.
     Plan(PathBuf),
+    /// A plan in a file, with another seed than its own.
+    Reseeded(PathBuf, u64),
+}
+
+impl Source {
+    /// A name for folders and messages, such as `seed-7` or `plan-torn-writes`.
+    pub(super) fn name(&self) -> String {
+        let stem = |plan: &Path| plan.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        match self {
+            Self::Seed(seed) => format!("seed-{seed}"),
+            Self::Plan(plan) => format!("plan-{}", stem(plan)),
+            Self::Reseeded(plan, seed) => format!("plan-{}-seed-{seed}", stem(plan)),
+        }
+    }
 }
 
 /// One run.
@@ -100,7 +114,7 @@ pub(super) fn program_beside_this_one() -> Result<PathBuf, Failure> {
         return Ok(program);
     }
     let missing = program.display();
-    Err(Failure::usage(format!("{missing} is missing; build it with: cargo build --profile sim -p andante-chaos")))
+    Err(Failure::usage(format!("{missing} is missing; build it with: chaos/build")))
 }
 
 impl Player {
@@ -112,6 +126,9 @@ impl Player {
         let mut args: Vec<OsString> = match &run.source {
             Source::Seed(seed) => vec!["--seed".into(), seed.to_string().into()],
             Source::Plan(plan) => vec!["--plan".into(), plan.into()],
+            Source::Reseeded(plan, seed) => {
+                vec!["--plan".into(), plan.into(), "--seed".into(), seed.to_string().into()]
+            }
         };
         if let Some(mutant) = &run.mutant {
             args.extend(["--mutant".into(), mutant.into()]);

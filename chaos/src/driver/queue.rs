@@ -16,22 +16,22 @@ use super::{
 const AHEAD_MAX: usize = 8;
 
 /// Plays runs, `player.jobs` at once, each with a key of the caller. The stream ends with the first run that
-/// `may_start` refuses, by its position. Dropped, it kills those that play.
+/// `may_start` refuses. Dropped, it kills those that play.
 pub(super) fn in_order<'a, K: 'a>(
     player: &'a Player,
     progress: &'a Progress,
     runs: impl Iterator<Item = (K, Run)> + 'a,
-    may_start: impl Fn(usize) -> bool + 'a,
+    may_start: impl Fn() -> bool + 'a,
 ) -> impl Stream<Item = (K, Result<Played, RunError>)> + 'a {
     // Fair, so that runs start in their order and those not started are the last ones.
     let permits = Arc::new(Semaphore::new(player.jobs));
     let may_start = Arc::new(may_start);
-    stream::iter(runs.enumerate())
-        .map(move |(position, (key, run))| {
+    stream::iter(runs)
+        .map(move |(key, run)| {
             let (permits, may_start) = (permits.clone(), may_start.clone());
             async move {
                 let _permit = permits.acquire().await.ok()?;
-                if !may_start(position) {
+                if !may_start() {
                     return None;
                 }
                 let played = player.play(&run).await;

@@ -142,6 +142,7 @@ mod tests {
             faults_ms: 60_000,
             beyond: false,
             schedule: vec![fault(1_000, 8_000, &[0, 2]), fault(5_000, 1_000, &[3]), fault(7_000, 500, &[6])],
+            expects: Vec::new(),
         }
     }
 

@@ -2,8 +2,6 @@
 
 use std::{fmt, str::FromStr};
 
-use xxhash_rust::xxh3::xxh3_64;
-
 /// Seeds in a row: `A..B` without B, or `A..` as many as time allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Seeds {
@@ -43,15 +41,6 @@ impl fmt::Display for Seeds {
     }
 }
 
-/// The seeds of a source tree, derived from its hash: they are not hand-picked, and every checkout of the tree gives
-/// the same ones.
-///
-/// 48 bits each, because programs that read JSON know integers up to 53.
-pub(super) fn of_tree(tree: &str) -> impl Iterator<Item = u64> {
-    let tree = tree.to_owned();
-    (0_u64..).map(move |position| xxh3_64(format!("{tree} {position}").as_bytes()) >> 16)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,16 +63,4 @@ mod tests {
         assert!("12".parse::<Seeds>().is_err());
         assert_eq!("1..21".parse::<Seeds>().unwrap().count(), Some(20));
     }
-
-    #[test]
-    fn a_trees_seeds_never_change() {
-        let seeds: Vec<u64> = of_tree("4b825dc642cb6eb9a060e54bf8d69288fbee4904").take(3).collect();
-        assert_eq!(seeds, of_tree("4b825dc642cb6eb9a060e54bf8d69288fbee4904").take(3).collect::<Vec<_>>());
-        assert_ne!(seeds, of_tree("4b825dc642cb6eb9a060e54bf8d69288fbee4905").take(3).collect::<Vec<_>>());
-        assert!(seeds.iter().all(|seed| *seed < 1 << 48));
-        assert_eq!(seeds, PINNED);
-    }
-
-    /// Fixed, because another hash function would derive other seeds from the same tree.
-    const PINNED: [u64; 3] = [207_330_473_878_012, 106_069_348_059_974, 242_798_093_368_971];
 }

@@ -11,7 +11,6 @@ use super::{
     case::Case,
     ddmin::Ddmin,
     failure::Failure,
-    git,
     output::{Progress, table},
     player::{Player, Run, Source},
     queue::in_order,
@@ -91,8 +90,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     drop(progress);
     let (before, after) = (Size::of(&first.plan), Size::of(&report.plan));
     let mutant = args.what.mutant.as_deref();
-    let folder = case::folder(&args.out, report.seed, mutant, "-shrunk");
-    let Some(case) = case::write(&folder, &report, mutant, git::commit().await)? else {
+    let folder = case::folder(&args.out, &Source::Seed(report.seed).name(), mutant, "-shrunk");
+    let Some(case) = case::write(&folder, &report, mutant)? else {
         return Err(Failure::no_verdict("the smallest plan breaks nothing").into());
     };
     let plan = serde_json::to_string_pretty(&report.plan)?;
@@ -163,7 +162,7 @@ impl Search<'_> {
             let run = Run { source: Source::Plan(file), mutant: self.mutant.clone(), timeline: false };
             runs.push(((position, text), run));
         }
-        let mut played = std::pin::pin!(in_order(self.player, self.progress, runs.into_iter(), |_| true));
+        let mut played = std::pin::pin!(in_order(self.player, self.progress, runs.into_iter(), || true));
         while let Some(((position, text), result)) = played.next().await {
             self.tries_left -= 1;
             // A smaller plan may be one that can't be played, or that breaks the simulation: it shows nothing.

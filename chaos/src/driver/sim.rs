@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::{args, failure::Failure, seeds::Seeds, sweep::Sweep, totals::Needs};
+use super::{args, failure::Failure, player::Source, seeds::Seeds, sweep::Sweep, totals::Needs};
 
 /// Plays seeds, each in a process of its own, and prints the totals. Stops at the first seed that breaks a promise, and
 /// writes its plan and its timeline to files.
@@ -11,6 +11,9 @@ pub(super) struct Args {
     /// Seeds: 1..21 is 1 to 20; 1.. has no end and needs --minutes.
     #[arg(long, value_name = "A..B")]
     seeds: Seeds,
+    /// Play the plan in this file with each of the seeds, instead of the plans that the seeds draw.
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
     /// Start no more seeds after this many minutes.
     #[arg(long, value_name = "M", value_parser = args::minutes)]
     minutes: Option<Duration>,
@@ -39,8 +42,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
         return Err(Failure::usage("seeds without an end need --minutes").into());
     }
     let (player, output) = (args.common.player()?, args.common.output());
-    let mut sweep = Sweep::new(player, output, args.out, args.mutant, !args.keep_going).await;
-    let (played, _) = sweep.play(seeds.iter(), seeds.count(), args.minutes, 0).await?;
+    let mut sweep = Sweep::new(player, output, args.out, args.mutant, !args.keep_going);
+    let source = |seed| args.plan.clone().map_or(Source::Seed(seed), |plan| Source::Reseeded(plan, seed));
+    let played = sweep.play(seeds.iter().map(source), seeds.count(), args.minutes).await?;
     let described = format!("{seeds}, {played} of them played");
     sweep.finish(described, Needs { markers: args.need_markers, counting: args.need_counting })
 }

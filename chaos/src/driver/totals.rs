@@ -12,6 +12,7 @@ use super::{
     cpu::Spent,
     failure::{FAILED, NO_VERDICT},
     output::table,
+    player::Source,
 };
 use crate::{
     markers,
@@ -29,10 +30,12 @@ pub(super) struct Totals {
     /// Runs with a verdict.
     pub(super) run: u64,
     pub(super) held: u64,
-    /// Held, with enough time under faults, settles and kinds of faults to prove something.
+    /// Seeds that held, with enough time under faults, settles and kinds of faults to prove something.
     pub(super) counting: u64,
-    /// Why the others that held don't count.
+    /// Why the other seeds that held don't count.
     pub(super) not_counting: Vec<Note>,
+    /// The situations that plans expected and did not produce.
+    pub(super) missed: Vec<Note>,
     pub(super) violations: Vec<Broken>,
     /// Runs without a verdict.
     pub(super) harness_failures: Vec<Note>,
@@ -40,21 +43,27 @@ pub(super) struct Totals {
     pub(super) faults_ms: u64,
     pub(super) settles: u64,
     pub(super) faults: BTreeMap<String, FaultCount>,
+    /// How often each situation came up.
     pub(super) markers: BTreeMap<String, u64>,
+    /// In how many runs each situation came up.
+    pub(super) runs_by_marker: BTreeMap<String, u64>,
     /// How often the chosen mutant's line ran.
     pub(super) mutant_hits: Option<u64>,
 }
 
-/// Something about one seed.
+/// A remark about one run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Note {
-    pub(super) seed: u64,
+    /// The name of the run.
+    pub(super) run: String,
     pub(super) why: String,
 }
 
-/// A seed that broke a promise.
+/// A run that broke a promise.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Broken {
+    /// The name of the run.
+    pub(super) run: String,
     pub(super) seed: u64,
     pub(super) oracle: String,
     pub(super) what: String,
@@ -74,7 +83,7 @@ pub(super) struct Needs {
 }
 
 impl Totals {
-    pub(super) fn add(&mut self, report: &Report) {
+    pub(super) fn add(&mut self, source: &Source, report: &Report) {
         self.run += 1;
         self.simulated_ms += report.simulated_ms;
         self.faults_ms += report.faults_ms;
@@ -86,6 +95,7 @@ impl Totals {
         }
         for (marker, count) in &report.markers {
             *self.markers.entry(marker.clone()).or_default() += count;
+            *self.runs_by_marker.entry(marker.clone()).or_default() += u64::from(*count > 0);
         }
         if let Some(hits) = report.mutant_hits {
             *self.mutant_hits.get_or_insert(0) += hits;
@@ -94,15 +104,22 @@ impl Totals {
             return;
         }
         self.held += 1;
-        match report.falls_short() {
-            None => self.counting += 1,
-            Some(why) => self.not_counting.push(Note { seed: report.seed, why }),
+        let came_up = |situation: &&String| report.markers.get(*situation).is_some_and(|count| *count > 0);
+        let missed = report.plan.expects.iter().filter(|situation| !came_up(situation));
+        self.missed.extend(missed.map(|situation| Note { run: source.name(), why: situation.clone() }));
+        // A plan from a file is as short as its purpose allows, so only seeds have to count.
+        if matches!(source, Source::Seed(_)) {
+            match report.falls_short() {
+                None => self.counting += 1,
+                Some(why) => self.not_counting.push(Note { run: source.name(), why }),
+            }
         }
     }
 
-    pub(super) fn add_case(&mut self, case: &Case) {
+    pub(super) fn add_case(&mut self, run: String, case: &Case) {
         let violation = case.violation.clone();
         self.violations.push(Broken {
+            run,
             seed: case.seed,
             oracle: violation.oracle,
             what: violation.what,
@@ -122,9 +139,10 @@ impl Totals {
     pub(super) fn verdict(&self, needs: Needs) -> (Vec<String>, u8) {
         let mut wrong = Vec::new();
         if !self.violations.is_empty() {
-            let seeds: Vec<_> = self.violations.iter().map(|broken| broken.seed.to_string()).collect();
-            wrong.push(format!("a promise was broken by seed {}", seeds.join(", ")));
+            let runs: Vec<_> = self.violations.iter().map(|broken| broken.run.as_str()).collect();
+            wrong.push(format!("a promise was broken by {}", runs.join(", ")));
         }
+        wrong.extend(self.missed.iter().map(|Note { run, why }| format!("{run} did not produce {why}")));
         let never = self.never_seen();
         if needs.markers && !never.is_empty() {
             wrong.push(format!("never seen: {}", never.into_iter().collect::<Vec<_>>().join(", ")));
@@ -187,23 +205,19 @@ impl<'a> Summary<'a> {
         for (fault, FaultCount { begun, seen }) in &totals.faults {
             faults.add_row([fault.clone(), begun.to_string(), seen.to_string()]);
         }
-        let mut situations = table(["situation", "times", ""]);
-        for (name, means) in markers::ALL {
-            let count = totals.markers.get(*name).copied().unwrap_or_default();
+        let mut situations = table(["situation", "times", "runs", ""]);
+        let others = markers::OTHERS.iter().filter(|(name, _)| totals.markers.contains_key(*name));
+        for (name, means) in markers::ALL.iter().chain(others) {
+            let [count, runs] = [&totals.markers, &totals.runs_by_marker].map(|by| by.get(*name).copied().unwrap_or(0));
             let count = if count == 0 { "never".to_owned() } else { count.to_string() };
-            situations.add_row([*name, &count, means]);
-        }
-        for (name, means) in markers::OTHERS {
-            if let Some(count) = totals.markers.get(*name) {
-                situations.add_row([*name, &count.to_string(), means]);
-            }
+            situations.add_row([*name, &count, &runs.to_string(), means]);
         }
         let mut lines = vec![faults.trim_fmt(), String::new(), situations.trim_fmt(), String::new()];
         lines.extend(listed("does not count", &totals.not_counting));
-        lines.extend(listed("no verdict", &totals.harness_failures));
+        lines.extend(listed("has no verdict", &totals.harness_failures));
         lines.extend(totals.violations.iter().map(|broken| {
-            let Broken { seed, oracle, what, folder, .. } = broken;
-            format!("seed {seed} broke {oracle}: {what} (see {})", folder.display())
+            let Broken { run, oracle, what, folder, .. } = broken;
+            format!("{run} broke {oracle}: {what} (see {})", folder.display())
         }));
         lines.push(format!("seeds      {}", self.seeds));
         let Totals { run, held, counting, .. } = totals;
@@ -227,7 +241,7 @@ impl<'a> Summary<'a> {
 }
 
 fn listed(what: &str, notes: &[Note]) -> Vec<String> {
-    let line = |note: &Note| format!("seed {} {what}: {}", note.seed, note.why);
+    let line = |note: &Note| format!("{} {what}: {}", note.run, note.why);
     let mut lines: Vec<_> = notes.iter().take(LINES_MAX).map(line).collect();
     if notes.len() > LINES_MAX {
         lines.push(format!("and {} more", notes.len() - LINES_MAX));

@@ -1,5 +1,5 @@
-//! Faults. Each has its own file; a new one is a file and a line in [`ALL`], in [`OF_OPERATIONS`] if it needs
-//! operations, or in [`MISTAKES`] if it is one of an operator.
+//! Faults. Each has its own file and a line in one of the lists: [`ALL`], [`OF_OPERATIONS`] if it needs operations,
+//! [`OCCASIONAL`] if it comes only once or twice in a run, or [`MISTAKES`] if it is an operator's mistake.
 
 mod actor_panics;
 mod clock_drift;
@@ -14,6 +14,7 @@ mod latency;
 mod lost_messages;
 mod lost_volume;
 mod majority_lost;
+mod new_addresses;
 mod old_copy;
 mod one_way_partition;
 mod partition;
@@ -87,6 +88,9 @@ pub const ALL: &[&dyn Fault] = &[
 /// Faults of clusters whose shards are moved.
 pub const OF_OPERATIONS: &[&dyn Fault] = &[&executor_crash::ExecutorCrash];
 
+/// Faults that come only once or twice in a run, in addition to the others.
+pub const OCCASIONAL: &[&dyn Fault] = &[&new_addresses::NewAddresses];
+
 /// Mistakes of operators, and how they are mended. A plan has one at most, and no other fault comes with it or after
 /// it: what must become of it is certain then.
 pub const MISTAKES: &[&dyn Fault] = &[
@@ -100,7 +104,7 @@ pub const MISTAKES: &[&dyn Fault] = &[
 
 /// The fault of this name.
 pub fn by_name(name: &str) -> Option<&'static dyn Fault> {
-    ALL.iter().chain(OF_OPERATIONS).chain(MISTAKES).copied().find(|fault| fault.name() == name)
+    ALL.iter().chain(OF_OPERATIONS).chain(OCCASIONAL).chain(MISTAKES).copied().find(|fault| fault.name() == name)
 }
 
 /// A position among the nodes.

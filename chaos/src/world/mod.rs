@@ -1,5 +1,6 @@
 //! The simulated world: hosts, their clocks and disks, and the network between them.
 
+pub mod addresses;
 pub mod client;
 pub mod clock;
 pub mod disks;
@@ -22,6 +23,7 @@ use andante_server::{actor::Shard, node::Node};
 use turmoil::Sim;
 
 use self::{
+    addresses::Addresses,
     client::{Client, Stage, StageClock},
     clock::{EPOCH_MS, Skew},
     disks::Image,
@@ -61,6 +63,8 @@ pub struct World {
     pub traffic: Arc<Traffic>,
     /// The nodes.
     pub nodes: Vec<Arc<NodeSlot>>,
+    /// The nodes' peer addresses.
+    pub addresses: Arc<Addresses>,
     /// The clients.
     pub clients: Vec<Arc<Client>>,
     /// The current stage.
@@ -122,10 +126,11 @@ impl World {
             .build();
         let names: Vec<Arc<str>> = (1..=plan.nodes).map(|number| format!("node-{number}").into()).collect();
         let sabotage = Arc::new(Sabotage::default());
+        let addresses = Arc::new(Addresses::new(&names));
         let nodes: Vec<_> = (0..names.len())
             .map(|position| {
                 let (traffic, witness, sabotage) = (traffic.clone(), witness.clone(), sabotage.clone());
-                Arc::new(NodeSlot::new(position, &names, &plan, &root, traffic, witness, sabotage))
+                Arc::new(NodeSlot::new(position, addresses.clone(), &plan, &root, traffic, witness, sabotage))
             })
             .collect();
         let stage = Arc::new(StageClock::default());
@@ -162,6 +167,7 @@ impl World {
             witness,
             traffic,
             nodes,
+            addresses,
             clients,
             stage,
             sabotage,

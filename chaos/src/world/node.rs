@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::{
+    addresses::{Addresses, Hints},
     clock::{Skew, SkewedClock, true_elapsed},
     disks::{Disks, Image, Recovering},
     network::SimulatedNetwork,
@@ -43,7 +44,6 @@ use crate::{
 /// Where nodes serve clients.
 pub const API_PORT: u16 = 7400;
 const HTTP_PORT: u16 = 7480;
-const PEER_PORT: u16 = 7500;
 const DRAIN: Duration = Duration::from_secs(5);
 const CONNECTIONS_MAX: u32 = 256;
 /// Time until a process with a copy of a running node's disks starts: by then the others have heard of everything that
@@ -82,9 +82,7 @@ pub struct NodeSlot {
     disks: Mutex<Arc<Disks>>,
     /// Shortest and longest time of a sync and of other blocking work, microseconds.
     speed_micros: [(u64, u64); 2],
-    /// The other nodes; with a new disk it joins one of them. The first node forms the cluster when it starts for the
-    /// first time.
-    pub others: Vec<Arc<str>>,
+    addresses: Arc<Addresses>,
     /// Settings of its configuration.
     pub settings: Settings,
     /// Shards of the cluster.
@@ -118,15 +116,14 @@ impl NodeSlot {
     /// The node at a position, which has never run.
     pub fn new(
         position: usize,
-        names: &[Arc<str>],
+        addresses: Arc<Addresses>,
         plan: &Plan,
         root: &Path,
         traffic: Arc<Traffic>,
         witness: Arc<Witness>,
         sabotage: Arc<Sabotage>,
     ) -> Self {
-        let name = names[position].clone();
-        let others = names.iter().filter(|other| **other != name).cloned().collect();
+        let name = addresses.host(position);
         let root = root.join(&*name);
         let disks = Disks::new(root.join("disk-0"), NodeWitness { node: position, witness: witness.clone() });
         let slot = Self {
@@ -138,7 +135,7 @@ impl NodeSlot {
             pace: Arc::default(),
             disks: Mutex::new(Arc::new(disks)),
             speed_micros: [plan.sync_micros, plan.blocking_micros],
-            others,
+            addresses,
             settings: plan.settings.clone(),
             shards: plan.shards,
             zone: if Dice::new(plan.seed, "zones").one_in(2) {
@@ -183,8 +180,9 @@ impl NodeSlot {
         self.reset_speed();
     }
 
-    /// Loses its disks, and gets empty ones.
+    /// Loses its disks, and gets empty ones. It will need the addresses of all other nodes to join them.
     pub fn lose_disks(&self) {
+        self.addresses.set_hints(self.position, Hints::All);
         let lost = self.lost_disks.fetch_add(1, Ordering::Relaxed) + 1;
         self.mount(Arc::new(Disks::new(self.root.join(format!("disk-{lost}")), self.observer())));
     }
@@ -219,16 +217,15 @@ impl NodeSlot {
 
     /// The configuration of a process on a host.
     fn config(&self, host: &str, data_dir: &Path) -> NodeConfig {
-        let forms = self.position == 0 && self.lost_disks.load(Ordering::Relaxed) == 0;
-        let addresses = self.others.iter().map(|name| format!("{name}:{PEER_PORT}")).collect();
+        let port = self.addresses.port(self.position);
         NodeConfig {
             shards: Some(self.shards),
             settings: self.settings.clone(),
             peers: PeerConfig {
-                addr: any(PEER_PORT),
-                advertise: Some(format!("{host}:{PEER_PORT}")),
+                addr: any(port),
+                advertise: Some(format!("{host}:{port}")),
                 zone: self.zone.clone(),
-                join: (!forms).then_some(Join { addresses, token: String::new() }),
+                join: self.addresses.join(self.position).map(|addresses| Join { addresses, token: String::new() }),
                 plaintext: true,
             },
             take_over: self.takes_over.load(Ordering::Relaxed),

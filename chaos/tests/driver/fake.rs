@@ -44,6 +44,7 @@ pub(super) fn plan() -> Plan {
         faults_ms: 60_000,
         beyond: false,
         schedule: (1..=12).map(|i| fault(["crash", "slow", "torn"][i as usize % 3], i * 1_000)).collect(),
+        expects: Vec::new(),
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 
 use andante_chaos::{plan::Plan, report::Report};
 
-use self::fake::{Fake, report};
+use self::fake::{Fake, plan, report};
 
 /// Longest wait for an event that should happen soon.
 const SOON: Duration = Duration::from_secs(30);
@@ -52,8 +52,8 @@ fn the_first_seed_that_breaks_a_promise_ends_a_sweep_and_is_written_down() {
     let fake = Fake::new("[ $seed = 3 ] && sleep 0.5; [ $seed -ge 3 ] && { say $broken; exit 1; }; say $held");
     let (code, text, stderr) = fake.run("sim --seeds 1..100 --jobs 4");
     assert_eq!(code, 1);
-    assert!(text.contains("a promise was broken by seed 3"), "{text}");
-    for line in ["seed      3", "broken    billed twice", "oracle    ledger, at 12.345 s", "line 59", "commit    "] {
+    assert!(text.contains("a promise was broken by seed-3"), "{text}");
+    for line in ["seed      3", "broken    billed twice", "oracle    ledger, at 12.345 s", "line 59"] {
         assert!(stderr.contains(line), "{line} in {stderr}");
     }
     assert!(!stderr.contains("line 19\n") && stderr.contains("line 20\n"), "the last 40 lines: {stderr}");
@@ -81,7 +81,8 @@ fn a_harness_that_breaks_is_no_broken_promise() {
     ];
     for (script, said, why) in scripts {
         let fake = Fake::new(script);
-        let (code, sums) = fake.json("sim --seeds 7..9 --wall-limit-s 1");
+        let limit = if why.starts_with("hang") { "--wall-limit-s 1" } else { "" };
+        let (code, sums) = fake.json(&format!("sim --seeds 7..9 {limit}"));
         assert_eq!((code, sums["run"].clone()), (3, 0.into()), "{script}: {sums}");
         assert!(sums["harness_failures"][0]["why"].as_str().unwrap().contains(why), "{script}: {sums}");
         let stderr = fs::read_to_string(fake.path("chaos-failures/seed-7/stderr.txt")).unwrap();
@@ -99,8 +100,9 @@ fn wrong_usage_has_a_code_of_its_own() {
         ("gate --seeds 1..", "the gate's seeds need an end"),
         ("replay", "required"),
         ("replay --seed 1 --plan p", "cannot be used with"),
-        ("mutants --only a,x", "x is no mutant; there are a, b"),
-        ("mutants --readme held", "there is no"),
+        ("mutants --only a,x", "x is not a mutant; the mutants are a, b"),
+        ("mutants --table held", "there is no"),
+        ("ci", "give --plans"),
     ];
     for (args, why) in table {
         let (code, _, stderr) = fake.run(args);
@@ -164,56 +166,91 @@ say $held
     assert!(stderr.contains("seed 3 breaks no promise"), "{stderr}");
 }
 
-#[test]
-fn a_mutant_is_caught_only_if_its_line_ran() {
-    // a: from the third seed of each start on. b: broken, but its line never ran.
-    let script = r#"
+/// Mutant `a` is caught by seed 77 and from seed 10002 on. Mutant `b` never is, but seed 10001 breaks a promise without
+/// its line.
+fn with_mutants(recorded_seed: u64) -> Fake {
+    let fake = Fake::new(
+        r#"
 hits() { sed "s/\"mutant_hits\":null/\"mutant_hits\":$1/"; }
-[ $mutant = a ] && [ $((seed % 10)) -ge 2 ] && { say $broken | hits 7; exit 1; }
+[ $mutant = a ] && [ $seed = 77 -o $seed -ge 10002 ] && { say $broken | hits 7; exit 1; }
 [ $mutant = b ] && [ $seed = 10001 ] && { say $broken | hits 0; exit 1; }
 say $held | hits 1
-"#;
-    let fake = Fake::new(script);
-    fs::write(fake.path("README.md"), "x\n<!-- mutants: begin -->\n<!-- mutants: end -->\n").unwrap();
-    let (code, tried) = fake.json("mutants --starts 2 --seeds-max 4 --jobs 4 --readme README.md");
-    assert_eq!(code, 1);
-    assert_eq!((&tried[0]["id"], &tried[0]["seeds_needed"]), (&"a".into(), &serde_json::json!([3, 3])));
-    assert_eq!(
-        (&tried[1]["seeds_needed"], &tried[1]["unrelated"]),
-        (&serde_json::json!([null, null]), &vec![10_001].into())
+"#,
     );
-    let readme = fs::read_to_string(fake.path("README.md")).unwrap();
-    assert!(
-        readme.contains("| `a` | does a | ledger | 3, 3 | 3 |\n| `b` | does b |  | not caught, not caught |"),
-        "{readme}"
-    );
-    let (code, text, _) = fake.run("mutants --only a --starts 1");
-    assert_eq!(code, 0, "{text}");
-    assert!(text.ends_with("1 of 1 caught from every start\n"), "{text}");
+    let page = format!("x\n<!-- mutants: begin -->\n| `a` | old | raft | {recorded_seed} |\n<!-- mutants: end -->\n");
+    fs::write(fake.path("mutants.md"), page).unwrap();
+    fake
 }
 
 #[test]
-fn ci_plays_fixed_seeds_and_those_of_the_tree() {
-    let fake = Fake::new("echo $seed >> $here/seeds; sleep 0.05; say $held");
-    let args = "ci --minutes 0.02 --jobs 1 --tree 4b825dc642cb6eb9a060e54bf8d69288fbee4904";
-    let (code, sums) = fake.json(args);
-    assert_eq!(code, 0, "{sums}");
-    let played = |file: &str| -> Vec<u64> {
-        fs::read_to_string(fake.path(file)).unwrap().lines().map(|seed| seed.parse().unwrap()).collect()
+fn a_mutant_is_caught_only_if_its_line_ran() {
+    let fake = with_mutants(77);
+    let (code, trials) = fake.json("mutants --seeds-max 4 --jobs 4 --table mutants.md");
+    assert_eq!(code, 1);
+    assert_eq!((&trials[0]["caught"]["seed"], &trials[0]["runs"]), (&77.into(), &1.into()), "{trials}");
+    assert!(trials[1]["caught"].is_null(), "{trials}");
+    assert_eq!((&trials[1]["runs"], &trials[1]["unrelated"]), (&4.into(), &vec![10_001].into()));
+    let (code, text, _) = fake.run("mutants --seeds-max 1 --table mutants.md");
+    assert_eq!(code, 1);
+    assert!(text.ends_with("1 of 2 caught\n"), "{text}");
+}
+
+#[test]
+fn further_seeds_replace_a_recorded_seed_that_no_longer_catches_its_mutant() {
+    let fake = with_mutants(76);
+    let page = || fs::read_to_string(fake.path("mutants.md")).unwrap();
+    let before = page();
+    let (code, text, _) = fake.run("mutants --only a --table mutants.md");
+    assert_eq!(code, 0, "{text}");
+    assert!(text.contains("--record") && text.ends_with("1 of 1 caught\n"), "{text}");
+    assert_eq!(page(), before);
+    assert_eq!(fake.run("mutants --only a --table mutants.md --record").0, 0);
+    assert!(page().contains("| `a` | does a | ledger | 10002 |\n"), "{}", page());
+}
+
+#[test]
+fn ci_plays_the_plans_and_forty_seeds_and_fails_if_a_plan_misses_its_situation() {
+    let fake = Fake::new("echo ${plan:-$seed} >> $here/played; say $held");
+    let write_plan = |name: &str, situation: &str| {
+        let plan = Plan { expects: vec![situation.to_owned()], ..plan() };
+        fs::write(fake.path(name), serde_json::to_string(&plan).unwrap()).unwrap();
     };
-    let first = played("seeds");
-    let fixed = first.iter().take_while(|seed| **seed < 1_000).count();
-    // Even on a slow machine the driver plays enough seeds for rare situations.
-    assert!(fixed >= 40 && first.len() >= fixed + 2, "{first:?}");
-    assert!(first[..fixed].iter().copied().eq(1..=fixed as u64), "{first:?}");
-    let expected = format!("1..{}, and the first {} of tree", fixed + 1, first.len() - fixed);
-    assert!(sums["seeds"].as_str().unwrap().starts_with(&expected), "{sums}");
-    // The second run plays the same seeds. Their number depends on the machine.
-    fs::rename(fake.path("seeds"), fake.path("first")).unwrap();
-    assert_eq!(fake.run(args).0, 0);
-    let again = played("seeds");
-    let of_tree = again.iter().skip_while(|seed| **seed < 1_000);
-    assert!(of_tree.zip(&first[fixed..]).all(|(again, first)| again == first), "{again:?} {first:?}");
+    fs::create_dir(fake.path("plans")).unwrap();
+    write_plan("plans/b.json", "torn-tail-cut");
+    write_plan("plans/a.json", "node-drained");
+    let (code, sums) = fake.json("ci --plans plans --jobs 1");
+    assert_eq!((code, &sums["run"], &sums["counting"]), (0, &42.into(), &40.into()), "{sums}");
+    let seeds: String = (1..=40).map(|seed| seed.to_string() + "\n").collect();
+    assert_eq!(fs::read_to_string(fake.path("played")).unwrap(), format!("plans/a.json\nplans/b.json\n{seeds}"));
+
+    write_plan("plans/b.json", "cluster-shrunk-to-one");
+    let (code, text, _) = fake.run("ci --plans plans");
+    assert_eq!(code, 1);
+    assert!(text.ends_with("verdict    plan-b did not produce cluster-shrunk-to-one\n"), "{text}");
+}
+
+#[test]
+fn a_plan_can_be_played_with_other_seeds() {
+    let fake = Fake::new("echo $plan $seed >> $here/played; say $held");
+    assert_eq!(fake.run("sim --plan plan.json --seeds 3..5 --jobs 1").0, 0);
+    assert_eq!(fs::read_to_string(fake.path("played")).unwrap(), "plan.json 3\nplan.json 4\n");
+}
+
+#[test]
+fn fresh_seeds_differ_each_time_and_the_printed_command_repeats_them() {
+    let fake = Fake::new("echo $seed >> $here/played; say $held");
+    let play = |args: &str| {
+        let (code, _, stderr) = fake.run(&format!("{args} --jobs 1"));
+        assert_eq!(code, 0, "{stderr}");
+        let played = fs::read_to_string(fake.path("played")).unwrap();
+        fs::remove_file(fake.path("played")).unwrap();
+        (played, stderr)
+    };
+    let (first, stderr) = play("fresh --count 3");
+    assert_eq!(first.lines().count(), 3);
+    assert_ne!(play("fresh --count 3").0, first);
+    let repeat = stderr.lines().find_map(|line| line.split_once("andante-chaos ")).expect("a command").1;
+    assert_eq!(play(repeat).0, first);
 }
 
 fn wait_for(what: &str, mut done: impl FnMut() -> bool) {
@@ -258,5 +295,5 @@ fn a_missing_simulation_is_reported_with_the_command_that_builds_it() {
     let ended = Command::new(&driver).args(["replay", "--seed", "1"]).output().unwrap();
     assert_eq!(ended.status.code(), Some(2));
     let stderr = String::from_utf8_lossy(&ended.stderr).into_owned();
-    assert!(stderr.contains("cargo build --profile sim -p andante-chaos"), "{stderr}");
+    assert!(stderr.contains("chaos/build"), "{stderr}");
 }
