@@ -4,34 +4,35 @@
 pub struct NodeRecord {
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// host:port where its peers reach it.
+    /// The host:port at which peers reach the node.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// Highest feature level it knows; 0 stands for 1.
+    /// The highest feature level that the node supports. 0 means 1.
     #[prost(uint32, tag = "3")]
     pub feature_level: u32,
-    /// Chosen by the node when it asked to join: a repeated request gets the same node id. Empty: it formed the cluster.
+    /// Chosen by the node when it asked to join, so that a repeated request gets the same node id. Empty for the node that
+    /// formed the cluster.
     #[prost(bytes = "bytes", tag = "4")]
     pub join_nonce: ::prost::bytes::Bytes,
-    /// What it may fail together with: a rack, a data centre. Empty: nothing.
+    /// The node's failure domain, such as a rack or a data centre. Empty if the node shares none with other nodes.
     #[prost(string, tag = "5")]
     pub zone: ::prost::alloc::string::String,
-    /// Absent: it may take new replicas.
+    /// Absent if the node accepts new replicas.
     #[prost(message, optional, tag = "6")]
     pub cordon: ::core::option::Option<Cordon>,
 }
-/// A node keeps what it has and gets nothing new.
+/// A cordoned node keeps its replicas but is assigned no new ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Cordon {
-    /// Who wants it so.
+    /// Who requested the cordon.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
-    /// UTC milliseconds; 0: until somebody takes it away.
+    /// When the cordon ends, in UTC milliseconds. With 0 it lasts until it is removed.
     #[prost(uint64, tag = "3")]
     pub until_ms: u64,
-    /// The operation that needs it, which takes it away if it does not come to its end; 0: none.
+    /// The operation that set the cordon, or 0. If that operation is cancelled or fails, it removes the cordon.
     #[prost(uint64, tag = "4")]
     pub operation_id: u64,
 }
@@ -46,19 +47,19 @@ pub struct ClusterRecord {
     pub incarnation: u64,
     #[prost(uint32, tag = "3")]
     pub shard_count: u32,
-    /// Commands of this level and below may be proposed; 0 stands for 1.
+    /// Commands up to this feature level may be proposed. 0 means 1.
     #[prost(uint32, tag = "4")]
     pub feature_level: u32,
-    /// Highest node id ever given away; never reused.
+    /// The highest node id assigned so far. Ids are never reused.
     #[prost(uint64, tag = "5")]
     pub last_node_id: u64,
-    /// Raised by each new node and each change of targets; 0 stands for 1.
+    /// Increases with each new node and each change of targets. 0 means 1.
     #[prost(uint64, tag = "6")]
     pub placement_generation: u64,
-    /// Highest operation id ever given away.
+    /// The highest operation id assigned so far.
     #[prost(uint64, tag = "7")]
     pub last_operation_id: u64,
-    /// The newest node for which replicas and leaders have been levelled.
+    /// The newest node whose automatic rebalancing of replicas and leaders has finished.
     #[prost(uint64, tag = "8")]
     pub levelled_node_id: u64,
 }
@@ -79,33 +80,34 @@ pub struct BucketTable {
     #[prost(message, repeated, tag = "2")]
     pub runs: ::prost::alloc::vec::Vec<BucketRun>,
 }
-/// Where a shard is, and where it is wanted.
+/// The nodes that hold a shard now, and the nodes that should hold it (its target).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaRecord {
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// Its voters as its leader last confirmed them.
+    /// The shard's voters, as its leader last confirmed them.
     #[prost(uint64, repeated, tag = "2")]
     pub node_ids: ::prost::alloc::vec::Vec<u64>,
-    /// The nodes that are to hold it, the preferred leader first. Empty: where it is.
+    /// The nodes that should hold the shard, with the preferred leader first. Empty means the same as `node_ids`.
     #[prost(uint64, repeated, tag = "3")]
     pub target_ids: ::prost::alloc::vec::Vec<u64>,
-    /// Index, in the shard's own log, of the membership that the voters are from; 0: those it was formed with.
+    /// The index, in the shard's own log, of the membership that lists these voters. 0 means the initial membership.
     #[prost(uint64, tag = "4")]
     pub membership_index: u64,
-    /// Nodes that were to hold it, and may be members still. They keep their replicas until the leader says that they are not.
+    /// Nodes of earlier targets that may still be members. They keep their replicas until the leader confirms that they
+    /// have left.
     #[prost(uint64, repeated, tag = "5")]
     pub former_ids: ::prost::alloc::vec::Vec<u64>,
     /// Log index of the command that set the target.
     #[prost(uint64, tag = "6")]
     pub target_revision: u64,
-    /// The latest leader that has confirmed the voters: term and node. 0: nobody has.
+    /// The term and the node id of the latest leader that confirmed the voters. Both are 0 before the first confirmation.
     #[prost(uint64, tag = "7")]
     pub confirmed_term: u64,
     #[prost(uint64, tag = "8")]
     pub confirmed_by: u64,
 }
-/// A named value of the layer above, opaque here.
+/// A named value that the server stores in the directory. The directory does not interpret it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct SettingRecord {
@@ -117,7 +119,7 @@ pub struct SettingRecord {
     #[prost(uint64, tag = "3")]
     pub revision: u64,
 }
-/// Forms the cluster. Refused when there is one.
+/// Forms the cluster. Refused if the cluster already exists.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Bootstrap {
     #[prost(message, optional, tag = "1")]
@@ -131,14 +133,14 @@ pub struct Bootstrap {
 pub struct PutSetting {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Absent: deletes it.
+    /// If absent, the setting is deleted.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// Only if it has this revision now; 0: only if there is none; absent: in any case.
+    /// The setting changes only if it has this revision. 0 requires that it does not exist. If absent, there is no check.
     #[prost(uint64, optional, tag = "3")]
     pub expected_revision: ::core::option::Option<u64>,
 }
-/// Takes a node up. It gets the next free id, or the one it got before with the same nonce.
+/// Adds a node. The node gets the next free id, or the id that an earlier request with the same nonce got.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddNode {
     #[prost(string, tag = "1")]
@@ -151,7 +153,7 @@ pub struct AddNode {
     #[prost(string, tag = "4")]
     pub zone: ::prost::alloc::string::String,
 }
-/// A known node has another address, feature level or zone than before.
+/// Updates the address, feature level and zone of a member node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateNode {
     #[prost(uint64, tag = "1")]
@@ -163,84 +165,88 @@ pub struct UpdateNode {
     #[prost(string, tag = "4")]
     pub zone: ::prost::alloc::string::String,
 }
-/// Where one shard is to be.
+/// The nodes that should hold one shard.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Target {
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// Known nodes, each once, the preferred leader first.
+    /// Distinct member nodes, with the preferred leader first.
     #[prost(uint64, repeated, tag = "2")]
     pub node_ids: ::prost::alloc::vec::Vec<u64>,
 }
-/// Says where shards are to be. Refused as a whole if one of them is on its way already, or the plan is stale.
+/// Sets the targets of shards. Refused as a whole if one of the shards is already moving or the plan is stale.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetTargets {
     #[prost(message, repeated, tag = "1")]
     pub targets: ::prost::alloc::vec::Vec<Target>,
-    /// The one that it was planned from.
+    /// The placement generation on which the plan is based.
     #[prost(uint64, tag = "2")]
     pub placement_generation: u64,
 }
-/// A shard's leader says which voters it has; no change of membership is under way. Refused if a later one is known.
+/// A shard's leader reports the shard's voters while no membership change is in progress. Refused if the directory knows
+/// a later membership.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmReplicas {
     #[prost(uint32, tag = "1")]
     pub shard: u32,
     #[prost(uint64, repeated, tag = "2")]
     pub node_ids: ::prost::alloc::vec::Vec<u64>,
-    /// Index, in the shard's own log, of the membership; only grows.
+    /// The index of the membership in the shard's own log. It never decreases.
     #[prost(uint64, tag = "3")]
     pub membership_index: u64,
-    /// The target that the leader compared its members with: nobody else is a member, and nobody else will be. 0: it waits
-    /// for some of them.
+    /// The revision of the target that the members match: no other node is a member, and the leader will add none. 0 if
+    /// the leader is still waiting for some members.
     #[prost(uint64, tag = "4")]
     pub target_revision: u64,
-    /// The leader, and the term in which it leads: who has left since follows no earlier one.
+    /// The leader's term and node id. A node that has left the shard uses them to ignore earlier leaders.
     #[prost(uint64, tag = "5")]
     pub term: u64,
     #[prost(uint64, tag = "6")]
     pub leader_id: u64,
 }
-/// Replicas and leaders are level on all nodes up to this one; what operators move from now on stays there.
+/// Records that replicas and leaders are balanced over all nodes up to this id. Automatic rebalancing does not undo what
+/// operators move afterwards.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmLevel {
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
 }
-/// From now on commands of this level may be proposed. Refused while a node knows less; never lowered.
+/// Allows commands of this feature level from now on. Refused while any node supports only a lower level. The level is
+/// never lowered.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseFeatureLevel {
     #[prost(uint32, tag = "1")]
     pub feature_level: u32,
 }
-/// One shard gets other nodes, or another leader.
+/// A step changes the nodes or the preferred leader of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationStep {
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// Where it was to be before, and is to be after; preferred leaders first.
+    /// The shard's target before and after the step, each with the preferred leader first.
     #[prost(uint64, repeated, tag = "2")]
     pub from_ids: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "3")]
     pub to_ids: ::prost::alloc::vec::Vec<u64>,
-    /// Why it is planned.
+    /// Why the step was planned.
     #[prost(string, tag = "4")]
     pub why: ::prost::alloc::string::String,
     #[prost(enumeration = "StepState", tag = "5")]
     pub state: i32,
-    /// Why it was taken back.
+    /// Why the step was reverted.
     #[prost(string, tag = "6")]
     pub note: ::prost::alloc::string::String,
-    /// UTC milliseconds; 0: not yet.
+    /// When the step began and ended, in UTC milliseconds. 0 means not yet.
     #[prost(uint64, tag = "7")]
     pub begun_ms: u64,
     #[prost(uint64, tag = "8")]
     pub ended_ms: u64,
-    /// What is copied to its new nodes, by the size of its snapshot when it was planned; 0: nothing, or that was not known.
+    /// The bytes to copy to the new nodes, estimated from the size of the shard's snapshot at planning time. 0 if nothing
+    /// is copied or the size was unknown.
     #[prost(uint64, tag = "9")]
     pub copy_bytes: u64,
 }
-/// An operation, from its beginning until long after its end.
+/// An operation. The directory keeps the record for a while after the operation has ended.
 #[derive(Eq)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OperationRecord {
@@ -248,18 +254,18 @@ pub struct OperationRecord {
     pub operation_id: u64,
     #[prost(enumeration = "OperationKind", tag = "2")]
     pub kind: i32,
-    /// The node that it is about; 0: none.
+    /// The node that the operation works on, or 0.
     #[prost(uint64, tag = "3")]
     pub node_id: u64,
-    /// Who wants it, and why.
+    /// Who requested the operation, and why.
     #[prost(string, tag = "4")]
     pub owner: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub reason: ::prost::alloc::string::String,
-    /// A repeated request finds the operation that it began.
+    /// A repeated request with this id returns this operation instead of starting another.
     #[prost(string, tag = "6")]
     pub request_id: ::prost::alloc::string::String,
-    /// UTC milliseconds; `ended_ms` 0: not yet.
+    /// When the operation began and ended, in UTC milliseconds. `ended_ms` is 0 until it has ended.
     #[prost(uint64, tag = "7")]
     pub begun_ms: u64,
     #[prost(uint64, tag = "8")]
@@ -268,50 +274,50 @@ pub struct OperationRecord {
     pub state: i32,
     #[prost(message, repeated, tag = "10")]
     pub steps: ::prost::alloc::vec::Vec<OperationStep>,
-    /// Most steps under way at once.
+    /// The most steps that may be in progress at the same time.
     #[prost(uint32, tag = "11")]
     pub moves_at_once: u32,
-    /// Bytes of its shards' snapshots that each node sends in a second, 65536 or more; 0: as usual.
+    /// The rate at which each node sends snapshots of the operation's shards. At least 65536, or 0 for the default rate.
     #[prost(uint64, tag = "12")]
     pub bytes_per_second: u64,
-    /// A step that takes longer is taken back.
+    /// A step that takes longer than this is reverted.
     #[prost(uint64, tag = "13")]
     pub step_timeout_ms: u64,
-    /// With a cordon: when it ends, UTC milliseconds; 0: never.
+    /// For a cordon, the time when it ends, in UTC milliseconds. 0 means never.
     #[prost(uint64, tag = "14")]
     pub until_ms: u64,
-    /// What came of it.
+    /// The result, as text for operators.
     #[prost(string, tag = "15")]
     pub result: ::prost::alloc::string::String,
-    /// Log index of its last change.
+    /// The log index of the operation's last change.
     #[prost(uint64, tag = "16")]
     pub revision: u64,
-    /// How often what had failed was planned anew.
+    /// How often failed steps were planned again.
     #[prost(uint32, tag = "17")]
     pub replanned: u32,
-    /// What its own cordon took the place of: the node has it again if the operation does not come to its end.
+    /// The cordon that the operation replaced with its own. It is restored if the operation is cancelled or fails.
     #[prost(message, optional, tag = "18")]
     pub former_cordon: ::core::option::Option<Cordon>,
-    /// The latest changes that somebody has asked for, the oldest first.
+    /// The most recent changes that operators requested, oldest first.
     #[prost(message, repeated, tag = "19")]
     pub changes: ::prost::alloc::vec::Vec<ChangeOperation>,
 }
-/// Begins an operation. Refused if the plan is stale, or another operation has to do with a shard or node of it.
+/// Begins an operation. Refused if the plan is stale, or if another operation works on one of its shards or on its node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BeginOperation {
-    /// Without id, times of steps, and revision.
+    /// The operation without its id, its revision and the times of its steps.
     #[prost(message, optional, tag = "1")]
     pub operation: ::core::option::Option<OperationRecord>,
-    /// The one that it was planned from.
+    /// The placement generation on which the plan is based.
     #[prost(uint64, tag = "2")]
     pub placement_generation: u64,
 }
-/// A step gets on. Refused if that is not so.
+/// Moves a step to another state. Refused if the directory's state does not allow that transition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AdvanceStep {
     #[prost(uint64, tag = "1")]
     pub operation_id: u64,
-    /// Its place, from 0.
+    /// The position of the step in the operation, counted from 0.
     #[prost(uint32, tag = "2")]
     pub step: u32,
     #[prost(enumeration = "StepState", tag = "3")]
@@ -321,15 +327,15 @@ pub struct AdvanceStep {
     #[prost(uint64, tag = "5")]
     pub now_ms: u64,
 }
-/// Somebody wants an operation to go on in another way.
+/// Pauses, resumes, cancels or throttles an operation.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeOperation {
     #[prost(uint64, tag = "1")]
     pub operation_id: u64,
-    /// Only if this is its revision; 0: in any case.
+    /// The operation changes only if it has this revision. With 0 there is no check.
     #[prost(uint64, tag = "2")]
     pub expected_revision: u64,
-    /// RUNNING, PAUSED or CANCELLING; unspecified: as it is.
+    /// RUNNING, PAUSED or CANCELLING. If unspecified, the state does not change.
     #[prost(enumeration = "OperationState", tag = "3")]
     pub state: i32,
     /// Cancels the steps of one shard.
@@ -341,14 +347,14 @@ pub struct ChangeOperation {
     pub bytes_per_second: ::core::option::Option<u64>,
     #[prost(uint64, tag = "7")]
     pub now_ms: u64,
-    /// Who wants that.
+    /// Who requested the change.
     #[prost(string, tag = "8")]
     pub owner: ::prost::alloc::string::String,
-    /// Why.
+    /// Why the change was requested.
     #[prost(string, tag = "9")]
     pub reason: ::prost::alloc::string::String,
 }
-/// Further steps, because some have failed, or another operation had to do with their shards before.
+/// Adds steps to an operation, because some steps failed or because another operation was working on their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExtendOperation {
     #[prost(uint64, tag = "1")]
@@ -358,7 +364,7 @@ pub struct ExtendOperation {
     #[prost(uint64, tag = "3")]
     pub placement_generation: u64,
 }
-/// An operation is over. Refused if that is not so.
+/// Ends an operation. Refused if it has steps left or they do not match the given state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndOperation {
     #[prost(uint64, tag = "1")]
@@ -371,7 +377,7 @@ pub struct EndOperation {
     #[prost(uint64, tag = "4")]
     pub now_ms: u64,
 }
-/// The cluster is restored from a backup: it has this incarnation from now on, unless it has a higher one.
+/// Raises the cluster's incarnation to this value when a backup is restored. A higher incarnation is kept.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseIncarnation {
     #[prost(uint64, tag = "1")]
@@ -422,20 +428,20 @@ pub mod directory_command {
 /// The command was applied.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DirectoryDone {
-    /// Revision of what was written.
+    /// The revision of the record that was written.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    /// With AddNode: its id.
+    /// The id of the node, in the reply to AddNode.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// With BeginOperation: its id.
+    /// The id of the operation, in the reply to BeginOperation.
     #[prost(uint64, tag = "3")]
     pub operation_id: u64,
 }
-/// The setting has another revision than expected; nothing changed.
+/// The revision differs from the expected one, so nothing changed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevisionMismatch {
-    /// What it has; 0 when there is none.
+    /// The current revision, or 0 if the record does not exist.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
 }
@@ -452,33 +458,33 @@ pub mod directory_reply {
         Done(super::DirectoryDone),
         #[prost(message, tag = "2")]
         Mismatch(super::RevisionMismatch),
-        /// Why nothing changed.
+        /// Why the command was refused. Nothing changed.
         #[prost(string, tag = "3")]
         Refused(::prost::alloc::string::String),
     }
 }
-/// What somebody wants to be done with nodes or shards.
+/// What an operation does with nodes or shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum OperationKind {
     Unspecified = 0,
-    /// Level replicas, leaders and load.
+    /// Balance replicas, leaders and load over the nodes.
     Rebalance = 1,
     /// Move a replica of a shard to another node.
     Move = 2,
-    /// Have another node lead a shard.
+    /// Transfer the leadership of a shard to another node.
     Transfer = 3,
-    /// Move everything away from a node, which stays.
+    /// Move all replicas off a node. The node stays in the cluster.
     Drain = 4,
-    /// Move everything away from a node, and forget it.
+    /// Move all replicas off a node, then remove the node from the cluster.
     Decommission = 5,
-    /// Rebuild elsewhere what was on a node that is gone, and forget it.
+    /// Rebuild the replicas of a lost node on other nodes, then remove the node from the cluster.
     Replace = 6,
-    /// Rebuild elsewhere what was on a node that has been away for long. It may come back.
+    /// Rebuild the replicas of a node that has been unreachable for a long time. The node stays a member and may return.
     Heal = 7,
-    /// A node gets nothing new.
+    /// Stop assigning new replicas to a node.
     Cordon = 8,
-    /// A node may get something new again.
+    /// Allow new replicas on a node again.
     Uncordon = 9,
 }
 impl OperationKind {
@@ -517,15 +523,15 @@ impl OperationKind {
         }
     }
 }
-/// Where an operation is.
+/// The state of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum OperationState {
     Unspecified = 0,
     Running = 1,
-    /// What has begun goes on, nothing else begins.
+    /// Steps in progress continue, but no new step begins.
     Paused = 2,
-    /// What has begun is taken back.
+    /// Steps in progress are being reverted.
     Cancelling = 3,
     Done = 4,
     Cancelled = 5,
@@ -561,16 +567,16 @@ impl OperationState {
         }
     }
 }
-/// Where a step is.
+/// The state of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum StepState {
     Unspecified = 0,
     Waiting = 1,
     Moving = 2,
-    /// On its way back, because somebody wants it so.
+    /// The step is being reverted because it was cancelled.
     Cancelling = 3,
-    /// On its way back, because it did not get on.
+    /// The step is being reverted because it made no progress.
     Failing = 4,
     Done = 5,
     Cancelled = 6,
@@ -611,7 +617,7 @@ impl StepState {
 /// The content of the identity file.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeIdentity {
-    /// Feature level that a program must know to open the data directory; older ones refuse it.
+    /// The feature level that a program must support to open the data directory. Older programs refuse to open it.
     #[prost(uint32, tag = "1")]
     pub format_version: u32,
     #[prost(uint64, tag = "2")]
@@ -625,27 +631,29 @@ pub struct NodeIdentity {
     /// Number of shards, chosen when the cluster was formed.
     #[prost(uint32, tag = "5")]
     pub shard_count: u32,
-    /// The node belongs to a cluster and has its directory. From then on a group without a log is damage, not a new one.
+    /// The node belongs to a cluster and has a copy of its directory. From then on, a missing log means lost data rather
+    /// than a new group.
     #[prost(bool, tag = "6")]
     pub formed: bool,
     /// Set before the node joins an existing cluster. `node_id` is 0 until it is admitted.
     #[prost(bool, tag = "7")]
     pub joined: bool,
-    /// 16 bytes, chosen before the first request to join: repeated requests get the same id. Empty: it formed the cluster.
+    /// 16 bytes, chosen before the first request to join, so that repeated requests get the same id. Empty for the node
+    /// that formed the cluster.
     #[prost(bytes = "bytes", tag = "8")]
     pub join_nonce: ::prost::bytes::Bytes,
-    /// The node has given up its former data to join anew. The next start moves it aside before it opens anything.
+    /// The node has given up its data in order to join as a new node. The next start moves that data aside first.
     #[prost(bool, tag = "9")]
     pub gives_up_data: bool,
 }
-/// The last mark that one start of a node has left in the node's log.
+/// The last mark that one start of a node wrote to the node's log. Marks distinguish the node's data from old copies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartMark {
     #[prost(uint64, tag = "1")]
     pub boot_id: u64,
     #[prost(fixed64, tag = "2")]
     pub nonce: u64,
-    /// Counted over all starts.
+    /// The number of the mark, counted across all starts of the node.
     #[prost(uint64, tag = "3")]
     pub number: u64,
 }
@@ -658,17 +666,17 @@ pub struct NodeStart {
     /// Random, never 0.
     #[prost(fixed64, tag = "2")]
     pub nonce: u64,
-    /// host:port where its peers reach it.
+    /// The host:port at which peers reach the node.
     #[prost(string, tag = "3")]
     pub address: ::prost::alloc::string::String,
-    /// Those of the latest starts, the newest last.
+    /// The last mark of each recent start, newest last.
     #[prost(message, repeated, tag = "4")]
     pub marks: ::prost::alloc::vec::Vec<StartMark>,
 }
-/// The marks in a node's log. The log keeps this record like the vote of a group, and it reads as one.
+/// The marks in a node's log. The log stores this record as the vote of a group, so it must also decode as a Vote.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MarkRecord {
-    /// The latest mark; the term of a vote.
+    /// The number of the latest mark. In a Vote, this field is the term.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(uint64, tag = "2")]
@@ -704,7 +712,7 @@ pub struct Vote {
 pub struct Member {
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// host:port of its transport; empty for a node without one.
+    /// The node's peer address as host:port. Empty if it has none.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
 }
@@ -714,7 +722,7 @@ pub struct VoterSet {
     #[prost(uint64, repeated, tag = "1")]
     pub node_ids: ::prost::alloc::vec::Vec<u64>,
 }
-/// A group's membership: one voter set, or two during a change; members in no set are learners.
+/// A group's membership. It has one voter set, or two during a change. Members that are in no set are learners.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Membership {
     #[prost(message, repeated, tag = "1")]
@@ -732,13 +740,13 @@ pub struct Entry {
     pub node_id: u64,
     #[prost(uint64, tag = "3")]
     pub index: u64,
-    /// None of them: the blank entry of a new leader.
+    /// An entry without a payload is the blank entry that a new leader writes.
     #[prost(oneof = "entry::Payload", tags = "4, 5")]
     pub payload: ::core::option::Option<entry::Payload>,
 }
 /// Nested message and enum types in `Entry`.
 pub mod entry {
-    /// None of them: the blank entry of a new leader.
+    /// An entry without a payload is the blank entry that a new leader writes.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     #[prost(skip_debug)]
     pub enum Payload {
@@ -749,7 +757,7 @@ pub mod entry {
         Membership(super::Membership),
     }
 }
-/// The position of a state (records or a snapshot).
+/// The log position up to which stored records or a snapshot reflect the log.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Applied {
     /// The last entry applied; absent before the first.
@@ -764,58 +772,58 @@ pub struct Applied {
 /// The first message on each connection, before HTTP/2, preceded by its length (two bytes, big endian).
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Hello {
-    /// 16 bytes; empty when the sender is joining.
+    /// 16 bytes. Empty if the sender is joining.
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
-    /// The sender; 0 when it is joining.
+    /// The sender's id, or 0 if it is joining.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// The node that is to answer; 0: any node.
+    /// The node that must answer. With 0, any node may answer.
     #[prost(uint64, tag = "3")]
     pub to_node_id: u64,
-    /// The sender's start; absent when it is joining.
+    /// The sender's start. Absent if it is joining.
     #[prost(message, optional, tag = "4")]
     pub start: ::core::option::Option<NodeStart>,
-    /// Nonce of a start that claims to be the receiver: the sender only asks who answers, then the connection ends. 0: it
-    /// goes on.
+    /// If not 0, the nonce of another process that claims to be the receiver. The sender then only checks which start
+    /// answers here, and the connection ends after the answer.
     #[prost(fixed64, tag = "5")]
     pub claimed_by: u64,
 }
-/// The answer, in the same format.
+/// The answer to a Hello, also preceded by its length.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HelloAnswer {
-    /// Why the connection is refused; empty: it is accepted.
+    /// Why the connection is refused. Empty if it is accepted.
     #[prost(string, tag = "1")]
     pub refused: ::prost::alloc::string::String,
-    /// The start that answers, if it accepts.
+    /// The start of the answering node, if it accepts the connection.
     #[prost(message, optional, tag = "2")]
     pub start: ::core::option::Option<NodeStart>,
-    /// With `refused`: another start of the sender counts.
+    /// Set together with `refused` if the sender's data is a copy.
     #[prost(message, optional, tag = "3")]
     pub superseded: ::core::option::Option<SupersededBy>,
 }
-/// The start of a node that counts, for one that does not.
+/// Tells a refused process about the start that the cluster accepts as its node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SupersededBy {
     #[prost(uint64, tag = "1")]
     pub boot_id: u64,
-    /// host:port where its peers reach it.
+    /// The host:port at which peers reach that node.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// It answers now.
+    /// The accepted start is still running.
     #[prost(bool, tag = "3")]
     pub runs: bool,
-    /// It has written what the data of the other one lacks.
+    /// The accepted start has written data that the refused process lacks.
     #[prost(bool, tag = "4")]
     pub is_ahead: bool,
 }
-/// Some frames, votes and heartbeats first.
+/// A batch of frames. Votes and heartbeats come first.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FramesRequest {
     #[prost(message, repeated, tag = "1")]
     pub frames: ::prost::alloc::vec::Vec<Frame>,
 }
-/// Some frames, votes and heartbeats first.
+/// A batch of frames. Votes and heartbeats come first.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FramesResponse {
     #[prost(message, repeated, tag = "1")]
@@ -826,7 +834,7 @@ pub struct FramesResponse {
 pub struct Frame {
     #[prost(uint32, tag = "1")]
     pub group: u32,
-    /// Chosen by the caller and repeated in the answer. 0: there is no answer.
+    /// Chosen by the caller and repeated in the answer. 0 if no answer is expected.
     #[prost(uint64, tag = "2")]
     pub call: u64,
     #[prost(oneof = "frame::Body", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
@@ -855,10 +863,10 @@ pub mod frame {
         /// Why the call failed.
         #[prost(string, tag = "11")]
         Failed(::prost::alloc::string::String),
-        /// The groups that the sender leads; sent after changes and regularly.
+        /// The groups that the sender leads. Sent after each change and at regular intervals.
         #[prost(message, tag = "12")]
         Leads(super::LeadsNotice),
-        /// A question of the layer above to its counterpart; `group` is 0.
+        /// A request from the server on one node to the server on the other. `group` is 0.
         #[prost(bytes, tag = "13")]
         Question(::prost::bytes::Bytes),
         /// The answer to a question.
@@ -866,7 +874,7 @@ pub mod frame {
         Reply(::prost::bytes::Bytes),
     }
 }
-/// Replicates entries; without entries a heartbeat.
+/// Replicates log entries. Without entries, it is a heartbeat.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct AppendCall {
@@ -890,7 +898,7 @@ pub struct AppendAnswer {
 pub mod append_answer {
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// Everything matches; up to this entry, or to the end of the call when absent.
+        /// The follower accepted the entries.
         #[prost(message, tag = "1")]
         Matched(super::AppendMatched),
         /// The entry before the first one does not match.
@@ -901,7 +909,7 @@ pub mod append_answer {
         HigherVote(super::Vote),
     }
 }
-/// Success, up to an entry if given.
+/// The follower's log matches up to `up_to`. If that is absent, it matches up to the last entry of the call.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendMatched {
     #[prost(message, optional, tag = "1")]
@@ -940,7 +948,7 @@ pub struct TransferLeaderCall {
     #[prost(message, optional, tag = "3")]
     pub last_log_id: ::core::option::Option<LogId>,
 }
-/// The answer to a TransferLeaderCall; empty: accepted.
+/// The answer to a TransferLeaderCall. It is empty if the receiver accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderAnswer {
     /// Refused: the receiver's vote has changed.
@@ -958,20 +966,20 @@ pub struct TransferLeaderAnswer {
 pub struct LeadsNotice {
     #[prost(message, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<LedGroup>,
-    /// It is about to stop and must not get leaderships.
+    /// The sender is about to stop and must not receive leaderships.
     #[prost(bool, tag = "2")]
     pub leaving: bool,
-    /// Its disk is nearly full: it must not get new replicas.
+    /// The sender's disk is nearly full, so it must not receive new replicas.
     #[prost(bool, tag = "3")]
     pub disk_low: bool,
-    /// Its start, with the latest mark.
+    /// The sender's start, with its address and its latest mark.
     #[prost(message, optional, tag = "4")]
     pub start: ::core::option::Option<NodeStart>,
-    /// The copies of nodes that it has refused of late, in words.
+    /// Descriptions of the copies of nodes that the sender has refused recently.
     #[prost(string, repeated, tag = "5")]
     pub refused_copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// A group and the term it is led in.
+/// A group, and the term in which the sender leads it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LedGroup {
     #[prost(uint32, tag = "1")]
@@ -979,7 +987,7 @@ pub struct LedGroup {
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
-/// A part of a snapshot. The first one has the head.
+/// A part of a snapshot. Only the first part has the head.
 #[derive(Clone, PartialEq, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct InstallSnapshotRequest {
@@ -1007,25 +1015,25 @@ pub struct InstallSnapshotResponse {
     #[prost(message, optional, tag = "1")]
     pub vote: ::core::option::Option<Vote>,
 }
-/// A new node.
+/// A new node asks to join the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct JoinRequest {
-    /// The secret part of the join token; empty in a cluster without TLS.
+    /// The secret part of the join token. Empty in a cluster without TLS.
     #[prost(bytes = "bytes", tag = "1")]
     pub secret: ::prost::bytes::Bytes,
-    /// host:port where its peers reach it.
+    /// The host:port at which peers reach that node.
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub feature_level: u32,
-    /// 16 bytes; the same again when the request is repeated.
+    /// 16 bytes. A repeated request has the same nonce.
     #[prost(bytes = "bytes", tag = "4")]
     pub nonce: ::prost::bytes::Bytes,
-    /// Its public key in a certificate signing request (DER); empty in a cluster without TLS.
+    /// The node's public key in a certificate signing request (DER). Empty in a cluster without TLS.
     #[prost(bytes = "bytes", tag = "5")]
     pub signing_request: ::prost::bytes::Bytes,
-    /// Its failure domain; empty: one of its own.
+    /// The node's failure domain. Empty if the node shares none with other nodes.
     #[prost(string, tag = "6")]
     pub zone: ::prost::alloc::string::String,
 }
@@ -1062,7 +1070,7 @@ pub struct PeerAddress {
 /// The sender's current address.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceRequest {
-    /// 16 bytes; another cluster's node is refused.
+    /// 16 bytes. A node of another cluster is refused.
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "2")]
@@ -1070,13 +1078,13 @@ pub struct AnnounceRequest {
     #[prost(uint32, tag = "3")]
     pub feature_level: u32,
 }
-/// The addresses that the called node knows.
+/// The addresses that the called node knows, including its own. Those of other nodes may be out of date.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AnnounceResponse {
     #[prost(message, repeated, tag = "1")]
     pub peers: ::prost::alloc::vec::Vec<PeerAddress>,
 }
-/// A command.
+/// A command to replicate in a group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct ProposeRequest {
@@ -1095,19 +1103,19 @@ pub struct ProposeResponse {
 pub mod propose_response {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// Applied.
+        /// The command was applied.
         #[prost(message, tag = "1")]
         Applied(super::ProposeApplied),
         /// Not applied: the called node does not lead the group.
         #[prost(message, tag = "2")]
         NotLeader(super::NotLeader),
-        /// Not applied, with the reason.
+        /// Not applied. The text gives the reason.
         #[prost(string, tag = "3")]
         Unavailable(::prost::alloc::string::String),
         /// Not applied: too many proposals in flight.
         #[prost(message, tag = "4")]
         Overloaded(super::ProposeOverloaded),
-        /// Possibly applied, with the reason.
+        /// The command may have been applied. The text says why that is unknown.
         #[prost(string, tag = "5")]
         Unknown(::prost::alloc::string::String),
     }
@@ -1126,7 +1134,7 @@ pub struct ProposeOverloaded {}
 /// The called node does not lead the group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NotLeader {
-    /// The leader; 0: unknown.
+    /// The leader's id, or 0 if it is unknown.
     #[prost(uint64, tag = "1")]
     pub leader: u64,
 }
@@ -1136,7 +1144,7 @@ pub struct ReadIndexRequest {
     #[prost(uint32, tag = "1")]
     pub group: u32,
 }
-/// The answer.
+/// The read index, or why there is none.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexResponse {
     #[prost(oneof = "read_index_response::Result", tags = "1, 2, 3")]
@@ -1146,12 +1154,12 @@ pub struct ReadIndexResponse {
 pub mod read_index_response {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Result {
-        /// Apply up to here, then read.
+        /// The caller must apply the log up to this index before it reads.
         #[prost(uint64, tag = "1")]
         Index(u64),
         #[prost(message, tag = "2")]
         NotLeader(super::NotLeader),
-        /// Why there is none; retry.
+        /// Why no index is available now. The caller may retry.
         #[prost(string, tag = "3")]
         Unavailable(::prost::alloc::string::String),
     }
@@ -1170,7 +1178,7 @@ pub struct ReportResponse {
     pub node_id: u64,
     #[prost(message, repeated, tag = "2")]
     pub groups: ::prost::alloc::vec::Vec<GroupReport>,
-    /// Its disk is nearly full.
+    /// The node's disk is nearly full.
     #[prost(bool, tag = "3")]
     pub disk_low: bool,
 }
@@ -1194,10 +1202,10 @@ pub struct GroupReport {
 /// Details that only a leader has.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaderReport {
-    /// How long a replicated write took, within the last second; 0 if it failed.
+    /// How long the latest test write took, or 0 if it failed. The measurement is at most a second old.
     #[prost(uint64, tag = "1")]
     pub probe_micros: u64,
-    /// Why the probe failed; empty if it did not.
+    /// Why the test write failed. Empty if it succeeded.
     #[prost(string, tag = "2")]
     pub probe_error: ::prost::alloc::string::String,
     #[prost(uint64, repeated, tag = "3")]
@@ -1206,7 +1214,7 @@ pub struct LeaderReport {
     pub learners: ::prost::alloc::vec::Vec<u64>,
     #[prost(message, repeated, tag = "5")]
     pub followers: ::prost::alloc::vec::Vec<FollowerReport>,
-    /// Missing until it has been measured.
+    /// Absent until the load has been measured.
     #[prost(message, optional, tag = "6")]
     pub load: ::core::option::Option<LoadReport>,
 }
@@ -1217,7 +1225,7 @@ pub struct LoadReport {
     pub reads_per_s: u64,
     #[prost(uint64, tag = "2")]
     pub writes_per_s: u64,
-    /// Size of its last snapshot.
+    /// The size of the shard's last snapshot.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
 }
@@ -1226,18 +1234,18 @@ pub struct LoadReport {
 pub struct FollowerReport {
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// Last index that it has acknowledged.
+    /// The last log index that the follower has acknowledged.
     #[prost(uint64, tag = "2")]
     pub matched: u64,
-    /// Time since it last answered.
+    /// The time since the follower last answered.
     #[prost(uint64, tag = "3")]
     pub heard_ms_ago: u64,
-    /// Bytes sent of a snapshot for it, and the snapshot's size. 0: there is none.
+    /// The bytes of a snapshot sent to the follower so far, and the snapshot's size. Both are 0 if none is being sent.
     #[prost(uint64, tag = "4")]
     pub snapshot_bytes_sent: u64,
     #[prost(uint64, tag = "5")]
     pub snapshot_bytes: u64,
-    /// How long it has been sent.
+    /// How long the snapshot transfer has been running.
     #[prost(uint64, tag = "6")]
     pub snapshot_ms: u64,
 }
@@ -1322,7 +1330,7 @@ pub mod peer_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Raft frames of all groups, in both directions, between two nodes: one stream per pair.
+        /// Carries the Raft frames of all groups in both directions. Each pair of nodes has one such stream.
         pub async fn frames(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FramesRequest>,
@@ -1347,7 +1355,7 @@ pub mod peer_service_client {
                 .insert(GrpcMethod::new("andante.cluster.v1.PeerService", "Frames"));
             self.inner.streaming(req, path, codec).await
         }
-        /// One snapshot, chunk by chunk, on a connection of its own; answered when it is installed.
+        /// Sends one snapshot in chunks, on a separate connection. The response comes when the snapshot is installed.
         pub async fn install_snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
@@ -1376,7 +1384,7 @@ pub mod peer_service_client {
                 );
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Admits a new node, by a join token instead of a certificate.
+        /// Admits a new node. The caller presents a join token instead of a certificate.
         pub async fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
@@ -1448,7 +1456,7 @@ pub mod peer_service_client {
                 .insert(GrpcMethod::new("andante.cluster.v1.PeerService", "Propose"));
             self.inner.unary(req, path, codec).await
         }
-        /// The log index that a replica must have applied to reflect everything acknowledged before the call.
+        /// Returns the log index that a replica must have applied to reflect every write acknowledged before the call.
         pub async fn read_index(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadIndexRequest>,
@@ -1473,7 +1481,7 @@ pub mod peer_service_client {
                 .insert(GrpcMethod::new("andante.cluster.v1.PeerService", "ReadIndex"));
             self.inner.unary(req, path, codec).await
         }
-        /// The state of the called node's groups, with a fresh probe of those it leads.
+        /// Returns the state of the called node's groups. The node probes the groups that it leads with a test write.
         pub async fn report(
             &mut self,
             request: impl tonic::IntoRequest<super::ReportRequest>,
@@ -1516,12 +1524,12 @@ pub mod peer_service_server {
             >
             + std::marker::Send
             + 'static;
-        /// Raft frames of all groups, in both directions, between two nodes: one stream per pair.
+        /// Carries the Raft frames of all groups in both directions. Each pair of nodes has one such stream.
         async fn frames(
             &self,
             request: tonic::Request<tonic::Streaming<super::FramesRequest>>,
         ) -> std::result::Result<tonic::Response<Self::FramesStream>, tonic::Status>;
-        /// One snapshot, chunk by chunk, on a connection of its own; answered when it is installed.
+        /// Sends one snapshot in chunks, on a separate connection. The response comes when the snapshot is installed.
         async fn install_snapshot(
             &self,
             request: tonic::Request<tonic::Streaming<super::InstallSnapshotRequest>>,
@@ -1529,7 +1537,7 @@ pub mod peer_service_server {
             tonic::Response<super::InstallSnapshotResponse>,
             tonic::Status,
         >;
-        /// Admits a new node, by a join token instead of a certificate.
+        /// Admits a new node. The caller presents a join token instead of a certificate.
         async fn join(
             &self,
             request: tonic::Request<super::JoinRequest>,
@@ -1547,7 +1555,7 @@ pub mod peer_service_server {
             &self,
             request: tonic::Request<super::ProposeRequest>,
         ) -> std::result::Result<tonic::Response<super::ProposeResponse>, tonic::Status>;
-        /// The log index that a replica must have applied to reflect everything acknowledged before the call.
+        /// Returns the log index that a replica must have applied to reflect every write acknowledged before the call.
         async fn read_index(
             &self,
             request: tonic::Request<super::ReadIndexRequest>,
@@ -1555,7 +1563,7 @@ pub mod peer_service_server {
             tonic::Response<super::ReadIndexResponse>,
             tonic::Status,
         >;
-        /// The state of the called node's groups, with a fresh probe of those it leads.
+        /// Returns the state of the called node's groups. The node probes the groups that it leads with a test write.
         async fn report(
             &self,
             request: tonic::Request<super::ReportRequest>,
@@ -2025,10 +2033,10 @@ pub struct NodeCertificateRecord {
     #[prost(bytes = "bytes", tag = "3")]
     pub authority: ::prost::bytes::Bytes,
 }
-/// A secret that lets its bearer join.
+/// A secret that allows a node to join the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinSecretRecord {
-    /// SHA-256 of the secret, which can't be derived from it.
+    /// The SHA-256 hash of the secret. The secret itself is not stored.
     #[prost(bytes = "bytes", tag = "1")]
     pub sha256: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "2")]
