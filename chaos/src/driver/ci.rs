@@ -7,15 +7,13 @@ use std::{
 
 use super::{args, failure::Failure, player::Source, seeds::Seeds, sweep::Sweep, totals::Needs};
 
-/// The fixed seeds. Changing them, or what they draw, needs no other change: the plans provide the rare situations.
-const SEEDS: Seeds = Seeds { first: 1, end: Some(41) };
-/// At least this many of the seeds must count. If fewer do, faults or load are missing.
-const COUNTING_MIN: u64 = 20;
-
-/// Plays the checked-in plans and the seeds 1 to 40. Fails if a promise is broken, if a marked situation never came up,
+/// Plays the checked-in plans and fixed seeds. Fails if a promise is broken, if a marked situation never came up,
 /// if a plan missed a situation that it expects, or if fewer than half of the seeds count.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
+    /// The fixed seeds: 1..41 is 1 to 40. The plans provide the rare situations, so any range will do.
+    #[arg(long, value_name = "A..B", default_value = "1..41")]
+    seeds: Seeds,
     /// The folder with the plans.
     #[arg(long, value_name = "DIR", default_value = "chaos/plans")]
     plans: PathBuf,
@@ -27,14 +25,17 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
+    let seeds = args.seeds;
+    let seed_count = seeds.count().ok_or_else(|| Failure::usage("the fixed seeds need an end"))?;
     let (player, output) = (args.common.player()?, args.common.output());
     let plans = plans_in(&args.plans)?;
-    let described = format!("{SEEDS}, and {} plans in {}", plans.len(), args.plans.display());
-    let sources: Vec<Source> = plans.into_iter().map(Source::Plan).chain(SEEDS.iter().map(Source::Seed)).collect();
+    let described = format!("{seeds}, and {} plans in {}", plans.len(), args.plans.display());
+    let sources: Vec<Source> = plans.into_iter().map(Source::Plan).chain(seeds.iter().map(Source::Seed)).collect();
     let mut sweep = Sweep::new(player, output, args.out, None, true);
     let count = sources.len() as u64;
     sweep.play(sources.into_iter(), Some(count), None).await?;
-    sweep.finish(described, Needs { markers: true, counting: COUNTING_MIN })
+    // If fewer than half of the seeds count, faults or load are missing.
+    sweep.finish(described, Needs { markers: true, counting: seed_count / 2 })
 }
 
 /// The JSON files of a folder, sorted by name.
