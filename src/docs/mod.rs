@@ -15,5 +15,8 @@ pub mod campaigns {}
 #[doc = include_str!("clients.md")]
 pub mod clients {}
 
+#[doc = include_str!("api.md")]
+pub mod api {}
+
 #[doc = include_str!("performance.md")]
 pub mod performance {}
