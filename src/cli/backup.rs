@@ -14,7 +14,7 @@ use super::{
     backup_schedule,
     connect::Common,
     failure::{FAILED, Failure, NOT_FOUND, REFUSED, UNAVAILABLE},
-    look::bar,
+    look::{bar, counted},
     output::Output,
     time, typed,
 };
@@ -256,11 +256,6 @@ fn describe(dir: &Path, shown: &Summary) -> String {
          holds     {campaigns} in {shards}, {bytes} bytes\n\
          digest    {digest}"
     )
-}
-
-/// A number with its noun: `1 shard`, `2 shards`.
-pub(super) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// What may be missing in a backup from the disk of a stopped node.

@@ -6,10 +6,9 @@ use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 
 use super::{
-    backup::counted,
     connect::Common,
     failure::{FAILED, Failure, NOT_FOUND, REFUSED, UNAVAILABLE, USAGE},
-    look::{bar, table},
+    look::{bar, counted, table},
     output::Output,
     time, typed,
 };

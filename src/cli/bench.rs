@@ -35,6 +35,9 @@ pub(super) struct Args {
     /// Run the load for this many seconds before each measurement begins.
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=600))]
     warm_up: u32,
+    /// A score request fails if it has no reply after this many milliseconds.
+    #[arg(long, default_value_t = 250, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=60_000))]
+    timeout_ms: u32,
     /// Number of connections to each node.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     connections: u8,
@@ -78,8 +81,10 @@ impl Args {
             return Err(Failure::usage(format!("--reported {reported} must be a share between 0 and 1")));
         }
         let seconds = |seconds: u32| Duration::from_secs(seconds.into());
+        let mut client = self.reach.config()?;
+        client.deadlines.score = Duration::from_millis(self.timeout_ms.into());
         Ok(Options {
-            client: self.reach.config()?,
+            client,
             connections: self.connections.into(),
             mix: Mix {
                 campaigns: campaigns as usize,

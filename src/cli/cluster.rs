@@ -104,15 +104,6 @@ enum Command {
   andante cluster settings
   andante cluster settings --set heal_after_ms=30m --dry-run")]
     Settings(cluster_settings::Args),
-    /// Turn one stopped node into a working cluster after most nodes are permanently lost.
-    ///
-    /// The command shows what may be lost and asks for confirmation before it changes anything.
-    ///
-    /// The exit code is 0 on success, 1 if the data cannot be read, and 3 if the directory contains no node data. It is
-    /// 4 if you did not confirm or the recovery is not possible. In that case nothing was changed.
-    #[command(after_help = "Examples:
-  andante cluster recover --data-dir /var/lib/andante
-  andante cluster recover --data-dir /var/lib/andante --other /mnt/node-2/andante")]
     Recover(recover::Args),
 }
 

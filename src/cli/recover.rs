@@ -16,9 +16,8 @@ use serde::Serialize;
 use tokio::task::spawn_blocking;
 
 use super::{
-    backup::counted,
     failure::{FAILED, Failure, NOT_FOUND, REFUSED},
-    look::{bar, money, table},
+    look::{bar, counted, money, table},
     output::Output,
     time,
 };

@@ -276,7 +276,7 @@ impl Columns {
         let header = table.header();
         if header.iter().all(|name| name.starts_with(|c: char| c.is_ascii_digit())) {
             let shown = header.join(" ").replace('_', " ");
-            return Err(format!("line 1 names no columns: `{shown}`; a log of iPinYou is read with --format ipinyou"));
+            return Err(format!("line 1 is not a header: `{shown}`. For an iPinYou log, use --format ipinyou"));
         }
         let need = |name: &str| {
             let lacks = || format!("the header lacks `{name}`; it names {}", header.join(", "));
@@ -325,7 +325,7 @@ impl Columns {
             None => None,
             Some(text) => {
                 let hour = value::whole(text).ok().and_then(|hour| u8::try_from(hour).ok()).filter(|hour| *hour < 24);
-                Some(hour.ok_or_else(|| ("hour", format!("`{text}` is no whole number from 0 to 23")))?)
+                Some(hour.ok_or_else(|| ("hour", format!("`{text}` is not a whole number from 0 to 23")))?)
             }
         };
         let index = match self.index.map(|at| field(at, "index")).transpose()? {

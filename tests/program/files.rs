@@ -111,8 +111,8 @@ fn a_table_that_may_mean_something_else_is_refused() {
         (with_column("title", ["a", "b \"c\", d", "e"]).into(), "t, line 3: expected 5 fields as in the header, got 6"),
         (TABLE.replace("pctr", "price_micros").into(), "t, line 1: the header names `price_micros` twice"),
         (TABLE.replace("pctr", "ctr").into(), "t, the header lacks `pctr`; it names price_micros, ctr, click, hour"),
-        (LOG.into(), "t, line 1 names no columns: `0 70 0.002114 14`; a log of iPinYou is read with --format"),
-        (LOG.replace('\t', " ").into(), "t, line 1 names no columns: `0 70 0.002114 14`"),
+        (LOG.into(), "t, line 1 is not a header: `0 70 0.002114 14`. For an iPinYou log, use --format"),
+        (LOG.replace('\t', " ").into(), "t, line 1 is not a header: `0 70 0.002114 14`"),
         (b"title,price_micros,pctr\nCaf\xe9,1,1\n".to_vec(), "t, line 2: the text is neither UTF-8 nor UTF-16"),
         (b"PK\x03\x04\x14\0\x06\0".to_vec(), "cannot read t: it is a workbook or an archive"),
     ];
@@ -156,7 +156,7 @@ fn an_auction_log_with_a_shifted_column_is_refused() {
         (format!("{LOG}0\t50\n"), "t, line 4: expected 4 fields as in the first row, got 2"),
         (format!("{LOG}0\t1,234\t0.1\t14\n"), "t, line 4, column price: \"1,234\" could mean 1.234 or 1234"),
         (format!("{LOG}2\t50\t0.1\t14\n"), "t, line 4, column click: `2` is neither 0 nor 1"),
-        (format!("{LOG}0\t50\t0.1\t24\n"), "t, line 4, column hour: `24` is no whole number from 0 to 23"),
+        (format!("{LOG}0\t50\t0.1\t24\n"), "t, line 4, column hour: `24` is not a whole number from 0 to 23"),
     ] {
         let error = read(text.as_bytes(), Format::Ipinyou).expect_err(&text);
         assert!(error.starts_with(expected), "{text}\n{error}\n{expected}");

@@ -43,7 +43,7 @@ fn tables_are_printed_from_the_code() {
 
 #[test]
 fn every_feature_level_has_its_row() {
-    let text = &page("deploy/install.md").text;
+    let text = &page("deploy/upgrade.md").text;
     (1..=FEATURE_LEVEL).for_each(|level| assert!(text.contains(&format!("\n| {level} | ")), "level {level} lacks"));
 }
 

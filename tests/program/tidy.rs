@@ -67,7 +67,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ),
     ("src/backup/", "threads", "a client"),
     ("src/cli/", "threads", "the command line is not a node"),
-    ("src/tools/bench/", "threads", "a client"),
+    ("src/tools/load/", "threads", "a client"),
     ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/demo/", "threads", "a client"),
     ("src/tools/demo/", "randomness", "a client with synthetic traffic from a seeded generator"),
@@ -180,7 +180,8 @@ fn modules_import_only_lower_layers() {
 /// Cargo compiles only the test files that a `mod` line names. A file without one would silently never run.
 #[test]
 fn every_file_of_tests_is_a_module_of_its_binary() {
-    let crates = ["chaos", "cluster", "cluster/storage", "src/campaign", "src/client", "src/server", "src/tools"];
+    let crates =
+        ["chaos", "cluster", "cluster/storage", "src/backup", "src/campaign", "src/client", "src/server", "src/tools"];
     let folders = crates.iter().map(|name| root().join(name).join("tests")).chain([root().join("tests/program")]);
     for folder in folders {
         let manifest = folder.ancestors().find_map(|above| fs::read_to_string(above.join("Cargo.toml")).ok()).unwrap();
