@@ -279,7 +279,7 @@ impl Columns {
             return Err(format!("line 1 is not a header: `{shown}`. For an iPinYou log, use --format ipinyou"));
         }
         let need = |name: &str| {
-            let lacks = || format!("the header lacks `{name}`; it names {}", header.join(", "));
+            let lacks = || format!("the header lacks the column `{name}`. Its columns are {}", header.join(", "));
             table.column(name).ok_or_else(lacks)
         };
         Ok(Columns {
@@ -400,12 +400,12 @@ mod tests {
             (Format::Ipinyou, "0 1 0.1\n\n0 -1 0.1\n", "t, line 3, column price: -1 is below 0"),
             (Format::Ipinyou, "0 1\n", "t, line 1, column pctr: missing"),
             (Format::Ipinyou, "0\t1\t\t14\n", "t, line 1, column pctr: missing"),
-            (Format::Ipinyou, "0 1 NaN\n", "t, line 1, column pctr: \"NaN\" is no"),
+            (Format::Ipinyou, "0 1 NaN\n", "t, line 1, column pctr: \"NaN\" is not a number"),
             (Format::Ipinyou, "0 1 -0.5\n", "t, line 1, column pctr: -0.5 is below 0"),
             (Format::Ipinyou, "0 1 0.5 24\n", "t, line 1, column hour: `24`"),
             (Format::Ipinyou, "0 99999999999999999 0.5\n", "t, line 1, column price"),
             (Format::Csv, "", "t, line 1: the table is empty"),
-            (Format::Csv, "price_micros,click\n", "t, the header lacks `pctr`; it names price_micros, click"),
+            (Format::Csv, "price_micros,click\n", "t, the header lacks the column `pctr`. Its columns are price_micros, click"),
             (Format::Csv, "pctr,pctr,price_micros\n", "t, line 1: the header names `pctr` twice"),
             (Format::Csv, "pctr,price_micros,index\n1,1,5\n1,1,5\n", "t, line 3, column index: 5 is below 6"),
             (Format::Csv, "pctr,price_micros\n1,\n", "t, line 2, column price_micros: missing"),
