@@ -73,7 +73,7 @@ pub struct TokenFields {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Not [`TOKEN_BYTES`] long.
-    #[error("a token has {TOKEN_BYTES} bytes")]
+    #[error("the token is incomplete or is not a token. A token has exactly {TOKEN_BYTES} bytes")]
     Length,
     /// Of a version this program does not know.
     #[error("unknown token version")]
@@ -83,13 +83,13 @@ pub enum TokenError {
     Key,
     /// Minted with the key after the newest one known here, or by a later incarnation of the cluster: this node may be
     /// behind the others. Retry.
-    #[error("the token's key is not known here yet")]
+    #[error("this node does not know the token's key yet")]
     KeyAhead,
     /// Damaged or forged.
     #[error("the token is damaged")]
     Mac,
     /// Minted before the cluster was restored from a backup.
-    #[error("the token is of another incarnation of the cluster")]
+    #[error("the token was issued before the cluster was restored from a backup")]
     ClusterIncarnation,
 }
 

@@ -16,26 +16,29 @@ use super::look;
 
 /// Options of `andante market`.
 #[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante market
+  andante market --days 7 --nodes 5 --requests 300000")]
 pub(crate) struct Args {
-    /// Campaigns, 2 to 2,000.
+    /// Number of campaigns, from 2 to 2,000.
     #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u64).range(2..=2_000))]
     campaigns: u64,
-    /// Length of the flights in days, 1 to 28.
+    /// Length of the campaigns in days, from 1 to 28.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=28))]
     days: u64,
-    /// Requests on all days together, 1,000 to 10,000,000. The budgets grow with them.
+    /// Total number of score requests, from 1,000 to 10,000,000. More requests also mean larger budgets.
     #[arg(long, value_name = "N", default_value_t = 150_000, value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
     requests: u64,
-    /// What the cluster knows of the market's week before the campaigns.
+    /// Which weekly pattern of traffic the campaigns expect when they start.
     #[arg(long, value_enum, default_value = "learned")]
     known_week: KnownWeek,
-    /// Callers' relevance is this many times higher from the middle on, as after a new training, 0.000001 to 1,000,000.
+    /// Multiply all relevance by this factor in the second half, as a retrained model might. From 0.000001 to 1,000,000.
     #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
     rescale: f64,
-    /// Nodes that hand out the budgets, 1 to 16: callers ask each of them as often.
+    /// Number of nodes, from 1 to 16. The requests are spread evenly over them.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=16))]
     nodes: u64,
-    /// Seed of tracks, listeners and outcomes.
+    /// Seed from which tracks, listeners and outcomes are generated.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Print the result as JSON.
@@ -88,18 +91,14 @@ fn print(report: &Report) -> std::io::Result<()> {
     writeln!(out, "utilisation   {all:.1} %; 5th percentile {lowest:.1} %, median {median:.1} %")?;
     writeln!(out, "overspent     {} micros", report.overspend_micros)?;
     let equal = report.equal_share * 100.0;
-    writeln!(out, "equals        {equal:.1} : {:.1} for the pair of equal campaigns that differs most", 100.0 - equal)?;
+    writeln!(out, "equals        identical campaigns split their plays {equal:.1} : {:.1} at worst", 100.0 - equal)?;
     for hour in [6, 12, 18] {
         if let Some(until) = report.hours.get(hour - 1) {
             let [spend, traffic] = [until.spend, until.traffic].map(|share| share * 100.0);
             writeln!(out, "by {hour:>2}:00      {spend:.0} % of the spend, {traffic:.0} % of the traffic")?;
         }
     }
-    writeln!(
-        out,
-        "by the hour   spend is at most {:.1} points ahead of or behind the traffic",
-        report.hour_gap * 100.0
-    )?;
+    writeln!(out, "by the hour   spend is at most {:.1} percentage points from the traffic", report.hour_gap * 100.0)?;
     for lost in &report.lost {
         writeln!(out, "lost          {}: {}", lost.count, lost.reason)?;
     }

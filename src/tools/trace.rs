@@ -405,7 +405,11 @@ mod tests {
             (Format::Ipinyou, "0 1 0.5 24\n", "t, line 1, column hour: `24`"),
             (Format::Ipinyou, "0 99999999999999999 0.5\n", "t, line 1, column price"),
             (Format::Csv, "", "t, line 1: the table is empty"),
-            (Format::Csv, "price_micros,click\n", "t, the header lacks the column `pctr`. Its columns are price_micros, click"),
+            (
+                Format::Csv,
+                "price_micros,click\n",
+                "t, the header lacks the column `pctr`. Its columns are price_micros, click",
+            ),
             (Format::Csv, "pctr,pctr,price_micros\n", "t, line 1: the header names `pctr` twice"),
             (Format::Csv, "pctr,price_micros,index\n1,1,5\n1,1,5\n", "t, line 3, column index: 5 is below 6"),
             (Format::Csv, "pctr,price_micros\n1,\n", "t, line 2, column price_micros: missing"),

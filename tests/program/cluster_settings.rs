@@ -65,7 +65,8 @@ fn nodes_that_are_configured_differently_obey_the_cluster_say_so_once_and_follow
     until("the node with another configuration to warn", || (!warnings(&cluster, 1).is_empty()).then_some(()));
     let warning = warnings(&cluster, 1).concat();
     assert!(
-        warning.contains("WARN") && warning.contains("settings.skew_margin_ms is 7000, but 6000 holds"),
+        warning.contains("WARN")
+            && warning.contains("settings.skew_margin_ms is 7000 on this node, but the cluster uses 6000"),
         "{warning}"
     );
     assert!(warning.contains("andante cluster settings --set skew_margin_ms=7000"), "{warning}");
@@ -94,8 +95,13 @@ fn nodes_that_are_configured_differently_obey_the_cluster_say_so_once_and_follow
     (0..2).for_each(|i| cluster.until_ready(i));
     until("all to obey it after a stop and a crash", || obey(&cluster, 8_000.0, 700_000.0).then_some(()));
     until("both to warn", || (warnings(&cluster, 0).len() == 1 && warnings(&cluster, 1).len() == 2).then_some(()));
-    assert!(warnings(&cluster, 0)[0].contains("settings.skew_margin_ms is 6000, but 8000 holds"));
+    assert!(
+        warnings(&cluster, 0)[0].contains("settings.skew_margin_ms is 6000 on this node, but the cluster uses 8000")
+    );
     assert!(warnings(&cluster, 2).is_empty(), "it is not configured otherwise");
     let second = warnings(&cluster, 1);
-    assert!(second[1].contains("settings.retry_window_ms is 600000, but 700000 holds"), "{second:?}");
+    assert!(
+        second[1].contains("settings.retry_window_ms is 600000 on this node, but the cluster uses 700000"),
+        "{second:?}"
+    );
 }

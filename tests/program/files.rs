@@ -110,7 +110,10 @@ fn a_table_that_may_mean_something_else_is_refused() {
         (with_column("index", ["2", "1", "3"]).into(), "t, line 3, column index: 1 is below 3"),
         (with_column("title", ["a", "b \"c\", d", "e"]).into(), "t, line 3: expected 5 fields as in the header, got 6"),
         (TABLE.replace("pctr", "price_micros").into(), "t, line 1: the header names `price_micros` twice"),
-        (TABLE.replace("pctr", "ctr").into(), "t, the header lacks the column `pctr`. Its columns are price_micros, ctr, click, hour"),
+        (
+            TABLE.replace("pctr", "ctr").into(),
+            "t, the header lacks the column `pctr`. Its columns are price_micros, ctr, click, hour",
+        ),
         (LOG.into(), "t, line 1 is not a header: `0 70 0.002114 14`. For an iPinYou log, use --format"),
         (LOG.replace('\t', " ").into(), "t, line 1 is not a header: `0 70 0.002114 14`"),
         (b"title,price_micros,pctr\nCaf\xe9,1,1\n".to_vec(), "t, line 2: the text is neither UTF-8 nor UTF-16"),

@@ -98,7 +98,7 @@ async fn a_campaign_that_can_t_be_read_is_explained_by_its_shard() {
     trio.until("no leader", |trio| *trio.node(0).host().leadership(ShardId(0)).borrow() == leaderless).await;
     let subject = Subject::Campaign("c1".into());
     let said = trio.node(0).explain(&subject, trio.deadline()).await.expect("it may be there").join("; ");
-    assert!(said.starts_with("it can't be read now: "), "{said}");
+    assert!(said.starts_with("the campaign can't be read now: "), "{said}");
     assert!(said.contains("the shard has no leader: nodes [2, 3] do not answer"), "{said}");
 }
 

@@ -150,10 +150,13 @@ impl Book {
     fn replace_settings(&mut self, at: u32, spec: &Spec, update: &Update, asked: Asked<'_>) -> Result<(), Refused> {
         let state = self.state(at);
         if !matches!(state.state, State::Active | State::Paused) {
-            return Err(Refused::new(Refusal::WrongState, "the campaign is over"));
+            return Err(Refused::new(Refusal::WrongState, "the campaign has been ended or deleted"));
         }
         if spec.billable != state.spec.billable {
-            return Err(Refused::new(Refusal::Invalid, "billable is fixed at creation"));
+            return Err(Refused::new(
+                Refusal::Invalid,
+                "the billable outcome can't be changed after the campaign is created",
+            ));
         }
         let used = state.ledger.lowest_budget_micros();
         if spec.budget_micros < used && !mutant!(BudgetCutAccepted) {
@@ -194,7 +197,7 @@ impl Book {
                 State::Deleting | State::Unspecified => to == State::Deleting,
             };
             if !allowed {
-                return Err(Refused::new(Refusal::WrongState, "the campaign is over"));
+                return Err(Refused::new(Refusal::WrongState, "the campaign has been ended or deleted"));
             }
             if from != to {
                 let now_ms = book.time(set.now_ms);

@@ -20,7 +20,7 @@ use crate::{
 const SILENT_MS: u64 = 60_000;
 
 /// Why no campaign gets allowances from a node without space.
-const DISK_FULL: &str = "the disk of its node is full: it gets no allowances until there is space";
+const DISK_FULL: &str = "the disk of its leader is full, so no money can be reserved until there is space";
 
 impl CampaignView {
     /// Where the campaign stands at a moment.
@@ -96,7 +96,7 @@ fn without_traffic(off_target: OffTarget) -> String {
         OffTarget::Market(market) => format!("in other markets ({})", String::from_utf8_lossy(&market)),
         OffTarget::Surface => "on other surfaces".into(),
     };
-    format!("{}: its tracks come by {elsewhere}", LostReason::NoTraffic.text())
+    format!("{}: its tracks are requested only {elsewhere}", LostReason::NoTraffic.text())
 }
 
 /// What an actor's latest status says about a campaign that was changed at `updated_ms`.
@@ -169,8 +169,8 @@ mod tests {
     #[test]
     fn tracks_that_come_by_elsewhere_are_told_with_the_place() {
         let told = [OffTarget::Market(*b"GB"), OffTarget::Surface].map(without_traffic);
-        assert!(told[0].ends_with(": its tracks come by in other markets (GB)"), "{}", told[0]);
-        assert!(told[1].ends_with(": its tracks come by on other surfaces"), "{}", told[1]);
+        assert!(told[0].ends_with(": its tracks are requested only in other markets (GB)"), "{}", told[0]);
+        assert!(told[1].ends_with(": its tracks are requested only on other surfaces"), "{}", told[1]);
     }
 
     #[test]

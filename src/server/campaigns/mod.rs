@@ -107,7 +107,7 @@ pub enum WriteError {
         campaign: Option<Box<proto::Campaign>>,
     },
     /// This request was applied before, and its campaign was deleted since.
-    #[error("this request was applied before, and its campaign was deleted since")]
+    #[error("this request was already applied, and its campaign has since been deleted")]
     Gone,
     /// Surely not applied, for a temporary reason. Retry after a while.
     #[error("not applied: {reason}")]

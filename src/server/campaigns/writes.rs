@@ -218,7 +218,7 @@ impl Campaigns {
         }
         let max = self.settings.max_campaigns;
         if (self.topology.catalog.campaigns() + count) as u64 > max {
-            let reason = format!("the node has {max} campaigns, as many as settings.max_campaigns allows");
+            let reason = format!("the node already has {max} campaigns, which is the limit in settings.max_campaigns");
             return Err(WriteError::Full { reason });
         }
         Ok(())

@@ -39,11 +39,11 @@ const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsChangeError {
     /// Values are out of their limits; nothing changed.
-    #[error("{} settings are out of their limits", .0.len())]
+    #[error("{} settings are outside their limits", .0.len())]
     Invalid(Vec<SettingsError>),
     /// Some nodes may run programs that obey only their own configuration; nothing changed. Upgrade them.
     #[error(
-        "the cluster's feature level is {level}: its settings can be changed from level {CLUSTER_SETTINGS} on, when \
+        "the cluster's feature level is {level}. Its settings can be changed from level {CLUSTER_SETTINGS} on, when \
          every node runs a program that obeys them"
     )]
     FeatureLevel {
@@ -129,8 +129,10 @@ fn overruled(configured: &Configured, in_force: ClusterSettings) -> Option<Strin
     if overruled.is_empty() {
         return None;
     }
-    let differences: Vec<String> =
-        overruled.iter().map(|(field, own, actual)| format!("settings.{field} is {own}, but {actual} holds")).collect();
+    let differences: Vec<String> = overruled
+        .iter()
+        .map(|(field, own, actual)| format!("settings.{field} is {own} on this node, but the cluster uses {actual}"))
+        .collect();
     let flags: String = overruled.iter().map(|(field, own, _)| format!(" --set {field}={own}")).collect();
     Some(format!("{}; `andante cluster settings{flags}` would change that for all nodes", differences.join(", ")))
 }
@@ -169,7 +171,7 @@ pub(super) fn start(
 /// Returns when this node's copy of the directory has everything that was acknowledged before the call.
 async fn until_current(host: &Host) {
     while let Err(error) = host.read_directory(Instant::now() + CONFIRM_TIMEOUT).await {
-        tracing::warn!(%error, "cluster settings not confirmed yet: no allowance closes, nothing is purged");
+        tracing::warn!(%error, "the cluster's settings are not confirmed yet, so this node closes no allowance and deletes nothing");
         sleep(CONFIRM_PAUSE).await;
     }
 }
@@ -290,11 +292,16 @@ mod tests {
         assert_eq!(warning(DEFAULT.settings, &["settings.tick_ms"], holds), None, "these were not configured");
         assert_eq!(
             warning(own, &[], holds).expect("it differs"),
-            "settings.close_grace_ms is 1000, but 2000 holds; `andante cluster settings --set close_grace_ms=1000` \
+            "settings.close_grace_ms is 1000 on this node, but the cluster uses 2000; `andante cluster settings --set close_grace_ms=1000` \
              would change that for all nodes"
         );
         let both = warning(own, &["settings.skew_margin_ms", "settings.close_grace_ms"], holds).expect("they differ");
-        assert!(both.starts_with("settings.skew_margin_ms is 5000, but 8000 holds, settings.close_grace_ms"), "{both}");
+        assert!(
+            both.starts_with(
+                "settings.skew_margin_ms is 5000 on this node, but the cluster uses 8000, settings.close_grace_ms"
+            ),
+            "{both}"
+        );
         assert!(both.contains("--set skew_margin_ms=5000 --set close_grace_ms=1000`"), "{both}");
     }
 

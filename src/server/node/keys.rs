@@ -76,7 +76,7 @@ pub struct KeyRotation {
 #[derive(Debug, thiserror::Error)]
 pub enum RotateError {
     /// The keys of earlier rotations are still needed; nothing changed. Wait until the oldest is dropped.
-    #[error("{TOKEN_KEYS_MAX} token keys are valid already; the oldest is still needed")]
+    #[error("the cluster already has the maximum of {TOKEN_KEYS_MAX} token keys, and the oldest is still needed")]
     TooManyKeys,
     /// The directory's setting is missing or invalid.
     #[error("the token keys in the directory can't be used: {0}")]
@@ -187,7 +187,7 @@ async fn step_if_due(host: &Host, clock: &NodeClock, rng: &dyn Rng, lives: KeyLi
     let step = |set: &TokenKeySet| Ok(due(set, now_ms, lives, || secret(rng)));
     match change(host, Instant::now() + STEP_TIMEOUT, step).await {
         Ok(Some(set)) => {
-            tracing::info!(current = set.current, keys = ?set.keys, "token keys changed by a step of their rotation")
+            tracing::info!(current = set.current, keys = ?set.keys, "the rotation of the token keys has advanced by one step")
         }
         Ok(None) => {}
         // Another node leads by now, or the next check tries again.

@@ -216,7 +216,7 @@ impl WeekRecorder {
             });
             let added = added.await;
             if let Err(error) = added {
-                tracing::debug!(%market, %error, "requests by market not written yet");
+                tracing::debug!(%market, %error, "the request counts by market could not be stored yet");
                 counts.unwritten.insert(market, hours);
                 return;
             }

@@ -86,7 +86,7 @@ pub enum ConfirmClockError {
     #[error("{0}")]
     Refused(String),
     /// The clock is confirmed, but it is unknown whether a shard's time was set back. Repeat it.
-    #[error("the clock is confirmed, but not every shard's time may be set back: {0}")]
+    #[error("the clock is confirmed, but the time of some shards may not have been corrected: {0}")]
     Unknown(String),
 }
 
@@ -298,7 +298,7 @@ impl Node {
         let now_ms = self.clock.confirm(expected_now_ms).map_err(|wall_ms| {
             let [here, there] = [wall_ms, expected_now_ms].map(in_words);
             let detail = format!(
-                "the node's clock says {here}, yours {there}: they may differ by {margin_ms} ms; correct the wrong one"
+                "the node's clock says {here} and yours says {there}. They may differ by at most {margin_ms} ms, so correct the wrong one"
             );
             ConfirmClockError::Refused(detail)
         })?;

@@ -53,7 +53,7 @@ impl Node {
         let voters = self.host.directory_voters();
         let result = match at_it {
             0 => operation::would_be(&spec, &self.host.directory().borrow(), &voters),
-            at_it => format!("operation {at_it} does this already"),
+            at_it => format!("operation {at_it} is already doing this"),
         };
         Ok(v1::PlanOperationResponse { plan: Some(operation::plan_to_wire(&would)), result })
     }
@@ -178,11 +178,11 @@ impl Node {
                 let half = deadline.saturating_duration_since(Instant::now()) / 2;
                 let pacing = match self.campaigns.campaign(name, Instant::now() + half.min(NODE_TIMEOUT)).await {
                     Ok(view) => match view?.explanation {
-                        nothing if nothing.is_empty() => "nothing is known to hold it up".to_owned(),
+                        nothing if nothing.is_empty() => "no reason for a delay is known".to_owned(),
                         why => why,
                     },
                     // The explanation of its shard says more.
-                    Err(error) => format!("it can't be read now: {error}"),
+                    Err(error) => format!("the campaign can't be read now: {error}"),
                 };
                 (Some(pacing), self.host.shard_of(campaign_key(name)))
             }

@@ -96,7 +96,7 @@ fn progress(shards: &[ShardSummary], backup_id: &[u8]) -> Result<Progress, Strin
             }
             None if summary.campaigns > 0 => {
                 return Err(format!(
-                    "shard {shard} has {} campaigns: a backup is restored into a cluster without any",
+                    "shard {shard} has {} campaigns. Restore the backup into an empty cluster",
                     summary.campaigns
                 ));
             }
@@ -135,7 +135,9 @@ impl Node {
         let level = self.host.directory().borrow().cluster.as_ref().map_or(0, |cluster| cluster.feature_level);
         let needed = backup.feature_level.max(feature::RESTORE);
         if level < needed {
-            return refuse(format!("the backup needs a cluster of feature level {needed}, this one has {level}"));
+            return refuse(format!(
+                "the backup needs a cluster of feature level {needed}, but this one has level {level}"
+            ));
         }
         let Some(incarnation) =
             u32::try_from(backup.incarnation).ok().and_then(|incarnation| incarnation.checked_add(1))
@@ -145,7 +147,9 @@ impl Node {
         let max = self.settings.max_campaigns;
         if backup.campaigns > max {
             let campaigns = backup.campaigns;
-            return refuse(format!("{campaigns} campaigns are more than settings.max_campaigns allows, {max}"));
+            return refuse(format!(
+                "the backup has {campaigns} campaigns, but settings.max_campaigns allows only {max}"
+            ));
         }
         let shards = self.summaries(deadline).await?;
         let progress = progress(&shards, &backup.backup_id).map_err(RestoreError::NotRestorable)?;
@@ -217,7 +221,7 @@ impl Node {
         let there = restored(&shards);
         if there != (campaigns, digest) {
             return Err(RestoreError::NotRestorable(format!(
-                "{} campaigns with the digest {} were read back, not {campaigns} with {digest}",
+                "the restored data has {} campaigns with the digest {}, but the backup has {campaigns} with the digest {digest}",
                 there.0, there.1
             )));
         }

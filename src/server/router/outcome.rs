@@ -68,7 +68,9 @@ impl Router {
                     positions.iter().for_each(|i| results[*i] = result(OutcomeStatus::Unavailable, reason.as_str()));
                 }
                 SettleResult::Unknown if mutant!(UnknownSaidFailed) => {
-                    positions.iter().for_each(|i| results[*i] = result(OutcomeStatus::Unavailable, "not done"));
+                    positions
+                        .iter()
+                        .for_each(|i| results[*i] = result(OutcomeStatus::Unavailable, "the event was not applied"));
                 }
                 SettleResult::Unknown => {
                     let detail = "the event may or may not have been applied; report it again with the same token";
@@ -106,13 +108,19 @@ fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
         Book::Recorded => result(OutcomeStatus::Recorded, ""),
         Book::Duplicate => result(OutcomeStatus::Duplicate, ""),
         Book::Released => result(OutcomeStatus::Released, ""),
-        Book::RefusedClosed => result(OutcomeStatus::RefusedClosed, "too late: the allowance is closed"),
-        Book::ClosedUnknown => result(OutcomeStatus::ClosedUnknown, "much too late: the allowance was purged"),
-        Book::InvalidToken => {
-            result(OutcomeStatus::InvalidToken, "no such token: its campaign was deleted, or never issued it")
+        Book::RefusedClosed => {
+            result(OutcomeStatus::RefusedClosed, "the event came too late, because the token's allowance has closed")
         }
+        Book::ClosedUnknown => result(
+            OutcomeStatus::ClosedUnknown,
+            "the token's allowance closed so long ago that it is no longer remembered",
+        ),
+        Book::InvalidToken => result(
+            OutcomeStatus::InvalidToken,
+            "the token is unknown, because its campaign was deleted or never issued it",
+        ),
         Book::UnknownCampaign => result(OutcomeStatus::UnknownCampaign, "no such campaign"),
-        Book::InvalidEvent => result(OutcomeStatus::InvalidEvent, "malformed"),
+        Book::InvalidEvent => result(OutcomeStatus::InvalidEvent, "the event is malformed"),
         Book::Unspecified => unreachable!("the book answers with a status"),
     }
 }

@@ -47,9 +47,9 @@ pub enum Times {
 /// What the cluster knows of the market's week before the flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum KnownWeek {
-    /// Nothing: it starts from a typical week.
+    /// Expect a typical week, as a cluster's first campaign does.
     Typical,
-    /// What earlier campaigns have seen: the traffic of the trace's hours.
+    /// Expect the trace's own hourly traffic, as if earlier campaigns had seen it.
     Learned,
 }
 
@@ -130,7 +130,7 @@ pub enum BacktestError {
         price_micros: u64,
     },
     /// No choice is better than another one.
-    #[error("no row of the trace has a pctr above 0: there is nothing to choose")]
+    #[error("no row of the trace has a pctr above 0, so no row is worth buying")]
     NoValue,
 }
 
