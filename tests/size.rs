@@ -71,7 +71,7 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
 
     for CampaignSpec { name, track_ids, budget_micros, .. } in mix.specs(end_ms) {
         let spec = proto::Spec { tracks: track_ids, end_ms, budget_micros, hold_ms: 300_000, ..campaign::spec(&name) };
-        node.router().create(&name, spec, Instant::now() + PATIENCE).await.expect("creates");
+        node.campaigns().create(&name, spec, Instant::now() + PATIENCE).await.expect("creates");
     }
     until("all campaigns are counted", || metric(&node, "andante_published_cells") == CAMPAIGNS as u64).await;
     assert!(each() <= AT_REST_MAX, "{} bytes at rest", each());

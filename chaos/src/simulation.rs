@@ -9,8 +9,9 @@ use std::{
 use andante_campaign::book::CampaignState;
 use andante_cluster::{ShardId, env::limit_queues, placement::REPLICATION};
 use andante_server::{
-    actor::{Life, Role, Shard},
+    cell::HolderState,
     node::Node,
+    shard::{Role, Shard},
 };
 
 use crate::{
@@ -304,7 +305,7 @@ fn leading(world: &World) -> Vec<Arc<Shard>> {
 /// the campaign resumes it within moments.
 fn can_deliver(shard: &Shard, campaign: &CampaignState) -> bool {
     campaign.ledger.free_micros() >= campaign.spec.price_micros
-        && shard.cell(campaign.key).is_none_or(|cell| cell.life() != Life::Quarantined)
+        && shard.cell(campaign.key).is_none_or(|cell| cell.state() != HolderState::Quarantined)
 }
 
 /// The open allowances on the first replica that has any, for error messages.

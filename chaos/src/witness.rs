@@ -18,7 +18,7 @@ use andante_cluster::{
         memory::{Crash, DiskObserver, LogOp, StateOp, Unsynced},
     },
 };
-use andante_server::actor::BookObserver;
+use andante_server::shard::BookObserver;
 use parking_lot::Mutex;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;

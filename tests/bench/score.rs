@@ -18,7 +18,7 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::ids::ShardId;
-use andante_server::actor::{Cell, ScoreQuery, block::Block, side::ShardSide, track_key};
+use andante_server::cell::{Block, Cell, LocalShard, ScoreQuery, track_key};
 use criterion::{Criterion, criterion_group, criterion_main};
 
 /// Candidates of a request, and campaigns that offer for each.
@@ -83,11 +83,11 @@ fn grant(book: &mut Book, campaign: u64) -> Block {
 fn cell(book: &mut Book, campaign: u64) -> Cell {
     let block = grant(book, campaign);
     let state = book.campaign(campaign).expect("it was created");
-    let side = ShardSide::new(ShardId(1), 100);
+    let side = LocalShard::new(ShardId(1), 100);
     side.lead();
     let cell = Cell::new(side, state, WEIGHTS);
-    cell.begin(1);
-    cell.install(block);
+    cell.tokens().begin(1);
+    cell.tokens().install(block);
     cell
 }
 
@@ -143,8 +143,8 @@ fn take(c: &mut Criterion) {
     let take = || {
         if cell.take(&QUERY).is_err() {
             let _one = replacing.lock().expect("no panic");
-            if cell.block().is_none_or(|block| !block.has_left()) {
-                cell.install(grant(&mut book().0, campaign));
+            if cell.tokens().block().is_none_or(|block| !block.has_left()) {
+                cell.tokens().install(grant(&mut book().0, campaign));
             }
         }
     };

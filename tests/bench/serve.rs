@@ -39,7 +39,7 @@ async fn start() -> (Node, tempfile::TempDir) {
     let node = Node::start(env, NodeConfig::new(dir.path())).await.expect("starts");
     for CampaignSpec { name, track_ids, budget_micros, .. } in mix(0).specs(end_ms) {
         let spec = proto::Spec { tracks: track_ids, end_ms, budget_micros, ..campaign::spec(&name) };
-        node.router().create(&format!("create {name}"), spec, Instant::now() + DEADLINE).await.expect("creates");
+        node.campaigns().create(&format!("create {name}"), spec, Instant::now() + DEADLINE).await.expect("creates");
     }
     (node, dir)
 }

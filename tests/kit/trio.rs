@@ -10,11 +10,11 @@ use andante_cluster::{
     storage::{Stores as _, memory::MemoryStores},
 };
 use andante_server::{
-    actor::Role,
     feature::FEATURE_LEVEL,
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig, PeerConfig},
     settings::Settings,
+    shard::Role,
 };
 use tokio::{task::AbortHandle, time::Instant};
 use tonic::transport::Channel;

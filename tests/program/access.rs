@@ -403,7 +403,7 @@ async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token
     // Their allowances outlive the rotation.
     let lasting =
         proto::Spec { hold_ms: 600_000, end_ms: clock.now_ms() + HOUR_MS, ..andante_testkit::campaign::spec("c1") };
-    trio.node(0).router().create("create", lasting, trio.deadline()).await.expect("creates");
+    trio.node(0).campaigns().create("create", lasting, trio.deadline()).await.expect("creates");
     let settle = async |trio: &Trio, i: usize, token: &[u8]| {
         let answered = async {
             loop {

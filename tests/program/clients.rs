@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::failover::Mode;
 
-const README: &str = include_str!("../../src/client/README.md");
+const README: &str = include_str!("../../src/docs/clients.md");
 /// The metric that counts a node's answered scores.
 const SCORES: &str = r#"andante_rpc_requests_total{method="Score",code="OK"}"#;
 /// The number of scores over which the nodes' shares are counted.

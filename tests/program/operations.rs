@@ -91,7 +91,7 @@ async fn a_dry_run_answers_what_the_operation_does() {
 async fn a_campaign_that_can_t_be_read_is_explained_by_its_shard() {
     let mut trio = Trio::start(1).await;
     until_levelled(&trio, 3).await;
-    trio.node(0).router().create("create", spec("c1"), trio.deadline()).await.expect("creates");
+    trio.node(0).campaigns().create("create", spec("c1"), trio.deadline()).await.expect("creates");
     trio.crash(1).await;
     trio.crash(2).await;
     let leaderless = Leadership::Follower { leader: None };

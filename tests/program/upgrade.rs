@@ -18,9 +18,9 @@ use andante_campaign::{
 use andante_client::{Client, ScoreRetries};
 use andante_cluster::env::Env;
 use andante_server::{
+    campaigns::WriteError,
     feature::FEATURE_LEVEL,
     node::{Node, NodeConfig},
-    router::WriteError,
 };
 use andante_testkit::{
     campaign::spec,
@@ -58,14 +58,14 @@ fn assert_names_both_levels(error: &str, older: u32) {
 
 /// Whether a campaign survives a repeated deletion of its predecessor of the same name.
 async fn survives_a_repeated_deletion(node: &Node, name: &str) -> bool {
-    let router = node.router();
+    let campaigns = node.campaigns();
     let deadline = Instant::now() + PATIENCE;
-    let delete = || router.set_state("delete", name, State::Deleting, Version::ANY, deadline);
-    router.create("first", spec(name), deadline).await.expect("creates");
+    let delete = || campaigns.set_state("delete", name, State::Deleting, Version::ANY, deadline);
+    campaigns.create("first", spec(name), deadline).await.expect("creates");
     assert!(delete().await.expect("deletes").is_none(), "nothing is open");
-    router.create("second", spec(name), deadline).await.expect("creates anew");
+    campaigns.create("second", spec(name), deadline).await.expect("creates anew");
     assert!(delete().await.expect("is answered").is_none(), "gone, as far as the sender is concerned");
-    match router.set_state("", name, State::Paused, Version::ANY, deadline).await {
+    match campaigns.set_state("", name, State::Paused, Version::ANY, deadline).await {
         Ok(campaign) => campaign.is_some(),
         Err(WriteError::Refused { refusal: Refusal::NotFound, .. }) => false,
         Err(other) => panic!("{other}"),

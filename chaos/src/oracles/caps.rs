@@ -147,12 +147,12 @@ impl Oracle for Caps {
         for (_, node) in world.running() {
             let process = (node.info().node_id, node.info().boot_id);
             for shard in node.shards() {
-                if shard.scores() || shard.side.knows_listeners() {
+                if shard.hosts_actors() || shard.local.knows_listeners() {
                     self.counts_since_ms.entry((process, shard.id)).or_insert(now_ms);
                 } else {
                     self.counts_since_ms.remove(&(process, shard.id));
                 }
-                if shard.scores() && self.led.get(&shard.id).is_none_or(|(leader, _)| *leader != process) {
+                if shard.hosts_actors() && self.led.get(&shard.id).is_none_or(|(leader, _)| *leader != process) {
                     self.led.insert(shard.id, (process, now_ms));
                 }
             }

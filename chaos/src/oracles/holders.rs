@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_campaign::{book::Effect, proto::State};
 use andante_cluster::{NodeId, ShardId};
-use andante_server::actor::side::OWNER_SILENCE_MS;
+use andante_server::cell::LEADER_SILENCE_MS;
 
 use super::{Applied, ClientEvent, Found, Oracle, TokenId};
 use crate::{markers::Markers, plan::Plan, world::World};
@@ -27,7 +27,7 @@ pub(super) struct Holders {
 
 impl Holders {
     pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
-        let tolerance_ms = OWNER_SILENCE_MS + LEASE_MS + 2 * plan.settings.tick_ms;
+        let tolerance_ms = LEADER_SILENCE_MS + LEASE_MS + 2 * plan.settings.tick_ms;
         let (nodes, stopped, owned) = Default::default();
         Self { markers, tolerance_ms, nodes, stopped, owned }
     }
@@ -97,7 +97,7 @@ impl Oracle for Holders {
         let now_ms = world.now_ms();
         for (_, node) in world.running() {
             let node_id = node.info().node_id;
-            for shard in node.shards().filter(|shard| shard.scores()) {
+            for shard in node.shards().filter(|shard| shard.hosts_actors()) {
                 self.owned.insert((shard.id, node_id), now_ms);
             }
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use andante_campaign::{book::Effect, proto::Holder};
 use andante_cluster::NodeId;
-use andante_server::actor::Life;
+use andante_server::cell::HolderState;
 
 use super::{Applied, ClientEvent, Found, NodeEvent, Oracle, TokenId};
 use crate::{plan::Plan, world::World};
@@ -51,7 +51,7 @@ impl Placements {
             let info = node.info();
             for campaign in &campaigns {
                 let cell = node.shard(node.host().shard_of(*campaign)).and_then(|shard| shard.cell(*campaign));
-                if cell.is_some_and(|cell| cell.life() == Life::Quarantined) {
+                if cell.is_some_and(|cell| cell.state() == HolderState::Quarantined) {
                     let at = (*campaign, info.node_id, info.boot_id);
                     quarantined.insert(at, self.quarantined.get(&at).copied().unwrap_or(self.now_ms));
                 }
@@ -65,7 +65,7 @@ impl Placements {
         let campaigns = world.sabotage.campaigns_hit();
         for (position, node) in world.running() {
             for cell in node.shards().flat_map(|shard| shard.cells()) {
-                if cell.life() == Life::Quarantined && !campaigns.contains(&cell.key) {
+                if cell.state() == HolderState::Quarantined && !campaigns.contains(&cell.key) {
                     let name = &cell.view().settings.name;
                     return Err(format!("{name} is quarantined on node-{}, but its actor never died", position + 1));
                 }

@@ -8,7 +8,7 @@ use std::{
 
 use andante_api::v1::{self, MissingReason};
 use andante_cluster::ShardId;
-use andante_server::actor::side::OWNER_SILENCE_MS;
+use andante_server::cell::LEADER_SILENCE_MS;
 
 use super::{ClientEvent, Found, Oracle, TokenId};
 use crate::{
@@ -181,10 +181,10 @@ impl Oracle for Replies {
     fn tick(&mut self, world: &World) -> Found {
         let now_ms = world.now_ms();
         // A node that can answer now may be able to until the next check. Others go on for a while without it.
-        let until_ms = now_ms + TICK.as_millis() as u64 + OWNER_SILENCE_MS;
+        let until_ms = now_ms + TICK.as_millis() as u64 + LEADER_SILENCE_MS;
         self.is_restoring &= world.stage.now() < Stage::Recovered;
         for (_, node) in world.running() {
-            for shard in node.shards().filter(|shard| shard.scores()) {
+            for shard in node.shards().filter(|shard| shard.hosts_actors()) {
                 self.answerable.insert(shard.id, until_ms);
             }
         }

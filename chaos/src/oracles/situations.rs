@@ -10,7 +10,7 @@ use andante_campaign::{
     proto::{self, command::Kind as Command},
 };
 use andante_cluster::{NodeId, ShardId};
-use andante_server::actor::{Life, Role};
+use andante_server::{cell::HolderState, shard::Role};
 
 use super::{Applied, Found, NodeEvent, Oracle};
 use crate::{markers::Markers, world::World};
@@ -103,7 +103,7 @@ impl Oracle for Situations {
                 {
                     self.markers.hit("leader-changed-with-open-allowances");
                 }
-                if shard.cells().iter().any(|cell| cell.life() == Life::Quarantined) {
+                if shard.cells().iter().any(|cell| cell.state() == HolderState::Quarantined) {
                     self.markers.hit("actor-quarantined");
                 }
             }

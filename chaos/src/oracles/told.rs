@@ -10,7 +10,7 @@ use andante_campaign::{
     book::{CampaignState, Effect},
     proto::State,
 };
-use andante_server::actor::Role;
+use andante_server::shard::Role;
 
 use super::{Applied, ClientEvent, Found, Oracle, TokenId};
 use crate::world::{World, clock::EPOCH_MS};

@@ -19,7 +19,7 @@ use std::{
 };
 
 use andante_cluster::directory::{Directory, StepState};
-use andante_server::{actor::Shard, node::Node};
+use andante_server::{node::Node, shard::Shard};
 use turmoil::Sim;
 
 use self::{

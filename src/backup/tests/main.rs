@@ -50,7 +50,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     let trio = Trio::start(SHARDS).await;
     for i in 0..QUIET {
         let name = quiet(i);
-        trio.node(i % NODES).router().create(&name, spec(&name), trio.deadline()).await.expect("creates");
+        trio.node(i % NODES).campaigns().create(&name, spec(&name), trio.deadline()).await.expect("creates");
     }
     // Each campaign has one billed stream and one unused token.
     let mut out = Vec::new();
@@ -67,7 +67,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     let load = async {
         while !done.load(Ordering::Relaxed) {
             let name = format!("busy-{}", busy.fetch_add(1, Ordering::Relaxed));
-            trio.node(2).router().create(&name, spec(&name), trio.deadline()).await.expect("creates");
+            trio.node(2).campaigns().create(&name, spec(&name), trio.deadline()).await.expect("creates");
             let placement = trio.place(2, &name).await;
             trio.node(1).router().report(&streamed(&placement.token), trio.deadline()).await;
         }

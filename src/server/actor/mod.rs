@@ -10,7 +10,6 @@ mod campaign;
 mod child;
 mod children;
 mod executor;
-mod former_paths;
 pub(crate) mod node;
 mod quota;
 mod supervision;
@@ -20,5 +19,4 @@ mod tick_proposer;
 mod timer_queue;
 
 pub use executor::Executor;
-pub use former_paths::*;
 pub use timer_queue::TimerQueue;

@@ -23,8 +23,6 @@ use arc_swap::ArcSwap;
 use tokio::{task::JoinHandle, time::Instant};
 
 use self::{demand::Demand, score::LocalScore, sources::Sources};
-// Former paths.
-pub use crate::campaigns::{CampaignView, ListFilter, PacingView, ReadError, WriteError};
 use crate::{settings::Settings, shard::Proposer, topology::Topology};
 use andante_api::v1;
 use andante_campaign::token::TokenKeys;
@@ -38,40 +36,17 @@ pub struct Router {
     sources: Sources,
     /// The proposer of each shard's outcomes, with its task.
     proposers: Vec<(Proposer, JoinHandle<()>)>,
-    /// Former paths.
-    campaigns: Arc<crate::campaigns::Campaigns>,
-}
-
-/// Former paths.
-impl std::ops::Deref for Router {
-    type Target = crate::campaigns::Campaigns;
-
-    fn deref(&self) -> &Self::Target {
-        &self.campaigns
-    }
 }
 
 impl Router {
     /// Starts the proposers of all shards. `keys` are the keys of delivery tokens.
-    pub(crate) fn start(
-        topology: Arc<Topology>,
-        keys: TokenKeys,
-        settings: Arc<Settings>,
-        campaigns: Arc<crate::campaigns::Campaigns>,
-    ) -> Arc<Self> {
+    pub(crate) fn start(topology: Arc<Topology>, keys: TokenKeys, settings: Arc<Settings>) -> Arc<Self> {
         let Topology { host, shards, clock, metrics, .. } = &*topology;
         let start = |shard| Proposer::start(host.clone(), shard, clock.clone(), metrics.clone());
         let proposers = shards.iter().map(|shard| start(shard.id)).collect();
         let (demand, sources) = Default::default();
-        let router = Arc::new(Self {
-            topology,
-            keys: ArcSwap::from_pointee(keys),
-            settings,
-            demand,
-            sources,
-            proposers,
-            campaigns,
-        });
+        let router =
+            Arc::new(Self { topology, keys: ArcSwap::from_pointee(keys), settings, demand, sources, proposers });
         router.topology.host.set_answerer(settle::PeerAnswerer(Arc::downgrade(&router)));
         router
     }

@@ -98,8 +98,6 @@ pub struct Shard {
     cells: papaya::HashMap<u64, Arc<Cell>, KeyState>,
     /// The state that its cells share.
     pub local: Arc<LocalShard>,
-    /// The former name of `local`.
-    pub side: Arc<LocalShard>,
     /// The book has changed, so the time of the next closing must be computed again.
     due_dirty: AtomicBool,
     /// When the supervisor needs its next tick even without traffic, in UTC milliseconds.
@@ -143,7 +141,6 @@ impl Shard {
             id,
             book: RwLock::default(),
             cells: papaya::HashMap::default(),
-            side: local.clone(),
             local,
             due_dirty: AtomicBool::new(true),
             next_due_ms: AtomicU64::new(0),
