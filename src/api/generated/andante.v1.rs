@@ -1592,8 +1592,7 @@ pub struct ClusterSettings {
     /// remembered for the same time. A longer window costs memory and disk space.
     ///
     /// A lower value also applies to allowances that are already closed. A higher value does not bring back forgotten
-    /// ones. It does make nodes keep old token keys for longer, and each key signs tokens for at least twice as long as an
-    /// old key is kept.
+    /// ones. With a higher value, nodes also keep old token keys for longer and rotate them less often.
     #[prost(uint64, tag = "3")]
     pub retry_window_ms: u64,
     /// How long a node must be down before its replicas are rebuilt on other nodes, in milliseconds, from 5,000 to
@@ -3707,7 +3706,7 @@ pub struct Ledger {
     /// The number of reported plays that were shorter than the minimum stream length.
     #[prost(uint64, tag = "6")]
     pub short_streams: u64,
-    /// The number of reported skips.
+    /// The number of reported skips, except those of plays that count as a stream.
     #[prost(uint64, tag = "7")]
     pub skips: u64,
     /// The number of reported saves.
@@ -4176,7 +4175,7 @@ pub enum CampaignPhase {
     Running = 2,
     /// The campaign is paused.
     Paused = 3,
-    /// The end time has not come yet, but the whole budget has been billed.
+    /// The end time has not come yet, but the rest of the budget cannot pay for another delivery.
     Exhausted = 4,
     /// The campaign's end time has passed.
     Finished = 5,
@@ -5461,7 +5460,10 @@ pub enum OutcomeKind {
     Skip = 3,
     /// The listener saved the track to their collection.
     Save = 4,
-    /// The placement will not be used, so its reserved money is freed.
+    /// The placement will not bill, so its reserved money is freed.
+    ///
+    /// Report this last, for a track that was never played and also for one that was skipped. Later events for the token
+    /// are ignored. If the token has already billed, nothing changes and the status is DUPLICATE.
     NotUsed = 5,
 }
 impl OutcomeKind {
@@ -5896,9 +5898,9 @@ pub struct ScoreRequest {
     /// The most placements that the caller wants, up to the number of candidates. 0 requests only scores.
     #[prost(uint32, tag = "6")]
     pub slots: u32,
-    /// Shortens the time in which this response's tokens can be billed, in milliseconds, from 1,000 to 3,600,000. 0 means
-    /// each campaign's own hold time. Keep it well above the campaigns' `min_stream_ms`, or a token expires before its
-    /// play counts as a stream.
+    /// An earlier expiry for this response's tokens, in milliseconds from now, from 1,000 to 3,600,000. 0 means each
+    /// campaign's own hold time. After `expires_ms`, a token is no longer guaranteed to be billable, but it still bills
+    /// while its allowance is open. Its money does not return sooner. Most callers leave this unset.
     #[prost(uint64, tag = "7")]
     pub hold_ms: u64,
     /// The optional name of the model that computed the relevances, up to 64 bytes. Relevances are compared only with

@@ -6,16 +6,16 @@ pub struct BackupSchedules {
     #[prost(message, repeated, tag = "1")]
     pub schedules: ::prost::alloc::vec::Vec<BackupSchedule>,
 }
-/// A schedule, as its keeper reported it last.
+/// One schedule, as its scheduler last reported it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupSchedule {
     /// Where the backups are kept.
     #[prost(string, tag = "1")]
     pub target: ::prost::alloc::string::String,
-    /// The program that makes them.
+    /// The name of the scheduler process that makes the backups.
     #[prost(string, tag = "2")]
     pub keeper: ::prost::alloc::string::String,
-    /// When it reported last, UTC milliseconds.
+    /// When the scheduler last reported, in UTC milliseconds.
     #[prost(uint64, tag = "3")]
     pub heard_ms: u64,
     /// When the schedule was reported for the first time, UTC milliseconds.
@@ -24,7 +24,7 @@ pub struct BackupSchedule {
     /// Time between two backups.
     #[prost(uint64, tag = "5")]
     pub every_ms: u64,
-    /// Begin of the latest complete backup, UTC milliseconds; 0: there is none.
+    /// When the latest complete backup began, in UTC milliseconds. It is 0 if there is none.
     #[prost(uint64, tag = "6")]
     pub latest_ms: u64,
 }
@@ -34,28 +34,28 @@ pub struct ReadConditionRequest {}
 /// The condition of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadConditionResponse {
-    /// Port on which clients reach it; 0: not known.
+    /// The node's port for clients, or 0 if it is not known.
     #[prost(uint32, tag = "1")]
     pub client_port: u32,
-    /// It does not trust its wall clock.
+    /// True if the node does not trust its wall clock.
     #[prost(bool, tag = "2")]
     pub clock_untrusted: bool,
-    /// Average time of its latest log syncs; 0: there were too few.
+    /// The average duration of the node's latest log syncs, or 0 if there were too few.
     #[prost(uint64, tag = "3")]
     pub sync_micros: u64,
     /// For how long changes have been waiting to be written to its state store.
     #[prost(uint64, tag = "4")]
     pub records_wait_ms: u64,
-    /// Copies of nodes that it has refused, a sentence each.
+    /// One sentence for each process that the node refused because it used a copy of another node's data.
     #[prost(string, repeated, tag = "5")]
     pub refused_copies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// A shard that it leads is being restored from a backup.
+    /// True if a shard that the node leads is being restored from a backup.
     #[prost(bool, tag = "6")]
     pub restoring: bool,
-    /// Its disk has hardly any space left: campaigns that it leads deliver nothing.
+    /// True if the node's disk is nearly full. The campaigns of the shards that it leads then get no allowances.
     #[prost(bool, tag = "7")]
     pub disk_full: bool,
-    /// CPU time that its process has used since its start, at this moment; 0: not known.
+    /// The CPU time that the process has used since it started, or 0 if it is not known.
     #[prost(uint64, tag = "8")]
     pub cpu_micros: u64,
 }
@@ -357,14 +357,14 @@ pub mod condition_service_server {
 /// The keys that are valid now.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenKeySet {
-    /// In order of creation: keys that only open older tokens, the key that mints, and at most one newer key that every
-    /// node receives before it mints.
+    /// The keys in order of creation. Retired keys come first, and only verify older tokens. The signing key follows. At most
+    /// one newer key comes last, so that every node receives it before it signs.
     #[prost(message, repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<TokenKey>,
-    /// Id of the key that mints.
+    /// The id of the signing key.
     #[prost(uint32, tag = "2")]
     pub current: u32,
-    /// When it began to mint; 0 for a set written before keys rotated.
+    /// When that key began to sign. It is 0 if a version without key rotation wrote the set.
     #[prost(uint64, tag = "3")]
     pub minting_since_ms: u64,
 }
@@ -372,16 +372,16 @@ pub struct TokenKeySet {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct TokenKey {
-    /// 1 to 255, then from 1 again.
+    /// The key's id. Ids count from 1 to 255 and then start again.
     #[prost(uint32, tag = "1")]
     pub id: u32,
     /// 32 bytes.
     #[prost(bytes = "vec", tag = "2")]
     pub secret: ::prost::alloc::vec::Vec<u8>,
-    /// When it was published; 0 for a key made before keys rotated.
+    /// When the key was published. It is 0 if a version without key rotation created it.
     #[prost(uint64, tag = "3")]
     pub published_ms: u64,
-    /// When it minted for the last time; 0: it mints, or will.
+    /// When the key stopped signing. It is 0 for the signing key and for a newer one.
     #[prost(uint64, tag = "4")]
     pub retired_ms: u64,
 }
@@ -394,31 +394,31 @@ pub struct MarketWeek {
     /// The first hour that was counted.
     #[prost(uint64, tag = "2")]
     pub first_hour: u64,
-    /// For each hour from then on: requests.
+    /// The number of requests in each hour, starting with `first_hour`.
     #[prost(uint32, repeated, tag = "3")]
     pub requests: ::prost::alloc::vec::Vec<u32>,
-    /// For each hour from then on: the eighths of it in which a node counted, one bit each.
+    /// One byte for each of those hours. Each bit says whether a node was counting during that eighth of the hour.
     #[prost(bytes = "vec", tag = "4")]
     pub observed: ::prost::alloc::vec::Vec<u8>,
-    /// Who added hours lately.
+    /// The nodes that have recently added counts.
     #[prost(message, repeated, tag = "5")]
     pub writers: ::prost::alloc::vec::Vec<MarketWeekWriter>,
 }
-/// A node, from one of its starts to the next.
+/// One run of a node, from its start to its end.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MarketWeekWriter {
     /// The node.
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// Number of the start.
+    /// The node's boot id, which rises with each start.
     #[prost(uint64, tag = "2")]
     pub boot_id: u64,
     /// The last hour that it added.
     #[prost(uint64, tag = "3")]
     pub last_hour: u64,
 }
-/// All settings, in milliseconds, each within its limits. A change writes all of them: a new field needs a feature level
-/// from which on every node that writes knows it.
+/// All settings, in milliseconds, each within its limits. A change writes all of them. A new field therefore needs a
+/// feature level, so that no older node can drop it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterSettings {
     /// Clocks may differ by this much.
@@ -427,7 +427,7 @@ pub struct ClusterSettings {
     /// A new leader closes no allowance for this long.
     #[prost(uint64, tag = "2")]
     pub close_grace_ms: u64,
-    /// Closed allowances answer retries exactly for this long.
+    /// A repeated outcome gets an exact answer for this long after its allowance has closed.
     #[prost(uint64, tag = "3")]
     pub retry_window_ms: u64,
     /// Time a node may be unreachable before its replicas are rebuilt elsewhere; 0 disables it.
