@@ -49,7 +49,7 @@ impl Display for Superseded {
             }
             (false, _) => write!(
                 f,
-                "the data here is an old copy: node {node_id} wrote newer data during its start {boot_id} at {address}"
+                "the data here is an old copy: node {node_id} wrote newer data at {address}, during its boot number {boot_id}"
             )?,
         }
         f.write_str(if self.runs {

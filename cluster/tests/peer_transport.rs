@@ -163,7 +163,7 @@ async fn each_question_has_its_own_answer_and_an_error_says_whether_it_may_have_
     assert_eq!(hurried, Err(AskError::Unknown), "the deadline passed");
 
     nodes[0].wires.bar(position(1));
-    assert_eq!(unanswered.await.expect("runs"), Err(AskError::Unknown), "the link broke");
+    assert_eq!(unanswered.await.expect("runs"), Err(AskError::Unknown), "the connection to the peer broke");
     nodes[0].linked([]).await;
     assert_eq!(ask(2, b"").await, Err(AskError::NotAsked), "there is no link");
     nodes[0].wires.heal();

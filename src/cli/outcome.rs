@@ -83,7 +83,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     })?;
     if let Some(ms) = doubtful {
         output.note(format_args!(
-            "a stream of {ms} ms was not billed. If it lasted {ms} seconds, report it again with {} ms",
+            "a stream of {ms} milliseconds was too short to be billed. If you meant seconds, report it again with {} ms",
             ms * 1_000
         ));
     }

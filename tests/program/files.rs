@@ -208,5 +208,10 @@ fn files_of_other_programs_work_on_the_command_line() {
 
     let short = cluster.command(0, &["outcome", &token(), "--kind", "stream", "--stream-ms", "187"]);
     let note = String::from_utf8(short.stderr).expect("is text");
-    assert!(note.contains("If it lasted 187 seconds, report it again with 187000 ms"), "{note}");
+    assert!(
+        note.contains(
+            "187 milliseconds was too short to be billed. If you meant seconds, report it again with 187000 ms"
+        ),
+        "{note}"
+    );
 }

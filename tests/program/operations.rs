@@ -133,7 +133,7 @@ fn a_cluster_of_two_goes_on_without_the_second_node_and_can_do_without_it() {
     until("the second node to have a copy of everything", || {
         status(&cluster, 0).filter(|status| are_spread(status, 1, 1))
     });
-    assert!(cluster.members[1].logged().contains("node 2 holds copies, but can't go on alone"));
+    assert!(cluster.members[1].logged().contains("node 2 is only a standby and can't take over by itself"));
     assert!(create(&cluster, "before").status.success());
     cluster.kill(1);
     let after = create(&cluster, "after");
@@ -147,7 +147,7 @@ fn a_cluster_of_two_goes_on_without_the_second_node_and_can_do_without_it() {
         replaced.status.success().then(|| serde_json::from_slice::<Value>(&replaced.stdout).expect("JSON"))
     });
     let result = replaced["result"].as_str().expect("a result");
-    assert!(result.ends_with("the loss of node 1 is the loss of everything that no backup has"), "{result}");
+    assert!(result.ends_with("if node 1 is lost, all data that is not in a backup is lost too"), "{result}");
     assert_eq!(status(&cluster, 0).expect("a status")["nodes"].as_array().map(Vec::len), Some(1));
 }
 

@@ -214,7 +214,7 @@ fn a_client_does_not_change_sides() {
     cluster.members[0].data_dir = cluster.dir().join("not-mounted");
     cluster.run(0);
     cluster.until_ready(0);
-    let error = create("astray").expect_err("this is another cluster");
+    let error = create("astray").expect_err("this node belongs to another cluster");
     assert!(error.to_string().contains("belongs to another cluster than before"), "{error}");
     let listed = cluster.command(0, &["campaign", "list", "--json"]).stdout;
     assert!(!String::from_utf8_lossy(&listed).contains("astray"), "the other cluster has carried out nothing");

@@ -159,7 +159,9 @@ impl Machine for DirectoryMachine {
             state.restore(record)?;
         }
         if state.cluster.is_some() == state.buckets.is_empty() {
-            return Err(MachineError("directory: cluster and bucket table must come together".into()));
+            return Err(MachineError(
+                "the directory must have both a cluster record and a bucket table, or neither".into(),
+            ));
         }
         self.state = Arc::new(state);
         self.changed.clear();

@@ -53,7 +53,7 @@ fn check_limits(operation: &Operation) -> Result<(), String> {
     check_throttle(operation)?;
     if !STEP_TIMEOUT_MS.contains(&operation.step_timeout_ms) {
         let (min, max) = (*STEP_TIMEOUT_MS.start(), *STEP_TIMEOUT_MS.end());
-        return Err(format!("a step's timeout must be {min} to {max} ms, is {}", operation.step_timeout_ms));
+        return Err(format!("a step's timeout must be from {min} to {max} ms, but is {}", operation.step_timeout_ms));
     }
     Ok(())
 }
@@ -70,10 +70,14 @@ fn check_texts(owner: &str, reason: &str) -> Result<(), String> {
 fn check_throttle(operation: &Operation) -> Result<(), String> {
     let Operation { moves_at_once, bytes_per_second, .. } = *operation;
     if !(1..=MAX_MOVES_AT_ONCE).contains(&moves_at_once) {
-        return Err(format!("moves at once must be 1 to {MAX_MOVES_AT_ONCE}, not {moves_at_once}"));
+        return Err(format!(
+            "the number of concurrent moves must be from 1 to {MAX_MOVES_AT_ONCE}, not {moves_at_once}"
+        ));
     }
     if (1..BYTES_PER_SECOND_MIN).contains(&bytes_per_second) {
-        return Err(format!("bytes_per_second must be 0 or at least {BYTES_PER_SECOND_MIN}, is {bytes_per_second}"));
+        return Err(format!(
+            "bytes_per_second must be 0 or at least {BYTES_PER_SECOND_MIN}, but is {bytes_per_second}"
+        ));
     }
     Ok(())
 }
@@ -107,10 +111,10 @@ impl DirectoryMachine {
             self.check_nodes(*shard, to_ids)?;
             let here = wanted.insert(*shard, to_ids).unwrap_or(&replicas.target);
             if here != from_ids {
-                return Err(format!("the target of shard {shard} is {here:?}, not {from_ids:?}"));
+                return Err(format!("shard {shard} is assigned to nodes {here:?}, not {from_ids:?}"));
             }
             if from_ids == to_ids {
-                return Err(format!("shard {shard} has this target already"));
+                return Err(format!("shard {shard} is already assigned to these nodes"));
             }
         }
         Ok(())
@@ -159,7 +163,9 @@ impl DirectoryMachine {
             }
             self.check_steps(&operation.steps)?;
             if operation.steps.len() > MAX_STEPS || self.state.open_operations().count() >= MAX_OPERATIONS_OPEN {
-                return Err(format!("there are at most {MAX_OPERATIONS_OPEN} operations with {MAX_STEPS} steps each"));
+                return Err(format!(
+                    "at most {MAX_OPERATIONS_OPEN} operations can be unfinished, each with at most {MAX_STEPS} steps"
+                ));
             }
         }
 
@@ -392,7 +398,7 @@ impl DirectoryMachine {
 
     fn forget_node(&mut self, node: NodeId) -> Result<(), String> {
         if self.state.nodes.len() == 1 {
-            return Err(format!("node {node} is the last one"));
+            return Err(format!("node {node} is the last node of the cluster"));
         }
         Arc::make_mut(&mut self.state).nodes.remove(&node);
         self.changed.insert(Key::Node(node));

@@ -89,7 +89,7 @@ impl DirectoryMachine {
     pub(super) fn check_nodes(&self, shard: u32, node_ids: &[NodeId]) -> Result<(), String> {
         let (distinct, shard): (BTreeSet<_>, _) = (node_ids.iter().collect(), OperationStep::name_of(shard));
         if node_ids.is_empty() || distinct.len() != node_ids.len() {
-            return Err(format!("{shard} needs at least one node, and each only once"));
+            return Err(format!("{shard} needs at least one node, and no node may be named twice"));
         }
         let known = node_ids.iter().try_for_each(|node| self.check_known(*node));
         known.map_err(|why| format!("{shard}: {why}"))
@@ -142,7 +142,7 @@ impl DirectoryMachine {
         }
         let shards: BTreeSet<_> = targets.iter().map(|target| target.shard).collect();
         if targets.is_empty() || shards.len() != targets.len() {
-            return Err("a plan needs at least one shard, and each only once".into());
+            return Err("a plan must name at least one shard, and must not name a shard twice".into());
         }
         for proto::Target { shard, node_ids } in &targets {
             let replicas = self.state.replicas.get(&ShardId(*shard));
@@ -189,7 +189,10 @@ impl DirectoryMachine {
         let replicas = state.replicas.get_mut(&ShardId(shard)).ok_or_else(|| format!("there is no shard {shard}"))?;
         // A late message of a former leader would bring back replicas that are gone.
         if membership_index < replicas.membership_index {
-            return Err(format!("shard {shard}: a later membership is known, of index {}", replicas.membership_index));
+            return Err(format!(
+                "shard {shard} already has a newer membership, from log index {}",
+                replicas.membership_index
+            ));
         }
         (replicas.nodes, replicas.membership_index) = (node_ids, membership_index);
         let by = (replicas.confirmed_term, replicas.confirmed_by).max((term, leader_id));

@@ -257,7 +257,7 @@ impl Directory {
                 let replicas = proto::ReplicaRecord::decode(value).map_err(undecodable)?;
                 let proto::ReplicaRecord { shard, node_ids: nodes, target_ids: target, .. } = replicas;
                 if nodes.is_empty() {
-                    return Err(bad("a shard without replicas"));
+                    return Err(bad("a shard has no replicas"));
                 }
                 let target = if target.is_empty() { nodes.clone() } else { target };
                 let here = Replicas {

@@ -111,7 +111,7 @@ impl Shared {
             Some(propose_response::Result::NotLeader(other)) => Err(not_leader(&other)),
             Some(propose_response::Result::Unavailable(why)) => {
                 tracing::debug!(node, %group, why, "the leader refused a command");
-                Err(ProposeError::Unavailable("the leader can't accept it now"))
+                Err(ProposeError::Unavailable("the leader can't accept the command now"))
             }
             Some(propose_response::Result::Overloaded(_)) => Err(ProposeError::Overloaded),
             Some(propose_response::Result::Unknown(why)) => {
@@ -179,7 +179,7 @@ impl Shared {
             Some(read_index_response::Result::Index(index)) => Ok(index),
             Some(read_index_response::Result::NotLeader(other)) => Err(not_leader(&other)),
             Some(read_index_response::Result::Unavailable(_)) | None => {
-                Err(ProposeError::Unavailable("the leader has no read index now"))
+                Err(ProposeError::Unavailable("the leader can't confirm its leadership for a read now"))
             }
         }
     }

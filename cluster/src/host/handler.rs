@@ -76,11 +76,11 @@ impl PeerHandler for Handler {
     async fn announce(&self, request: AnnounceRequest) -> Result<AnnounceResponse, Status> {
         let shared = self.shared().ok_or_else(stopping)?;
         if request.cluster_id != shared.cluster_id[..] {
-            return Err(Status::permission_denied("this is another cluster"));
+            return Err(Status::permission_denied("this node belongs to another cluster"));
         }
         let from = request.from.ok_or_else(|| Status::invalid_argument("from: missing"))?;
         if from.address.is_empty() || from.address.len() > MAX_ADDRESS_BYTES {
-            return Err(Status::invalid_argument(format!("from.address: 1 to {MAX_ADDRESS_BYTES} bytes")));
+            return Err(Status::invalid_argument(format!("from.address must have 1 to {MAX_ADDRESS_BYTES} bytes")));
         }
         let directory = shared.directory.borrow().clone();
         // A node above the newest one that this copy of the directory knows has joined since.
@@ -120,7 +120,7 @@ impl PeerHandler for Handler {
         // Runs on the link's task: a panic must not end the link.
         Some(Box::pin(AssertUnwindSafe(answer).catch_unwind().map(move |answer| {
             answer.unwrap_or_else(|_| {
-                tracing::error!(from, "answering a question panicked");
+                tracing::error!(from, "the handler of a peer's request panicked");
                 Bytes::new()
             })
         })))

@@ -270,7 +270,9 @@ async fn change(
     match timeout(STEP_TIMEOUT, Box::pin(changed)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(e)) => Err(e.to_string()),
-        Err(_) => Err(format!("not committed within {STEP_TIMEOUT:?}: is there a quorum?")),
+        Err(_) => {
+            Err(format!("the change was not committed within {STEP_TIMEOUT:?}. Check that most nodes are running"))
+        }
     }
 }
 
@@ -295,14 +297,14 @@ impl WaitLog {
         }
         self.reports += 1;
         let (Step::CatchUp(nodes) | Step::Successor(nodes)) = step else {
-            tracing::warn!(%group, waited_s = waited.as_secs(), "a change of members is not committed: is there a quorum?");
+            tracing::warn!(%group, waited_s = waited.as_secs(), "a change of the group's members was not committed. Check that most of its nodes are running");
             return;
         };
         for node in nodes {
             let progress = seen.group.progress.get(node).copied().unwrap_or_default();
             let missing = seen.group.last_log.saturating_sub(progress.matched.unwrap_or(0));
             let (waited_s, heard_ago) = (waited.as_secs(), progress.heard_ago);
-            tracing::warn!(%group, node, waited_s, missing, ?heard_ago, "a replica has not caught up; is its node up?");
+            tracing::warn!(%group, node, waited_s, missing, ?heard_ago, "a replica has not caught up. Check that its node is running");
         }
     }
 }

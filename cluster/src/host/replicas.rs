@@ -140,7 +140,7 @@ async fn open(shared: &Arc<Shared>, shard: ShardId) -> Result<Arc<Group>, StartE
         Pristine::Wait
     };
     let replica = shared.stores.flusher.add(group, machine, Applied::default(), log.gate().clone());
-    tracing::info!(%shard, "a replica is opened here");
+    tracing::info!(%shard, "opening a replica on this node");
     shared.start_group(replica, log, pristine).await
 }
 
@@ -153,7 +153,9 @@ async fn remove(shared: &Arc<Shared>, replica: Arc<Replica>) -> io::Result<()> {
     replica.end_publishing().await;
     let (tx, removed) = oneshot::channel();
     shared.log.remove_group(group, Box::new(move |result| drop(tx.send(result))));
-    removed.await.unwrap_or_else(|_| Err(io::Error::other("the log store dropped a removal")))?;
+    removed
+        .await
+        .unwrap_or_else(|_| Err(io::Error::other("the log store stopped before it had removed the replica's log")))?;
     let on_thread = shared.clone();
     let machine = replica.clone();
     let removed = shared.env.blocking.call(move || {
@@ -162,7 +164,7 @@ async fn remove(shared: &Arc<Shared>, replica: Arc<Replica>) -> io::Result<()> {
         // A machine that is still referenced elsewhere becomes empty.
         machine.replace(&mut std::iter::empty(), Applied::default())
     });
-    removed.await.unwrap_or_else(|| Err(io::Error::other("the removal panicked")))?;
+    removed.await.unwrap_or_else(|| Err(io::Error::other("removing the replica panicked")))?;
     tracing::info!(%group, "the replica is removed");
     Ok(())
 }

@@ -106,7 +106,7 @@ impl Connector {
             Err(e) => match hello::superseded(&e) {
                 Some(by) => Err(by.clone()),
                 None => {
-                    tracing::debug!(node, error = %e, "a node did not answer this start's greeting");
+                    tracing::debug!(node, error = %e, "a peer did not answer when this node announced its start");
                     Ok(false)
                 }
             },

@@ -22,7 +22,7 @@ use crate::{
 
 /// A mandatory vote.
 pub(super) fn vote(vote: Option<&crate::proto::Vote>) -> io::Result<Vote> {
-    vote.map(vote_from_proto).ok_or_else(|| damaged("a message without a vote"))
+    vote.map(vote_from_proto).ok_or_else(|| damaged("a Raft message from a peer lacks its vote"))
 }
 
 fn log_id(id: Option<&crate::proto::LogId>) -> Option<LogId> {
@@ -48,7 +48,7 @@ pub(super) fn append_request(call: AppendCall) -> io::Result<AppendEntriesReques
     // openraft assumes consecutive entries.
     let first = prev_log_id.map_or(0, |id| id.index.saturating_add(1));
     if let Some((entry, _)) = entries.iter().zip(first..).find(|(entry, index)| entry.log_id.index != *index) {
-        return Err(damaged(format_args!("entry {} is not where it belongs", entry.log_id.index)));
+        return Err(damaged(format_args!("log entry {} is stored at the wrong index", entry.log_id.index)));
     }
     let (vote, leader_commit) = (vote(call.vote.as_ref())?, log_id(call.leader_commit.as_ref()));
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
@@ -77,7 +77,7 @@ pub(super) fn append_response(answer: AppendAnswer) -> io::Result<AppendEntriesR
         }
         Some(Result::Conflict(AppendConflict {})) => AppendEntriesResponse::Conflict,
         Some(Result::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote_from_proto(&vote)),
-        None => return Err(damaged("an answer to an append without a result")),
+        None => return Err(damaged("a peer's answer to appended log entries lacks its result")),
     })
 }
 

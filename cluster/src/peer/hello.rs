@@ -107,7 +107,7 @@ fn invalid(why: String) -> io::Error {
 }
 
 async fn write(io: &mut Box<dyn Io>, message: &[u8]) -> io::Result<()> {
-    let length = u16::try_from(message.len()).map_err(|_| invalid("greeting too long".to_owned()))?;
+    let length = u16::try_from(message.len()).map_err(|_| invalid("the peer's greeting is too long".to_owned()))?;
     io.write_all(&[&length.to_be_bytes(), message].concat()).await?;
     io.flush().await
 }

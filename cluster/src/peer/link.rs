@@ -31,7 +31,7 @@ use crate::{
 pub(super) enum CallError {
     #[error("there is no link to the node")]
     NoLink,
-    #[error("the link broke")]
+    #[error("the connection to the peer broke")]
     Broken,
     #[error("the queue to the node is full")]
     Full,

@@ -89,7 +89,7 @@ pub(super) async fn serve(
         served = server => if let Err(e) = served {
             tracing::error!(error = %e, "the server for peers has failed");
         },
-        () = drained => tracing::debug!("running calls of peers were aborted"),
+        () = drained => tracing::debug!("calls from peers were still running and have been aborted"),
         () = inner.connector.closed.cancelled() => {}
     }
     accepting.abort();

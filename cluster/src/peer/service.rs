@@ -59,7 +59,7 @@ impl PeerService for PeerCalls {
         tracing::info!(peer, "linked");
         tokio::spawn(async move {
             let why = session.run(incoming).await;
-            tracing::warn!(peer, why = why.map(|status| with_causes(&status)), "the link ended");
+            tracing::warn!(peer, why = why.map(|status| with_causes(&status)), "the connection to the peer was closed");
         });
         Ok(Response::new(Box::pin(outgoing)))
     }
@@ -84,7 +84,7 @@ impl PeerService for PeerCalls {
             return Err(Status::permission_denied("another cluster"));
         }
         if request.from.as_ref().is_none_or(|from| from.node_id != node) {
-            return Err(Status::permission_denied(format!("node {node} announces another node")));
+            return Err(Status::permission_denied(format!("node {node} sent an announcement for a different node")));
         }
         Ok(Response::new(self.handler.announce(request).await?))
     }

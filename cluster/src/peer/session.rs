@@ -134,7 +134,7 @@ impl Session {
 
     async fn receive_call(&self, group: u32, call: u64, body: Body, calls: &mut Calls) {
         let Some(raft) = self.handler.raft(GroupId(group)) else {
-            return self.refuse(group, call, "no replica of the group here");
+            return self.refuse(group, call, "this node has no replica of the group");
         };
         if matches!(body, Body::Vote(_) | Body::PreVote(_)) && !self.handler.votes(GroupId(group)) {
             return self.refuse(group, call, "this replica may not vote yet");
@@ -142,7 +142,7 @@ impl Session {
         if !calls.admit(group) {
             calls.left(group);
             add(&self.stats.calls_refused, 1);
-            return self.refuse(group, call, "busy: too many running calls of the group");
+            return self.refuse(group, call, "the node is already handling too many calls for this Raft group");
         }
         let answer = async move {
             let body = execute(&raft, body).await.unwrap_or_else(Body::Failed);
@@ -162,10 +162,10 @@ impl Session {
     fn receive_question(&self, call: u64, question: Bytes, calls: &mut Calls) {
         if calls.questions >= QUESTIONS {
             add(&self.stats.calls_refused, 1);
-            return self.refuse(0, call, "busy: too many running questions");
+            return self.refuse(0, call, "the node is already handling too many requests from peers");
         }
         let Some(answer) = self.handler.answer(self.link.peer, question) else {
-            return self.refuse(0, call, "questions are not answered here yet");
+            return self.refuse(0, call, "this node is still starting and does not answer requests from peers yet");
         };
         calls.questions += 1;
         calls.running.push(Box::pin(async move { Frame { group: 0, call, body: Some(Body::Reply(answer.await)) } }));

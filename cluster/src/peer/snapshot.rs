@@ -151,7 +151,7 @@ impl Inner {
         let unreachable =
             |what: String| Unreachable::from_string(format!("node {} ({}): {what}", peer.node, peer.group));
         let Snapshot { meta, snapshot: SnapshotData::Published(reader) } = snapshot else {
-            return Err(unreachable("the snapshot is not published here".to_owned()).into());
+            return Err(unreachable("this node does not have the snapshot".to_owned()).into());
         };
         let channel = self.connector.connected(peer.node).await.map_err(|e| unreachable(with_causes(&e)))?;
         let applied = Applied { last: meta.last_log_id, membership: meta.last_membership };
@@ -190,7 +190,7 @@ impl Inner {
         match answered {
             Ok(response) => {
                 let vote = response.into_inner().vote;
-                let vote = vote.ok_or_else(|| unreachable("an answer without a vote".to_owned()))?;
+                let vote = vote.ok_or_else(|| unreachable("a peer's answer lacks its Raft vote".to_owned()))?;
                 Ok(SnapshotResponse::new(vote_from_proto(&vote)))
             }
             // The peer is busy with other snapshots; openraft retries later.
@@ -265,14 +265,14 @@ impl Inner {
         let stall = *self.stall.lock();
         let first = timeout(stall, chunks.next()).await.map_err(stalled)?;
         let head = first.transpose()?.and_then(|first| first.head);
-        let head = head.ok_or_else(|| Status::invalid_argument("a snapshot without a head"))?;
+        let head = head.ok_or_else(|| Status::invalid_argument("a snapshot arrived without its header"))?;
         let (group, vote) = (GroupId(head.group), convert::vote(head.vote.as_ref()).map_err(invalid)?);
         let applied = applied_from_proto(head.applied.unwrap_or_default()).map_err(invalid)?;
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership };
-        let busy = |_| Status::resource_exhausted("other snapshots are being installed here");
+        let busy = |_| Status::resource_exhausted("this node is already installing other snapshots");
         let installs = if self.is_throttled(group) { &self.slow_installs } else { &self.installs };
         let _permit = installs.try_acquire().map_err(busy)?;
-        let no_replica = || Status::not_found(format!("no replica of {group} here"));
+        let no_replica = || Status::not_found(format!("this node has no replica of {group}"));
         let raft = handler.raft(group).ok_or_else(no_replica)?;
         let seen = raft.server_metrics().borrow_watched().vote;
         if seen > vote {

@@ -221,7 +221,12 @@ pub fn turn_back(directory: &Directory, gone: &BTreeSet<NodeId>) -> Vec<Step> {
         let left = here.nodes.iter().filter(|node| !here.target.contains(node));
         let places = here.target.len().max(here.nodes.len().min(REPLICATION));
         let to = stay.chain(left).take(places).copied().collect();
-        Step { shard: *shard, from: here.target.clone(), to, why: "a node that the shard was moving to is gone".into() }
+        Step {
+            shard: *shard,
+            from: here.target.clone(),
+            to,
+            why: "a node that the shard was moving to has left the cluster".into(),
+        }
     });
     back.collect()
 }
@@ -236,7 +241,7 @@ pub fn order_pairs(directory: &Directory, seen: &Observation) -> Vec<Step> {
         let mut to = here.target.clone();
         to.sort_unstable();
         let can_lead = to != here.target && !seen.away.contains_key(&to[0]);
-        let why = "the older of two nodes leads".to_owned();
+        let why = "in a cluster of two nodes, the older node leads every shard".to_owned();
         can_lead.then(|| Step { shard: *shard, from: here.target.clone(), to, why })
     });
     ordered.collect()

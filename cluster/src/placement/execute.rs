@@ -140,15 +140,18 @@ fn advance(
             Some((StepState::Done, String::new()))
         }
         StepState::Moving if lost_node(operation, step, seen).is_some() => lost_node(operation, step, seen)
-            .map(|node| (StepState::Failing, format!("node {node} has been away for too long"))),
+            .map(|node| (StepState::Failing, format!("node {node} has been unreachable for too long"))),
         StepState::Moving if so_far.taken >= timeout => {
             let silent = step.to_ids.iter().find(|node| seen.away.contains_key(node));
             let why = match silent {
                 Some(node) => format!("node {node} does not answer"),
                 None if operation.bytes_per_second != 0 => {
-                    format!("the replica did not arrive at {} bytes per second", operation.bytes_per_second)
+                    format!(
+                        "the shard was not copied to its new node at {} bytes per second",
+                        operation.bytes_per_second
+                    )
                 }
-                None => "the replica did not arrive".to_owned(),
+                None => "the shard was not copied to its new node".to_owned(),
             };
             Some((StepState::Failing, format!("{why} within {} s", operation.step_timeout_ms / 1_000)))
         }
@@ -306,7 +309,9 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
             return None;
         }
         let result = match operation.kind() {
-            OperationKind::Drain | OperationKind::Heal => format!("{made}; node {node} holds and leads nothing"),
+            OperationKind::Drain | OperationKind::Heal => {
+                format!("{made}; node {node} has no replicas and leads no shard")
+            }
             OperationKind::Decommission | OperationKind::Replace => {
                 let price = weakness(directory, Some(node)).map(|weakness| format!("; {weakness}")).unwrap_or_default();
                 format!("{made}; node {node} was removed from the cluster{price}")
@@ -337,7 +342,7 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
         Ok(Some(steps)) if steps.is_empty() && goal != Goal::Balance => None,
         Ok(Some(steps)) if steps.is_empty() => end(OperationState::Failed, why),
         Ok(Some(steps)) if total + steps.len() > MAX_STEPS => {
-            end(OperationState::Failed, format!("{why}; an operation has at most {MAX_STEPS} steps"))
+            end(OperationState::Failed, format!("{why}. An operation can have at most {MAX_STEPS} steps"))
         }
         Ok(Some(steps)) => Some(Command::ExtendOperation(ExtendOperation {
             operation_id: id,

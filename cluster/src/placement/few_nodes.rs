@@ -6,11 +6,11 @@ use crate::{NodeId, directory::Directory};
 pub fn weakness(directory: &Directory, without: Option<NodeId>) -> Option<String> {
     let mut nodes = directory.nodes.keys().filter(|node| Some(**node) != without);
     match [nodes.next(), nodes.next(), nodes.next()] {
-        [Some(last), None, _] => Some(format!("the loss of node {last} is the loss of everything that no backup has")),
-        [_, Some(newer), None] if directory.has_standbys() => {
-            Some(format!("node {newer} holds copies, but can't go on alone: a third node makes the cluster safe"))
-        }
-        [_, Some(_), None] => Some("the cluster needs both nodes: a third one makes it safe".to_owned()),
+        [Some(last), None, _] => Some(format!("if node {last} is lost, all data that is not in a backup is lost too")),
+        [_, Some(newer), None] if directory.has_standbys() => Some(format!(
+            "node {newer} is only a standby and can't take over by itself. A third node makes the cluster safe"
+        )),
+        [_, Some(_), None] => Some("the cluster stops if either node fails. A third node makes it safe".to_owned()),
         _ => None,
     }
 }
@@ -36,13 +36,13 @@ mod tests {
             let nodes = (1..=nodes).map(|node| (node, NodeInfo::default())).collect();
             weakness(&Directory { cluster: Some(cluster), nodes, ..Directory::default() }, without)
         };
-        let copies = "node 2 holds copies, but can't go on alone: a third node makes the cluster safe";
+        let copies = "node 2 is only a standby and can't take over by itself. A third node makes the cluster safe";
         let table = [
-            (said(1, 3, None), Some("the loss of node 1 is the loss of everything that no backup has")),
+            (said(1, 3, None), Some("if node 1 is lost, all data that is not in a backup is lost too")),
             (said(2, 3, Some(1)), Some("the loss of node 2 is the loss of everything that no backup has")),
             (said(2, 3, None), Some(copies)),
             (said(3, 3, Some(3)), Some(copies)),
-            (said(2, 2, None), Some("the cluster needs both nodes: a third one makes it safe")),
+            (said(2, 2, None), Some("the cluster stops if either node fails. A third node makes it safe")),
             (said(3, 3, None), None),
             (said(4, 3, Some(2)), None),
         ];

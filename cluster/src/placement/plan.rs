@@ -163,7 +163,7 @@ fn empty(observed: &PlanInput, node: NodeId, shrinks: bool) -> Result<Vec<Step>,
         return Err(no_successor(observed, shard, node, shrinks));
     }
     let moves = steps(observed, draft, |shard, to| match observed.replicas[&shard].target.len() > to.len() {
-        true => format!("node {node} leaves, and no other node can take its replica"),
+        true => format!("node {node} is leaving, and no other node can take its replica"),
         false => format!("node {node} is being emptied"),
     });
     let mut plan = Vec::new();

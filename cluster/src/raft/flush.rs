@@ -138,7 +138,9 @@ impl Flusher {
             }
             io::Result::Ok(cuts)
         });
-        let cuts = cut.await.unwrap_or_else(|| Err(io::Error::other("taking the changes panicked")))?;
+        let cuts = cut.await.unwrap_or_else(|| {
+            Err(io::Error::other("the state machine panicked while its changed records were collected"))
+        })?;
         if cuts.is_empty() {
             return Ok(());
         }

@@ -262,7 +262,9 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         let (tx, rx) = oneshot::channel();
         let done = Box::new(move |result| drop(tx.send(result)));
         self.0.store.save_vote(self.0.group, codec::encode_vote(vote), done);
-        let result = rx.await.unwrap_or_else(|_| Err(io::Error::other("the log store dropped a vote")));
+        let result = rx.await.unwrap_or_else(|_| {
+            Err(io::Error::other("the log store stopped before it had saved this node's Raft vote"))
+        });
         result.inspect_err(|e| self.0.fatal.fail(format_args!("vote of {} is not durable: {e}", self.0.group)))?;
         self.0.ids.lock().vote = Some(*vote);
         Ok(())

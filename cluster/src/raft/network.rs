@@ -297,7 +297,10 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                         };
                         self.turn = Some(turn);
                         // openraft tries again at once.
-                        return Err(NetworkError::from_string("the newest snapshot has to be read").into());
+                        return Err(NetworkError::from_string(
+                            "the newest snapshot must be read before the replica can start",
+                        )
+                        .into());
                     }
                 }
             }

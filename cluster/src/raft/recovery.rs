@@ -40,7 +40,7 @@ pub(crate) fn restore_records(
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Gap {
     /// Entries are missing between the newest state and the log.
-    #[error("entries {from} to {to} are missing: the state is older than the purged log")]
+    #[error("log entries {from} to {to} are missing, because they were purged before the stored state reached them")]
     Hole {
         /// First missing entry.
         from: u64,
@@ -48,7 +48,9 @@ pub enum Gap {
         to: u64,
     },
     /// The records are ahead of the log: the log has lost synced entries.
-    #[error("the state is at entry {state}, but the log ends at {log}: synced entries are lost")]
+    #[error(
+        "the stored state is at log entry {state}, but the log ends at {log}. Entries that were synced have been lost"
+    )]
     LogBehindState {
         /// Log index of the durable records.
         state: u64,

@@ -147,7 +147,7 @@ impl SnapshotBuilder {
 
     /// Builds a snapshot of the current state when it is this group's turn. The inner error: it can't be written now.
     async fn try_build(&self) -> io::Result<io::Result<Snapshot>> {
-        let panicked = || io::Error::other("the build panicked");
+        let panicked = || io::Error::other("building the snapshot panicked");
         let _permit = self.replica.or_stopped(self.stores.permits.acquire()).await??;
         let (replica, blocking) = (self.replica.clone(), &self.stores.blocking);
         replica.begin_snapshot();
@@ -270,11 +270,13 @@ pub(super) async fn install(
         let mut records = Vec::new();
         let info = store.load(group, &mut |record| records.push(record))?;
         if info.is_none_or(|info| info.meta != announced) {
-            return Err(codec::damaged(format_args!("{group}: the snapshot is not the announced one")));
+            return Err(codec::damaged(format_args!(
+                "{group}: the snapshot differs from the one that the leader announced"
+            )));
         }
         Ok(records)
     });
-    let panicked = || io::Error::other("the installation panicked");
+    let panicked = || io::Error::other("installing the snapshot panicked");
     let records = read.await.ok_or_else(panicked)??;
     // Between two passes, so that no older batch lands on the new records.
     let pass = stores.flusher.pause().await;

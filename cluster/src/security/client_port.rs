@@ -38,7 +38,10 @@ pub fn client_port_certificate(
     now_ms: u64,
 ) -> Result<ClientPortCertificate, SecurityError> {
     if names.len() > MAX_NAMES {
-        return Err(SecurityError::Refused(format!("{} names for one certificate: at most {MAX_NAMES}", names.len())));
+        return Err(SecurityError::Refused(format!(
+            "{} names were given, but a certificate can have at most {MAX_NAMES}",
+            names.len()
+        )));
     }
     let mut sans: Vec<SanType> = Vec::new();
     for name in names.iter().map(String::as_str).chain(LOOPBACK) {

@@ -76,7 +76,7 @@ async fn renew(
     // after a restart.
     let saved = blocking.call(move || (certificate.save(&data_dir), certificate)).await;
     let (saved, certificate) =
-        saved.ok_or_else(|| SecurityError::unusable("certificate file", "saving it panicked"))?;
+        saved.ok_or_else(|| SecurityError::unusable("certificate file", "the task that saves the file panicked"))?;
     mutual.install(certificate)?;
     match saved {
         Ok(()) => tracing::info!(node_id, not_after_ms, "the node has a new certificate"),

@@ -263,7 +263,7 @@ impl TickProposer {
                     EntryOutcome::Applied
                 }
                 Err(error) => {
-                    tracing::warn!(%shard, %error, "the entry of a tick was not applied; retrying");
+                    tracing::warn!(%shard, %error, "a log entry with grants of allowances was not applied; retrying");
                     match error {
                         ProposeError::Unknown(_) => EntryOutcome::Unknown,
                         ProposeError::Stopping => EntryOutcome::Stopping,
@@ -343,7 +343,9 @@ impl TickProposer {
                     let reply = proto::Reply::decode(applied.reply).expect("the book's own reply decodes");
                     metrics.allowances_closed.inc_by(reply.closed);
                 }
-                Err(error) => tracing::warn!(%shard, %error, "a closing was not applied; retrying"),
+                Err(error) => {
+                    tracing::warn!(%shard, %error, "a log entry that closes allowances was not applied; retrying")
+                }
             }
             drop(supervisor.send_message(ShardMessage::Closed { session }));
         });

@@ -281,7 +281,7 @@ impl Campaigns {
                         Some(unanswered) => {
                             named_leader = Some(unanswered.leader).filter(|next| *next != 0 && *next != leader);
                             why = match &*unanswered.reason {
-                                "" => format!("node {leader} does not lead it"),
+                                "" => format!("node {leader} is not the shard's leader"),
                                 reason => format!("node {leader}: {reason}"),
                             };
                         }

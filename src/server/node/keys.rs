@@ -216,7 +216,7 @@ pub(super) async fn rotate(
         Some(set) => rotation(&set),
         None => in_progress,
     }
-    .ok_or_else(|| RotateError::Unusable("no key is next".into()))
+    .ok_or_else(|| RotateError::Unusable("there is no new token key to switch to".into()))
 }
 
 /// Replaces the keys by those that `change` returns; `None`: nothing changes.

@@ -236,7 +236,8 @@ fn a_plan_names_what_the_cluster_does_not_survive_without_a_node() {
         let spec = v1::OperationSpec { kind: kind.into(), node_id, ..Default::default() };
         would_be(&spec, &directory, &voters.iter().copied().collect())
     };
-    let copies = "After that, node 2 holds copies, but can't go on alone: a third node makes the cluster safe";
+    let copies =
+        "After that, node 2 is only a standby and can't take over by itself. A third node makes the cluster safe";
     let alone = "After that, the loss of node 1 is the loss of everything that no backup has";
     let table = [
         (

@@ -20,7 +20,7 @@ impl Router {
         let count = request.tracks.len();
         if count > CANDIDATES_MAX || request.relevances.len() != count {
             return Err(Status::invalid_argument(format!(
-                "tracks: at most {CANDIDATES_MAX}, with a relevance each; are {count} and {}",
+                "expected at most {CANDIDATES_MAX} tracks with one relevance each, but got {count} tracks and {} relevances",
                 request.relevances.len()
             )));
         }
@@ -61,7 +61,7 @@ impl Router {
     fn count_losses(&self, request: &v1::ScoreRequest) -> Result<(), Status> {
         let count = request.lost_campaigns.len();
         if count > LOSSES_MAX || request.lost_slots.len() != count || request.lost_shares.len() != count {
-            return Err(Status::invalid_argument("lost_campaigns: too many, or without their counts"));
+            return Err(Status::invalid_argument("lost_campaigns has too many entries, or its counts are missing"));
         }
         // Older nodes don't tell them apart.
         let tracks = request.lost_tracks.iter().copied().chain(repeat(0));
@@ -82,7 +82,9 @@ impl Router {
     pub(crate) fn take_for_peer(&self, request: &v1::TakeRequest) -> Result<v1::TakeResponse, Status> {
         let count = request.campaigns.len();
         if count > CANDIDATES_MAX {
-            return Err(Status::invalid_argument(format!("campaigns: at most {CANDIDATES_MAX}, are {count}")));
+            return Err(Status::invalid_argument(format!(
+                "expected at most {CANDIDATES_MAX} campaigns, but got {count}"
+            )));
         }
         let query = self.score_query(request.listener, request.surface as u16, &request.market, true);
         let take = |campaign: &u64| {

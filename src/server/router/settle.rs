@@ -133,7 +133,7 @@ impl Answerer for PeerAnswerer {
                     router.settle_for_peer(settle, now).await
                 }
                 (Some(_), _) => {
-                    tracing::warn!(from, "unknown question from another node");
+                    tracing::warn!(from, "another node sent a request that this version does not know");
                     SettleResult::NotApplied("unknown question".into())
                 }
             };

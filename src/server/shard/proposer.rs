@@ -180,7 +180,9 @@ fn batches(jobs: &mut Vec<Job>) -> Vec<Vec<Job>> {
     let (mut batches, mut size) = (vec![Vec::new()], 0);
     for job in jobs.drain(..) {
         if job.deadline <= now {
-            drop(job.reply.send(SettleResult::NotApplied("its deadline passed while it waited".into())));
+            drop(job.reply.send(SettleResult::NotApplied(
+                "the deadline passed while the outcomes were waiting in the queue".into(),
+            )));
             continue;
         }
         if size > 0 && size + job.outcomes.len() > BATCH_OUTCOMES {

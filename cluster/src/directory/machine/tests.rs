@@ -227,10 +227,10 @@ fn targets_name_known_nodes_once_and_leave_shards_alone_that_are_on_their_way() 
     let now = now + 1;
     let table: [(Bytes, &str); 8] = [
         (targets(now, &[]), "at least one shard"),
-        (targets(now, &[(1, &[1]), (1, &[2])]), "each only once"),
+        (targets(now, &[(1, &[1]), (1, &[2])]), "must not name a shard twice"),
         (targets(now, &[(4, &[1])]), "no shard 4"),
         (targets(now, &[(1, &[])]), "at least one node"),
-        (targets(now, &[(1, &[1, 2, 1])]), "each only once"),
+        (targets(now, &[(1, &[1, 2, 1])]), "no node may be named twice"),
         (targets(now, &[(1, &[1, 5])]), "no node 5"),
         (targets(now, &[(0, &[1, 2, 4])]), "moving to [1, 2, 3]"),
         (targets(now, &[(1, &[1, 2, 3]), (0, &[4])]), "moving to [1, 2, 3]"),
@@ -263,9 +263,9 @@ fn a_shard_has_arrived_when_its_leader_says_so_and_old_news_is_refused() {
     reply(&mut machine, 7, &targets(now + 1, &[(0, &[2, 3, 4])]));
     assert_eq!(reply(&mut machine, 8, &confirm(0, &[2, 3, 4], 50)), done(8));
     let table = [
-        (confirm(0, &[1, 2, 3], 40), "a later membership is known, of index 50"),
+        (confirm(0, &[1, 2, 3], 40), "a newer membership, from log index 50"),
         (confirm(0, &[], 60), "at least one node"),
-        (confirm(0, &[2, 2], 60), "each only once"),
+        (confirm(0, &[2, 2], 60), "no node may be named twice"),
         (confirm(0, &[2, 5], 60), "no node 5"),
         (confirm(4, &[2], 60), "no shard 4"),
     ];

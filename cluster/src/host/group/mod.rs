@@ -129,7 +129,7 @@ impl Group {
         match timeout_at(deadline, submitted).await {
             // A send that is dropped before it completes has sent nothing.
             Err(_) => {
-                return Err(ProposeError::Unavailable("the deadline passed before consensus accepted the command"));
+                return Err(ProposeError::Unavailable("the deadline passed before Raft accepted the command"));
             }
             Ok(Err(_stopped)) => return Err(ProposeError::Stopping),
             Ok(Ok(())) => {}
@@ -170,7 +170,7 @@ fn proposal_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
         // Appended here, then replaced by another leader's log or a snapshot, which may contain it.
         ClientWriteError::LogEntryDiscarded(_) => ProposeError::Unknown("another leader took over"),
         ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
-            ProposeError::Unknown("consensus gave an unexpected answer")
+            ProposeError::Unknown("Raft gave an unexpected answer")
         }
     }
 }

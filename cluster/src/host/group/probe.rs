@@ -36,7 +36,7 @@ impl Group {
     /// The result of writing an empty entry, at most once a second for all callers. If a caller's deadline comes first,
     /// the probe continues, and its result is there for the next caller.
     pub(crate) async fn probe(&self, clock: &Arc<dyn Clock>, deadline: Instant) -> Probe {
-        let under_way = || Probe::ended("the probe is still under way");
+        let under_way = || Probe::ended("an earlier test write has not finished yet");
         let Ok(last) = timeout_at(deadline, self.last_probe.clone().lock_owned()).await else { return under_way() };
         if let Some(probe) = last.as_ref().filter(|probe| probe.at.elapsed() < PROBE_LIFE) {
             return probe.clone();
@@ -55,7 +55,7 @@ async fn write_probe(raft: Raft, clock: Arc<dyn Clock>, mut last: OwnedMutexGuar
     let mut probe = match timeout(PROBE_TIMEOUT, raft.write_blank()).await {
         Ok(Ok(_)) => Probe::ended(""),
         Ok(Err(e)) => Probe::ended(e.to_string()),
-        Err(_) => Probe::ended("no quorum wrote the probe in time"),
+        Err(_) => Probe::ended("a majority of the replicas did not confirm a test write in time"),
     };
     if probe.error.is_empty() {
         probe.micros = (clock.monotonic_micros() - begun_micros).max(1);

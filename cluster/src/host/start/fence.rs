@@ -57,7 +57,7 @@ impl Fence {
     pub(super) fn open(shared: Arc<Shared>, boot_id: u64, found: RecoveredGroup) -> Result<Self, StartError> {
         let record = found.vote.map(MarkRecord::decode).transpose().map_err(|e| StartError::Io {
             what: "log",
-            source: damaged(format_args!("the record of marks does not decode: {e}")),
+            source: damaged(format_args!("the record of the node's start markers can't be decoded: {e}")),
         })?;
         let MarkRecord { marks, others, .. } = record.unwrap_or_default();
         shared.peers.change_own_start(|start| {
@@ -112,7 +112,10 @@ impl Fence {
                 && let Err(e) = self.record(marks).await
             {
                 if !self.shared.gate.is_stopping() {
-                    self.shared.gate.fatal.fail(format_args!("the marks in the log are not durable: {e}"));
+                    self.shared
+                        .gate
+                        .fatal
+                        .fail(format_args!("the node's start markers could not be synced to the log: {e}"));
                 }
                 return;
             }
@@ -135,7 +138,9 @@ impl Fence {
         let batches = log.stats().batches + 1;
         let (tx, durable) = oneshot::channel();
         log.save_vote(GroupId::MARKS, record.encode_to_vec().into(), Box::new(move |result| drop(tx.send(result))));
-        durable.await.unwrap_or_else(|_| Err(io::Error::other("the log store dropped a write")))?;
+        durable
+            .await
+            .unwrap_or_else(|_| Err(io::Error::other("the log store stopped before it had completed a write")))?;
         peers.change_own_start(|start| start.marks = own.marks);
         if marks {
             peers.notify_leads();

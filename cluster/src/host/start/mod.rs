@@ -235,7 +235,8 @@ async fn restore(
     directory: &tokio::sync::watch::Receiver<Arc<Directory>>,
     fatal: &Fatal,
 ) -> Result<(OpenStores, Vec<Restored>), StartError> {
-    let panicked = || StartError::Io { what: "restoring", source: io::Error::other("a machine panicked") };
+    let panicked =
+        || StartError::Io { what: "restoring", source: io::Error::other("a replica's state machine panicked") };
     let mut stores = open_stores(env, data, identity.boot_id).await?;
     let machines = vec![(GroupId::DIRECTORY, Box::new(machine) as Box<dyn Machine>)];
     let mut restored = restore_records(env, &stores.state, machines).await.ok_or_else(panicked)?;
@@ -289,7 +290,9 @@ async fn secure(shared: &Shared, directory: &Group) -> Result<(), StartError> {
         (true, false) => {}
     }
     if !matches!(*directory.leadership.borrow(), Leadership::Leader { .. }) {
-        return Err(refused(&"the cluster has no certificate authority, and only its leader can create one"));
+        return Err(refused(
+            &"the cluster has no certificate authority yet, and only the node that leads the directory can create one",
+        ));
     }
     let authority = Authority::generate(shared.cluster_id, shared.env.clock.now_ms()).map_err(|e| refused(&e))?;
     let (name, value) = (Authority::SETTING.to_owned(), Some(Bytes::from(authority.encode())));

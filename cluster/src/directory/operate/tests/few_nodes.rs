@@ -18,8 +18,8 @@ fn are_on(world: &World, nodes: &[NodeId]) -> bool {
 #[test]
 fn a_cluster_shrinks_to_one_node_and_says_what_it_does_not_survive_any_more() {
     let mut world = with_standbys(6, 3);
-    let copies = "node 2 holds copies, but can't go on alone: a third node makes the cluster safe";
-    let alone = "the loss of node 1 is the loss of everything that no backup has";
+    let copies = "node 2 is only a standby and can't take over by itself. A third node makes the cluster safe";
+    let alone = "if node 1 is lost, all data that is not in a backup is lost too";
     for (node, left, weakness) in [(3, &[1, 2][..], copies), (2, &[1][..], alone)] {
         world.drain(node).expect_err("a node that stays needs another one for its replicas");
         let id = world.begin(OperationKind::Decommission, node, Goal::Remove(node)).expect("begins");

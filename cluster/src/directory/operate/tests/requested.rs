@@ -12,7 +12,7 @@ fn a_drained_node_gives_up_its_leaders_first_and_holds_nothing_in_the_end() {
     world.run();
     let operation = world.operation(id);
     assert_eq!(operation.state(), OperationState::Done, "{operation:?}");
-    assert_eq!(operation.result, "4 of 4 steps are done; node 2 holds and leads nothing");
+    assert_eq!(operation.result, "4 of 4 steps are done; node 2 has no replicas and leads no shard");
     assert!(world.now().replicas.values().all(|here| here.settled() && !here.nodes.contains(&2)));
     assert!(world.now().nodes[&2].is_cordoned(u64::MAX));
     world.check();
@@ -266,7 +266,7 @@ fn an_operation_that_would_need_too_many_steps_fails_and_says_so() {
     now.operations.insert(id, operation.into());
     let Some(Command::EndOperation(end)) = execute::next(&now, &world.seen(Duration::ZERO)) else { panic!("goes on") };
     assert_eq!(end.state(), OperationState::Failed);
-    assert!(end.result.ends_with("an operation has at most 1024 steps"), "{}", end.result);
+    assert!(end.result.ends_with("An operation can have at most 1024 steps"), "{}", end.result);
 }
 
 #[test]
