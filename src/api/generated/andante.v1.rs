@@ -1074,8 +1074,8 @@ pub struct PlanOperationResponse {
     /// The steps that the operation would take.
     #[prost(message, optional, tag = "1")]
     pub plan: ::core::option::Option<OperationPlan>,
-    /// Text that describes what would happen to the operation's node, or names an open operation with the same goal. If
-    /// this is empty and the plan has no steps, there is nothing to do.
+    /// What the operation would do to the node, in words. If an unfinished operation already does the same, the text names
+    /// that operation instead. If this is empty and the plan has no steps, there is nothing to do.
     #[prost(string, tag = "2")]
     pub result: ::prost::alloc::string::String,
 }
@@ -2958,10 +2958,10 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "ReadShard"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Prepares a cluster that has no campaigns for a restore. The call raises the cluster's incarnation above the
-        /// backup's and waits until every node knows it. It then applies the backup's settings, except `heal_after_ms`, and
-        /// locks all shards for everything but the restore. If the backup does not fit this cluster, the call fails with
-        /// NOT_RESTORABLE and changes nothing.
+        /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
+        /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
+        /// that number. It then applies the backup's settings, except `heal_after_ms`, and locks all shards for everything but
+        /// the restore. If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
         pub async fn begin_restore(
@@ -3111,10 +3111,10 @@ pub mod backup_service_server {
             &self,
             request: tonic::Request<super::ReadShardRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadShardStream>, tonic::Status>;
-        /// Prepares a cluster that has no campaigns for a restore. The call raises the cluster's incarnation above the
-        /// backup's and waits until every node knows it. It then applies the backup's settings, except `heal_after_ms`, and
-        /// locks all shards for everything but the restore. If the backup does not fit this cluster, the call fails with
-        /// NOT_RESTORABLE and changes nothing.
+        /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
+        /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
+        /// that number. It then applies the backup's settings, except `heal_after_ms`, and locks all shards for everything but
+        /// the restore. If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
         async fn begin_restore(
@@ -3712,7 +3712,7 @@ pub struct Ledger {
     /// The number of reported saves.
     #[prost(uint64, tag = "8")]
     pub saves: u64,
-    /// The number of tokens that were reported as NOT_USED.
+    /// The number of tokens that were released by NOT_USED, without those that had already billed.
     #[prost(uint64, tag = "9")]
     pub released: u64,
     /// The number of tokens that were neither billed nor released when their allowance closed.
@@ -6144,7 +6144,7 @@ pub mod score_service_client {
         ///
         /// If `slots` is above 0, Andante chooses up to that many placements. Each placement is a promoted track with a token,
         /// and its price is reserved from the campaign's budget. Put these tracks into what you play or show, and report what
-        /// happened to each token with OutcomeService. Report NOT_USED for a placement that you drop. Only placements can be
+        /// happened to each token with OutcomeService. Report NOT_USED last, to free unbilled money. Only placements can be
         /// billed. A track that has a score but no placement earns nothing.
         ///
         /// If `slots` is 0, the response has only scores. They show how strongly campaigns would promote each track at this
@@ -6202,7 +6202,7 @@ pub mod score_service_server {
         ///
         /// If `slots` is above 0, Andante chooses up to that many placements. Each placement is a promoted track with a token,
         /// and its price is reserved from the campaign's budget. Put these tracks into what you play or show, and report what
-        /// happened to each token with OutcomeService. Report NOT_USED for a placement that you drop. Only placements can be
+        /// happened to each token with OutcomeService. Report NOT_USED last, to free unbilled money. Only placements can be
         /// billed. A track that has a score but no placement earns nothing.
         ///
         /// If `slots` is 0, the response has only scores. They show how strongly campaigns would promote each track at this
