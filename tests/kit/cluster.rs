@@ -17,8 +17,11 @@ use andante_api::v1::{
 use serde_json::Value;
 use tonic::transport::Channel;
 
-use crate::inject::{show, signal};
 pub use crate::until::{PATIENCE, until};
+use crate::{
+    inject::{show, signal},
+    machine::Permit,
+};
 
 /// The timeout of one request for a node's readiness, metrics or status.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,12 +43,22 @@ pub struct Setup {
     pub args_of: Vec<Vec<String>>,
     /// An archive whose folder `data` becomes the first node's data directory.
     pub archive: Option<PathBuf>,
+    /// Whether the clusters of other tests must not run beside this one.
+    pub alone: bool,
 }
 
 impl Setup {
     /// A cluster of this program, without further arguments.
     pub fn new(binary: impl Into<PathBuf>, nodes: usize, shards: u32) -> Self {
-        Self { binary: binary.into(), nodes, shards, args: Vec::new(), args_of: Vec::new(), archive: None }
+        Self {
+            binary: binary.into(),
+            nodes,
+            shards,
+            args: Vec::new(),
+            args_of: Vec::new(),
+            archive: None,
+            alone: false,
+        }
     }
 
     /// Adds arguments for every node.
@@ -174,6 +187,7 @@ pub struct Cluster {
     /// The peer address and the token with which nodes join the first one.
     join: Option<(SocketAddr, String)>,
     dir: tempfile::TempDir,
+    _permit: Permit,
 }
 
 impl Cluster {
@@ -195,7 +209,8 @@ impl Cluster {
     /// Prepares the nodes without starting them.
     pub fn stopped(setup: Setup) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let mut cluster = Self { members: Vec::new(), setup, join: None, dir };
+        let permit = Permit::acquire(setup.alone);
+        let mut cluster = Self { members: Vec::new(), setup, join: None, dir, _permit: permit };
         for _ in 0..cluster.setup.nodes {
             cluster.add();
         }

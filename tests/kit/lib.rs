@@ -4,6 +4,7 @@
 pub mod campaign;
 pub mod cluster;
 pub mod inject;
+mod machine;
 pub mod served;
 pub mod trio;
 pub mod until;

@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use andante_client::{Incomplete, ScoreRetries};
-use andante_testkit::inject::show;
+use andante_testkit::{
+    cluster::{Cluster, Setup},
+    inject::show,
+};
 
 use super::{
     Mode, RETRY_LOST_SCORES, Workload,
@@ -16,7 +19,9 @@ const RETRIES: ScoreRetries = ScoreRetries { incomplete: Incomplete::Accept, ..R
 /// Kills the node that leads most shards and starts it again, `kills` times. Before each kill, every shard acknowledges
 /// `warm_up_reports` probes. Returns the gaps of the shards that lost their leader.
 fn kill_leaders(mode: &Mode, kills: usize, warm_up_reports: usize) -> Gaps {
-    let mut cluster = mode.start(3);
+    // Replies stay complete only if a new leader is elected within five seconds.
+    let mut cluster = Cluster::start(Setup { alone: true, ..mode.setup(3) });
+    cluster.until_healthy();
     let mut load = Workload::start(&cluster, mode, RETRIES);
     let probes = Probes::start(&cluster, mode, RETRIES);
     let mut gaps = Gaps::default();

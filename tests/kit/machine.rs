@@ -1,0 +1,63 @@
+//! Lets one cluster of real processes run without the clusters of other tests beside it.
+//!
+//! A few promises of the product hold only if an election ends within a fixed time. Four clusters of unoptimised nodes on
+//! two cores can delay an election beyond that.
+
+use std::{
+    sync::{Condvar, Mutex, PoisonError},
+    thread::{self, ThreadId},
+    time::Duration,
+};
+
+/// The longest wait for other tests. After it, the cluster starts anyway.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+struct Users {
+    /// The thread of each cluster that shares the machine.
+    sharing: Vec<ThreadId>,
+    /// Whether a cluster has the machine to itself, or is waiting for the others to end.
+    is_claimed: bool,
+}
+
+static USERS: Mutex<Users> = Mutex::new(Users { sharing: Vec::new(), is_claimed: false });
+static CHANGED: Condvar = Condvar::new();
+
+/// A cluster's right to run. Dropping it lets waiting clusters start.
+#[derive(Debug)]
+pub(crate) enum Permit {
+    Shared(ThreadId),
+    Exclusive,
+}
+
+impl Permit {
+    /// Waits until no other cluster has claimed the machine. If `alone` is set, it also waits until all others have ended.
+    pub(crate) fn acquire(alone: bool) -> Self {
+        let this = thread::current().id();
+        let users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
+        // A test that already runs a cluster may start a second one, because the claimant is waiting for that test to end.
+        let must_wait = |users: &mut Users| users.is_claimed && !users.sharing.contains(&this);
+        let (mut users, _) =
+            CHANGED.wait_timeout_while(users, WAIT_MAX, must_wait).unwrap_or_else(PoisonError::into_inner);
+        if !alone {
+            users.sharing.push(this);
+            return Self::Shared(this);
+        }
+        users.is_claimed = true;
+        drop(CHANGED.wait_timeout_while(users, WAIT_MAX, |users| !users.sharing.is_empty()));
+        Self::Exclusive
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
+        match self {
+            Self::Shared(thread) => {
+                let at = users.sharing.iter().position(|other| other == thread).expect("a permit is registered");
+                users.sharing.swap_remove(at);
+            }
+            Self::Exclusive => users.is_claimed = false,
+        }
+        CHANGED.notify_all();
+    }
+}
