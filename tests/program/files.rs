@@ -166,7 +166,7 @@ fn an_auction_log_with_a_shifted_column_is_refused() {
     }
     for text in [TABLE.to_owned(), TABLE.replace(',', "\t"), TABLE.replace(',', ";")] {
         let error = read(text.as_bytes(), Format::Ipinyou).expect_err(&text);
-        assert!(error.ends_with("; a table with a header is read with --format csv"), "{text}\n{error}");
+        assert!(error.ends_with("; if the file is a table with a header, use --format csv"), "{text}\n{error}");
     }
 }
 

@@ -19,8 +19,8 @@ use andante_campaign::{
 pub enum PolicyName {
     /// The pacing of the cluster.
     Andante,
-    /// LinkedIn's throttling (KDD'14): a random share of the opportunities, up or down by a tenth each minute when spend is
-    /// behind or ahead of plan. It ignores value and price.
+    /// LinkedIn's throttling (KDD'14) takes a random share of the opportunities. Each minute it raises the share by a tenth
+    /// if spend is behind plan, and lowers it if spend is ahead. It ignores value and price.
     Linkedin,
     /// Takes everything until the budget is gone.
     Greedy,
