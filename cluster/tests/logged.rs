@@ -3,13 +3,19 @@
 use std::{io, sync::Arc};
 
 use parking_lot::Mutex;
-use tracing::subscriber::DefaultGuard;
+use tracing::{
+    Dispatch,
+    subscriber::{DefaultGuard, NoSubscriber},
+};
 use tracing_subscriber::{EnvFilter, fmt::MakeWriter};
 
 /// Captures until it is dropped.
 pub(crate) struct Logged {
     text: Text,
     _listening: DefaultGuard,
+    /// While only one subscriber exists, `tracing` asks the current thread's subscriber whether a log line is enabled, and
+    /// caches the answer for all threads. Another test's thread could then switch a line off for this one.
+    _second: Dispatch,
 }
 
 #[derive(Clone, Default)]
@@ -20,7 +26,8 @@ impl Logged {
         let text = Text::default();
         let filter = EnvFilter::new("warn,openraft=error");
         let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(text.clone());
-        Self { text, _listening: tracing::subscriber::set_default(lines.finish()) }
+        let second = Dispatch::new(NoSubscriber::new());
+        Self { text, _listening: tracing::subscriber::set_default(lines.finish()), _second: second }
     }
 
     /// The lines since the last call.

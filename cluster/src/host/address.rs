@@ -100,8 +100,10 @@ pub(super) async fn find_peers(shared: Arc<Shared>, hints: Vec<String>) {
         let outdated = is_outdated(&shared, &shared.directory.borrow());
         if outdated || !shared.peers.unlinked().is_empty() {
             let (reported, failures) = announce_everywhere(&shared, &hints).await;
+            // After a crash, the local copy of the directory may not list this node until a leader is found.
+            let is_listed = shared.directory.borrow().nodes.contains_key(&shared.node_id);
             // Otherwise the failures only repeat that a link is missing, which is reported elsewhere.
-            for failure in failures.into_iter().filter(|_| outdated) {
+            for failure in failures.into_iter().filter(|_| outdated || !is_listed) {
                 if logged.len() < ERRORS_LOGGED_MAX && logged.insert(failure.clone()) {
                     tracing::warn!(peer = failure.peer, why = failure.why, "a peer did not accept this node's address");
                 }
