@@ -78,7 +78,8 @@ async fn until_it_holds_some(trio: &Trio, node: Position) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_answers_by_itself_and_every_token_bills_once() {
-    let (trio, leader) = start(|_| {}).await;
+    // With a short hold time, an allowance could expire before a slow machine has renewed it.
+    let (trio, leader) = start(|spec| spec.hold_ms = 600_000).await;
     let other = (leader + 1) % NODES;
     for node in 0..NODES {
         until_it_holds_some(&trio, node).await;

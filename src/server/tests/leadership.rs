@@ -15,7 +15,9 @@ const PRICE_MICROS: u64 = 1_000;
 /// A cluster with a campaign, and the leader of the campaign's shard.
 async fn started() -> (Trio, Position) {
     let trio = Trio::start(2).await;
-    let leader = leader(&trio, |_| true).await;
+    // Any other leader would soon hand the shard over to the preferred one.
+    let shard = trio.node(0).host().shard_of(campaign_key(CAMPAIGN));
+    let leader = leader(&trio, |i| trio.lasting_leader(shard) == Some(i)).await;
     trio.node(leader).campaigns().create("r1", spec(CAMPAIGN), trio.deadline()).await.expect("creates");
     (trio, leader)
 }
