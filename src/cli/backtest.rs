@@ -54,7 +54,8 @@ pub(crate) struct Args {
     /// The pacing policy to test.
     #[arg(long, value_enum, default_value = "andante")]
     policy: PolicyName,
-    /// Time from a placement to its outcome, as a share of the flight, from 0 to 0.5. It is also the hold time.
+    /// Time from a placement to its outcome, as a share of the flight, from 0 to 0.5.
+    /// The backtest also uses this delay as the hold time.
     #[arg(long, value_name = "X", default_value_t = 0.0, value_parser = value::decimal)]
     delay: f64,
     /// Share of the placements that are billed, above 0 and at most 1. The others keep their money reserved until they
@@ -70,7 +71,8 @@ pub(crate) struct Args {
     /// Halve the traffic in the second half of the flight by dropping every second row.
     #[arg(long)]
     drop_half: bool,
-    /// Give pacing a forecast of the real traffic times this factor, from 0.01 to 100. By default it has no forecast.
+    /// Give pacing a forecast of the real traffic times this factor, from 0.01 to 100.
+    /// Without this option, pacing gets no forecast.
     #[arg(long, value_name = "X", value_parser = value::decimal)]
     forecast_factor: Option<f64>,
     /// Seed that decides which placements are billed and how the competing campaigns bid.
@@ -148,7 +150,7 @@ fn print(report: &Report) -> std::io::Result<()> {
     let (slices, deviation) = (backtest::SLICES, 100.0 * report.avg_err_96);
     let mut out = stdout().lock();
     writeln!(out, "policy        {policy} over {rows} rows")?;
-    writeln!(out, "value ratio   {value_ratio:.4} of the best choice in hindsight")?;
+    writeln!(out, "value ratio   {value_ratio:.4} of the most value that the budget could have bought")?;
     writeln!(
         out,
         "utilisation   {utilisation:.4}: {spent_micros} of {budget_micros} micros billed, {overspend_micros} overspent"

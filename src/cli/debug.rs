@@ -60,7 +60,7 @@ fn describe(shard: &StoredShard) -> String {
     let index = |applied: Option<u64>| applied.map_or("none".to_owned(), |index| index.to_string());
     let StoredShard { shard: number, replayed, recovered } = shard;
     format!(
-        "shard {number:<4} replayed {} at log entry {}, recovered {} at log entry {}{}",
+        "shard {number:<4} the replayed log has digest {} at entry {}; the stored state has digest {} at entry {}{}",
         replayed.digest,
         index(replayed.applied),
         recovered.digest,

@@ -15,7 +15,9 @@ impl DirectoryMachine {
     /// Never lowers the incarnation: tokens of an earlier one stay void.
     pub(super) fn raise_incarnation(&mut self, index: u64, incarnation: u64) -> Result<Reply, String> {
         if incarnation > MAX_INCARNATION {
-            return Err(format!("the incarnation must be at most {MAX_INCARNATION}"));
+            return Err(format!(
+                "the cluster's incarnation, which rises with each restore, must be at most {MAX_INCARNATION}"
+            ));
         }
         let cluster = Arc::make_mut(&mut self.state).cluster.as_mut().ok_or("there is no cluster yet")?;
         cluster.incarnation = cluster.incarnation.max(incarnation);

@@ -193,7 +193,7 @@ impl Shared {
         let command = DirectoryCommand { command: Some(command) }.encode_to_vec();
         let applied = self.submit(GroupId::DIRECTORY, command.into(), deadline).await?;
         let reply = DirectoryReply::decode(applied.reply).ok().and_then(|reply| reply.reply);
-        reply.ok_or(ProposeError::Unknown("the directory's reply does not decode"))
+        reply.ok_or(ProposeError::Unknown("the directory's reply could not be decoded"))
     }
 }
 

@@ -183,7 +183,7 @@ async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
             }
             Step::AddLearners(_) | Step::ChangeVoters(_) if !is_current(&shared, id, &now).await => {
                 // The target has changed, or can't be read.
-                Err("the directory could not be read, or has changed".to_owned())
+                Err("the directory did not confirm that this step is still needed".to_owned())
             }
             step => {
                 tracing::info!(group = %id, voters = ?seen.group.voter_sets, ?step, "members change");

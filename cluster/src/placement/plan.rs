@@ -199,7 +199,7 @@ fn no_successor(observed: &PlanInput, shard: ShardId, node: NodeId, shrinks: boo
     let silent = target.iter().find(|left| **left != node && !answers(left));
     if let Some(silent) = silent.filter(|_| is_small && shrinks) {
         return format!(
-            "without node {node} shard {} would depend on node {silent}, which does not answer; start that node first",
+            "if node {node} is taken out, shard {} needs node {silent}, which does not answer. Start node {silent} first",
             shard.0
         );
     }

@@ -47,9 +47,9 @@ pub(super) fn explain(error: io::Error, whose: &str) -> io::Error {
         Error::AlertReceived(AlertDescription::CertificateExpired) => refusal(format_args!(
             "{whose} considers this node's certificate expired or not yet valid. Compare the clocks"
         )),
-        Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
-            refusal(format_args!("{whose} belongs to another cluster: it does not know this node's authority"))
-        }
+        Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => refusal(format_args!(
+            "{whose} belongs to another cluster: it does not trust this node's certificate authority"
+        )),
         Error::InvalidMessage(_) => io::Error::new(
             io::ErrorKind::InvalidData,
             format!(

@@ -185,7 +185,7 @@ impl From<AccessError> for ApiError {
             }
             AccessError::Security(SecurityError::Refused(why)) => ApiError::TooManyTokens(why),
             AccessError::Security(error) => {
-                tracing::error!(%error, "the cluster's authority or its join secrets can't be used");
+                tracing::error!(%error, "the cluster's certificate authority or its join secrets can't be loaded");
                 ApiError::Internal
             }
             AccessError::NoAuthority => ApiError::NoAuthority,

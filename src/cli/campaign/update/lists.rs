@@ -53,7 +53,7 @@ enum List {
 }
 
 fn list(text: &str) -> Result<List, String> {
-    List::from_str(text.trim(), true).map_err(|_| "expected markets, surfaces or labels".to_owned())
+    List::from_str(text.trim(), true).map_err(|_| "expected one of the words markets, surfaces or labels".to_owned())
 }
 
 /// What is to be added to lists, and removed from them.
