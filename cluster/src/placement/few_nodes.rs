@@ -39,7 +39,7 @@ mod tests {
         let copies = "node 2 is only a standby and can't take over by itself. A third node makes the cluster safe";
         let table = [
             (said(1, 3, None), Some("if node 1 is lost, all data that is not in a backup is lost too")),
-            (said(2, 3, Some(1)), Some("the loss of node 2 is the loss of everything that no backup has")),
+            (said(2, 3, Some(1)), Some("if node 2 is lost, all data that is not in a backup is lost too")),
             (said(2, 3, None), Some(copies)),
             (said(3, 3, Some(3)), Some(copies)),
             (said(2, 2, None), Some("the cluster stops if either node fails. A third node makes it safe")),

@@ -351,7 +351,7 @@ fn a_throttle_holds_while_its_operation_goes_on_and_has_a_lower_limit() {
         let bytes_per_second = Some(bytes_per_second);
         Command::ChangeOperation(ChangeOperation { operation_id: id, bytes_per_second, ..Default::default() })
     };
-    let refused = "bytes_per_second must be 0 or at least 65536, is 65535";
+    let refused = "bytes_per_second must be 0 or at least 65536, but is 65535";
     assert_eq!(world.tell(throttle(BYTES_PER_SECOND_MIN - 1)), Reply::Refused(refused.into()));
     world.done(throttle(BYTES_PER_SECOND_MIN));
     assert!(world.now().throttled().is_empty(), "nothing is on its way");
