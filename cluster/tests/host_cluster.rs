@@ -329,7 +329,7 @@ async fn who_has_no_time_to_wait_for_a_probe_spoils_it_for_nobody() {
     let followers = [1, 2].map(|step| (leader + step) % 3);
     followers.iter().for_each(|node| trio.log(*node).hold_flushes());
     let hurried = group(trio.host(leader).report(Instant::now() + Duration::from_millis(50)).await);
-    assert!(probe_error(&hurried).contains("under way"), "{hurried:?}");
+    assert!(probe_error(&hurried).contains("has not finished yet"), "{hurried:?}");
     // The test continues immediately, while the result of the hurried probe would still count.
     followers.iter().for_each(|node| trio.log(*node).release_flushes());
     let patient = group(trio.host(leader).report(soon()).await);

@@ -238,7 +238,7 @@ fn a_plan_names_what_the_cluster_does_not_survive_without_a_node() {
     };
     let copies =
         "After that, node 2 is only a standby and can't take over by itself. A third node makes the cluster safe";
-    let alone = "After that, the loss of node 1 is the loss of everything that no backup has";
+    let alone = "After that, if node 1 is lost, all data that is not in a backup is lost too";
     let table = [
         (
             removed(OperationKind::Decommission, 5, 4, &[1, 2, 3]),

@@ -115,7 +115,7 @@ impl Fence {
                     self.shared
                         .gate
                         .fatal
-                        .fail(format_args!("the node's start markers could not be synced to the log: {e}"));
+                        .fail(format_args!("the node's start markers in the log are not durable: {e}"));
                 }
                 return;
             }
