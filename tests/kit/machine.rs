@@ -1,4 +1,4 @@
-//! Lets one cluster of real processes run without the clusters of other tests beside it.
+//! Lets one cluster run without the clusters of other tests beside it.
 //!
 //! A few promises of the product hold only if an election ends within a fixed time. Four clusters of unoptimised nodes on
 //! two cores can delay an election beyond that.

@@ -19,7 +19,10 @@ use andante_server::{
 use tokio::{task::AbortHandle, time::Instant};
 use tonic::transport::Channel;
 
-use super::wires::{Position, Wires};
+use super::{
+    machine::Permit,
+    wires::{Position, Wires},
+};
 
 /// Nodes.
 pub const NODES: usize = 3;
@@ -27,6 +30,9 @@ pub const NODES: usize = 3;
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// Interval of checks of a condition.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
+
+/// A short tick makes grants and reports arrive sooner.
+const TICK_MS: u64 = 20;
 
 /// The nodes.
 pub struct Trio {
@@ -39,6 +45,7 @@ pub struct Trio {
     shards: u32,
     /// Feature level of the nodes' programs.
     level: u32,
+    _permit: Permit,
 }
 
 /// A node's API, served until this is dropped.
@@ -65,7 +72,14 @@ struct Member {
 impl Trio {
     /// Forms a cluster of three nodes and waits until each shard has three replicas.
     pub async fn start(shards: u32) -> Self {
-        Self::with(shards, Settings { tick_ms: 20, ..Settings::default() }).await
+        Self::with(shards, Settings { tick_ms: TICK_MS, ..Settings::default() }).await
+    }
+
+    /// As [`Trio::start`], but the clusters of other tests do not run beside this one. On a machine that they fill, a leader
+    /// can miss its heartbeats and be replaced.
+    pub async fn start_alone(shards: u32) -> Self {
+        let settings = vec![Settings { tick_ms: TICK_MS, ..Settings::default() }];
+        Self::build(shards, settings, Arc::new(SystemClock::default()), FEATURE_LEVEL, true).await
     }
 
     /// As [`Trio::start`], with settings.
@@ -75,24 +89,25 @@ impl Trio {
 
     /// As [`Trio::start`], with settings of each node, by position; further nodes have the last ones.
     pub async fn each(shards: u32, settings: Vec<Settings>) -> Self {
-        Self::build(shards, settings, Arc::new(SystemClock::default()), FEATURE_LEVEL).await
+        Self::build(shards, settings, Arc::new(SystemClock::default()), FEATURE_LEVEL, false).await
     }
 
     /// As [`Trio::with`], of programs of an older feature level.
     pub async fn of_level(level: u32, shards: u32, settings: Settings) -> Self {
-        Self::build(shards, vec![settings], Arc::new(SystemClock::default()), level).await
+        Self::build(shards, vec![settings], Arc::new(SystemClock::default()), level, false).await
     }
 
     /// As [`Trio::start`], with settings and the one clock of all nodes.
     pub async fn with_clock(shards: u32, settings: Settings, clock: Arc<dyn Clock>) -> Self {
-        Self::build(shards, vec![settings], clock, FEATURE_LEVEL).await
+        Self::build(shards, vec![settings], clock, FEATURE_LEVEL, false).await
     }
 
-    async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>, level: u32) -> Self {
+    async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>, level: u32, alone: bool) -> Self {
+        let permit = Permit::acquire(alone);
         let member =
             |_| Member { stores: Arc::default(), dir: tempfile::tempdir().expect("a temporary folder"), node: None };
         let members = (0..NODES).map(member).collect();
-        let mut trio = Self { wires: Arc::default(), members, settings, clock, shards, level };
+        let mut trio = Self { wires: Arc::default(), members, settings, clock, shards, level, _permit: permit };
         for i in 0..NODES {
             trio.run(i).await;
         }

@@ -79,7 +79,7 @@ async fn until_it_holds_some(trio: &Trio, node: Position) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_answers_by_itself_and_every_token_bills_once() {
     // With a short hold time, an allowance could expire before a slow machine has renewed it.
-    let (trio, leader) = start(|spec| spec.hold_ms = 600_000).await;
+    let (trio, leader) = with_campaign(Trio::start_alone(SHARDS).await, |spec| spec.hold_ms = 600_000).await;
     let other = (leader + 1) % NODES;
     for node in 0..NODES {
         until_it_holds_some(&trio, node).await;
@@ -95,7 +95,7 @@ async fn a_node_answers_by_itself_and_every_token_bills_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_stops_when_a_leader_dies() {
-    let (mut trio, leader) = start(|spec| spec.hold_ms = 300_000).await;
+    let (mut trio, leader) = with_campaign(Trio::start_alone(SHARDS).await, |spec| spec.hold_ms = 300_000).await;
     let other = (leader + 1) % NODES;
     until_it_holds_some(&trio, other).await;
     // The next leader continues from what this one has learned.
