@@ -20,6 +20,12 @@ pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 pub const BACKUP_MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Candidates per Score.
 pub const CANDIDATES_MAX: usize = 500;
+/// Quotes per Claim.
+pub const QUOTES_MAX: usize = CANDIDATES_MAX;
+/// The highest number of an experiment's arm.
+pub const ARM_MAX: u32 = u16::MAX as u32;
+/// The longest play that an event can report. No track lasts a day.
+pub const STREAM_MAX_MS: u64 = 86_400_000;
 /// Events per Report.
 pub const EVENTS_MAX: usize = 1_000;
 /// Campaigns per page of a list.
