@@ -75,6 +75,11 @@ mutants! {
     CapPerNode: "for frequency caps a node counts only its own placements",
     NothingHeldBack: "a cluster that continues without its majority holds no money back",
     ReportedAddressIgnored: "a node ignores the addresses that its peers report for nodes that have moved",
+    QuoteNotChecked: "a quote is accepted without verifying its signature",
+    QuoteNeverExpires: "a quote can be claimed after it has expired",
+    EditIgnoredByClaim: "a quote can be claimed after its campaign was edited",
+    HoldOutBills: "the token of a hold-out bills",
+    FinishedPlayForgotten: "a play whose last report does not bill no longer counts for the frequency cap",
 }
 
 /// The position of the active one plus 1; 0: none.
