@@ -38,6 +38,8 @@ pub struct Allowance {
     pub released_count: u32,
     settled: Bitmap,
     released: Bitmap,
+    /// The released tokens that still record outcomes: hold-outs, and plays whose last report did not bill.
+    finished: Bitmap,
     notes: [Bitmap; Note::COUNT],
     /// The book's generation of changes in which it changed last; not part of the state.
     pub(super) dirty_in: u64,
@@ -75,6 +77,8 @@ pub(super) enum TokenState {
     Outstanding,
     Settled,
     Released,
+    /// Released as a hold-out or by a last report.
+    Finished,
 }
 
 impl Allowance {
@@ -94,6 +98,7 @@ impl Allowance {
             released_count: 0,
             settled: Bitmap::default(),
             released: Bitmap::default(),
+            finished: Bitmap::default(),
             notes: Default::default(),
             dirty_in: 0,
         }
@@ -129,6 +134,8 @@ impl Allowance {
     pub(super) fn token(&self, sequence: u32) -> TokenState {
         if self.settled.get(sequence) {
             TokenState::Settled
+        } else if self.finished.get(sequence) {
+            TokenState::Finished
         } else if self.released.get(sequence) {
             TokenState::Released
         } else {
@@ -155,6 +162,12 @@ impl Allowance {
         self.released_count += 1;
     }
 
+    /// Marks an outstanding token as released and finished.
+    pub(super) fn finish(&mut self, sequence: u32) {
+        self.release(sequence);
+        self.finished.set(sequence);
+    }
+
     /// Records a kind of outcome of a token; false if it was recorded before.
     pub(super) fn note(&mut self, note: Note, sequence: u32) -> bool {
         assert!(sequence < self.n, "only tokens that exist are noted");
@@ -166,9 +179,9 @@ impl Allowance {
         self.notes[note as usize].get(sequence)
     }
 
-    /// Whether a token has an outcome other than its release.
+    /// Whether a token has an outcome other than NOT_USED.
     pub(super) fn is_heard(&self, sequence: u32) -> bool {
-        self.settled.get(sequence) || self.notes.iter().any(|notes| notes.get(sequence))
+        self.settled.get(sequence) || self.finished.get(sequence) || self.notes.iter().any(|notes| notes.get(sequence))
     }
 
     /// Lowers n to `issued`, but never below a token with an outcome: that one was evidently handed out. Returns the
@@ -181,9 +194,8 @@ impl Allowance {
         removed
     }
 
-    /// All bitmaps, in the order of the record.
     fn bitmaps(&self) -> impl Iterator<Item = &Bitmap> {
-        [&self.settled, &self.released].into_iter().chain(&self.notes)
+        [&self.settled, &self.released, &self.finished].into_iter().chain(&self.notes)
     }
 
     /// Its record, which replies carry too.
@@ -208,6 +220,7 @@ impl Allowance {
             skips: note(Note::Skip),
             saves: note(Note::Save),
             min_stream_ms: self.min_stream_ms,
+            finished: self.finished.as_bytes().to_vec(),
         }
     }
 
@@ -232,6 +245,7 @@ impl Allowance {
             released_count: released.count(),
             settled,
             released,
+            finished: Bitmap::from_bytes(record.finished),
             notes: [record.impressions, record.streams, record.short_streams, record.skips, record.saves]
                 .map(Bitmap::from_bytes),
             dirty_in: 0,
@@ -254,6 +268,7 @@ impl Allowance {
             (self.settled.count() == self.settled_count, "as many settled bits as counted"),
             (self.released.count() == self.released_count, "as many released bits as counted"),
             (self.settled.is_disjoint(&self.released), "no token both settled and released"),
+            (self.finished.is_subset(&self.released), "every finished token is released"),
             (held.is_some_and(|held| held <= self.n), "not more settled and released than n"),
             (!self.is_open() || held != Some(self.n), "an open one has something outstanding"),
             (self.price_micros >= 1 && self.price_micros <= MICROS_MAX, "a price"),
@@ -377,6 +392,7 @@ mod tests {
         let mut a = allowance(20);
         a.settle(19);
         a.release(2);
+        a.finish(3);
         assert!(a.note(Note::Save, 5) && !a.note(Note::Save, 5));
         assert_eq!(Allowance::from_proto(a.to_proto(7, 1)), Ok(a));
     }
@@ -389,6 +405,7 @@ mod tests {
             proto::Allowance { holder: None, ..good.clone() },
             proto::Allowance { settled: vec![1], released: vec![1], ..good.clone() },
             proto::Allowance { saves: vec![0, 1], ..good.clone() },
+            proto::Allowance { finished: vec![1], ..good.clone() },
             proto::Allowance { settled: vec![255], ..good.clone() },
             proto::Allowance { number: 0, ..good.clone() },
             proto::Allowance { issue_until_ms: u64::MAX, ..good },

@@ -50,6 +50,11 @@ impl Bitmap {
         }
     }
 
+    /// Whether all its bits are also set in the other one.
+    pub fn is_subset(&self, other: &Self) -> bool {
+        self.bytes.len() <= other.bytes.len() && self.bytes.iter().zip(&other.bytes).all(|(a, b)| a & !b == 0)
+    }
+
     /// Whether no bit is set in both.
     pub fn is_disjoint(&self, other: &Self) -> bool {
         self.bytes.iter().zip(&other.bytes).all(|(a, b)| a & b == 0)

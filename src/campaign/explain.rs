@@ -50,7 +50,8 @@ reasons! {
     // Derived by pacing.
     /// The candidate's value per price is below the multiplier.
     Pacing: "pacing skips most candidates because they are not relevant enough for the price",
-
+    /// The caller did not claim the offer.
+    NotClaimed: "the ranker claims too few of the campaign's offers",
     /// The plan needs more placements than there are opportunities.
     LittleTraffic: "there is too little traffic to spend the budget",
 
@@ -63,6 +64,8 @@ reasons! {
     BudgetExhausted: "the budget is exhausted",
     /// No candidate matched the campaign's tracks and targeting recently.
     NoTraffic: "no matching candidates in the last minute",
+    /// Only previews matched them.
+    OnlyPreviews: "its tracks are scored only in previews, which cannot be billed; the caller should request offers",
 }
 
 /// Lost placements by reason; each loss is counted once.
@@ -110,7 +113,7 @@ impl IndexMut<LostReason> for Losses {
 const KEEP: f64 = 0.98;
 
 /// A campaign without opportunities for this long has no traffic.
-const NO_TRAFFIC_MS: u64 = 60_000;
+pub(super) const NO_TRAFFIC_MS: u64 = 60_000;
 
 /// What is lost to other reasons than pacing counts from this share of what pacing refuses.
 const NEGLIGIBLE: f64 = 0.01;
@@ -120,23 +123,29 @@ const NEGLIGIBLE: f64 = 0.01;
 pub(super) struct RecentLosses {
     counts: [f64; LostReason::COUNT],
     last_traffic_ms: u64,
+    last_preview_ms: u64,
 }
 
 impl RecentLosses {
     /// `wanted`: the placements that the plan needed.
     pub(super) fn observe(&mut self, step: &StepInput, wanted: f64) {
-        if step.opportunities + step.lost[LostReason::RelevanceFloor] == 0 {
+        if step.previews > 0 {
+            self.last_preview_ms = step.now_ms;
+        }
+        if step.opportunities + step.claimed + step.lost[LostReason::RelevanceFloor] == 0 {
             return;
         }
         self.last_traffic_ms = step.now_ms;
-        let refused = step.opportunities.saturating_sub(step.lost.after_pacing() + step.takes);
+        let refused = step.opportunities.saturating_sub(step.lost.after_pacing() + step.wins());
         for (reason, count) in LostReason::ALL.into_iter().zip(&mut self.counts) {
             let lost = match reason {
                 LostReason::Pacing => refused as f64,
+                // A claim may arrive a step later than its offer.
+                LostReason::NotClaimed => step.offered as f64 - step.claimed as f64,
                 LostReason::LittleTraffic => (wanted - step.opportunities as f64).max(0.0),
                 counted => step.lost[counted] as f64,
             };
-            *count = *count * KEEP + lost;
+            *count = (*count * KEEP + lost).max(0.0);
         }
     }
 
@@ -144,7 +153,8 @@ impl RecentLosses {
     /// there is no other.
     pub(super) fn main(&self, now_ms: u64) -> Option<LostReason> {
         if now_ms.saturating_sub(self.last_traffic_ms) >= NO_TRAFFIC_MS {
-            return Some(LostReason::NoTraffic);
+            let has_previews = self.last_preview_ms > 0 && now_ms < self.last_preview_ms + NO_TRAFFIC_MS;
+            return Some(if has_previews { LostReason::OnlyPreviews } else { LostReason::NoTraffic });
         }
         let lost = |reason: LostReason| self.counts[reason as usize];
         let others = LostReason::ALL.into_iter().filter(|reason| *reason != LostReason::Pacing);

@@ -5,8 +5,9 @@
 //! argument.
 //!
 //! - Money: [`ledger`] and [`allowance`] (with its [`bitmap`]) per campaign, all campaigns of a shard in the [`book`].
-//!   [`spec`] checks settings against [`limits`]; [`token`]s prove what was handed out; a repeated [`request`] is
-//!   recognised, and a change can expect a [`version`]; digests compare the campaigns of a [`backup`].
+//!   [`spec`] checks settings against [`limits`]; a [`quote`] proves an offer, and a [`token`] proves a placement; a
+//!   repeated [`request`] is recognised, and a change can expect a [`version`]; digests compare the campaigns of a
+//!   [`backup`].
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] names why placements are lost.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
@@ -24,8 +25,10 @@ pub mod ledger;
 pub mod limits;
 pub mod markets;
 pub mod merge;
+mod packed;
 pub mod pacing;
 pub mod quality;
+pub mod quote;
 pub mod relevance;
 pub mod request;
 pub mod score;

@@ -76,7 +76,7 @@ pub const DELETIONS_REMEMBERED: usize = 4_096;
 pub const DELETED_ALLOWANCES_REMEMBERED: usize = 10 * (CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_MAX);
 /// Final ledgers of deleted campaigns kept per shard; beyond that the oldest go early. A tenth of the campaigns.
 pub const FINAL_LEDGERS_KEPT: usize = 10_000;
-/// Tokens of one allowance: seven bitmaps of 8 KiB each at most.
+/// Tokens of one allowance: eight bitmaps of 8 KiB each at most.
 pub const ALLOWANCE_TOKENS_MAX: u32 = 65_536;
 /// Open allowances per campaign; the next grant waits for a closing.
 pub const OPEN_ALLOWANCES_MAX: usize = 64;

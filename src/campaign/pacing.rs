@@ -7,7 +7,8 @@
 //!   over the traffic expected until the end. So settles, closings and outages correct the plan.
 //! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
 //!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign
-//!   wins count: who wins every second one bids for twice as many.
+//!   wins count: who wins every second one bids for twice as many. So does the share of offers that callers claim
+//!   ([`claims`]).
 //!
 //! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho`
 //! and in the size of allowances.
@@ -17,16 +18,22 @@ use std::sync::Arc;
 use super::{
     allowance::allowance_life_ms,
     book::CampaignState,
-    explain::{Losses, LostReason, RecentLosses},
+    explain::{LostReason, NO_TRAFFIC_MS, RecentLosses},
     proto::{Control, Counters, Spec},
     quality::{self, BillableShare},
     score::Weights,
     traffic::{Ratio, Shape, Traffic},
 };
 
+mod claims;
 mod estimates;
+mod input;
+mod previews;
 mod ratios;
 
+use claims::ClaimedShare;
+pub use input::{Holds, StepInput};
+use previews::Previews;
 use ratios::Ratios;
 
 /// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
@@ -130,81 +137,6 @@ impl Settings {
     }
 }
 
-/// What happened since the last step, and where the money is. Counts are since the last step, sums of money are totals.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct StepInput {
-    /// Now, UTC milliseconds.
-    pub now_ms: u64,
-    /// Candidates evaluated that the campaign was eligible for: in flight, on target, at or above the floor.
-    /// Requests that can't place (`slots` = 0) don't count.
-    pub opportunities: u64,
-    /// Sum of their values.
-    pub value_sum: f64,
-    /// Sum of their prices in micros.
-    pub price_sum_micros: f64,
-    /// Value per micro of the latest ones: of all, if there are no more than [`SAMPLES`].
-    pub ratios: [f32; SAMPLES],
-    /// Tokens taken.
-    pub takes: u64,
-    /// Their price, at their allowances'.
-    pub taken_micros: u64,
-    /// Lost placements. Those below the relevance floor are no opportunities.
-    pub lost: Losses,
-    /// Tokens that were billed.
-    pub billed: u64,
-    /// Tokens that will never be billed: released, or handed out and unsettled when their allowance closed.
-    pub unbilled: u64,
-    /// Billed so far, in total.
-    pub settled_micros: u64,
-    /// Reserved in open allowances and neither settled nor released, as in the ledger.
-    pub open_micros: u64,
-    /// Tokens handed out, of the allowances that are still open.
-    pub holds: Holds,
-}
-
-impl StepInput {
-    /// Adds what another node saw in the same time. Sums of money, and what is known only in total, stay as they are.
-    pub fn add(&mut self, other: &StepInput) {
-        // Of the samples each keeps a part as large as its part of the opportunities.
-        let known = |opportunities: u64| opportunities.min(SAMPLES as u64) as usize;
-        let (mine, theirs) = (self.opportunities, other.opportunities);
-        let samples = known(mine + theirs);
-        let kept = (samples as u64 * mine).checked_div(mine + theirs).unwrap_or(0) as usize;
-        let kept = kept.max(samples - known(theirs)).min(known(mine));
-        self.ratios[kept..samples].copy_from_slice(&other.ratios[..samples - kept]);
-        self.opportunities += theirs;
-        self.value_sum += other.value_sum;
-        self.price_sum_micros += other.price_sum_micros;
-        self.takes += other.takes;
-        self.taken_micros += other.taken_micros;
-        self.lost.add(&other.lost);
-    }
-}
-
-/// Money of the tokens that were handed out from allowances that are still open.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Holds {
-    /// All of them.
-    pub issued_micros: u64,
-    /// Of these, settled.
-    pub settled_micros: u64,
-    /// Of these, released.
-    pub released_micros: u64,
-}
-
-impl Holds {
-    /// What is still expected to settle, if `share` of the tokens become billable. Tokens settle once, so this falls to
-    /// zero although unbilled tokens stay open until their allowance closes.
-    fn expected_micros(&self, share: f64) -> f64 {
-        (self.issued_micros as f64 * share - self.settled_micros as f64).clamp(0.0, self.pending_micros())
-    }
-
-    /// Neither settled nor released.
-    fn pending_micros(&self) -> f64 {
-        (self.issued_micros as f64 - self.settled_micros as f64 - self.released_micros as f64).max(0.0)
-    }
-}
-
 /// Running means of the opportunities.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Means {
@@ -226,7 +158,7 @@ impl Means {
 /// Decayed counts of accepted opportunities.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Contests {
-    /// Those that got a placement.
+    /// Those that got an offer or a placement.
     won: f64,
     /// These, and those lost to rivals and guardrails.
     accepted: f64,
@@ -253,6 +185,9 @@ pub struct Pacer {
     means: Means,
     ratios: Ratios,
     contests: Contests,
+    claims: ClaimedShare,
+    /// Present while previews are the only traffic.
+    previews: Option<Box<Previews>>,
     share: BillableShare,
     traffic: Traffic,
     /// Money of takes over time, remembered for as long as it is reserved.
@@ -283,6 +218,8 @@ impl Pacer {
             means: Means::default(),
             ratios: Ratios::default(),
             contests: Contests::default(),
+            claims: ClaimedShare::default(),
+            previews: None,
             share: BillableShare::new(settings.expected_billable_share),
             traffic: Traffic::new(shape, settings.flight_ms(), None),
             flow: Ratio::default(),
@@ -308,6 +245,7 @@ impl Pacer {
         }
         if settings.price_micros != self.settings.price_micros {
             self.ratios.reprice(settings.price_micros.max(1) as f64 / self.settings.price_micros.max(1) as f64);
+            self.previews = None;
         }
         self.traffic.set_flight(settings.flight_ms());
         self.settings = settings;
@@ -337,6 +275,8 @@ impl Pacer {
             self.flow.add(keep, input.taken_micros as f64, elapsed_ms);
         }
         let StepInput { now_ms, settled_micros, open_micros, holds, .. } = *input;
+        let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
+        self.claims.observe(input.wins(), input.takes, elapsed_ms, self.settings.flight_ms());
         self.last = LastStep { now_ms, settled_micros, open_micros, holds };
         let mut wanted = 0.0;
         if input.opportunities > 0 {
@@ -345,6 +285,9 @@ impl Pacer {
                 wanted = rho_micros / self.mean_price_micros() * input.opportunities as f64;
                 self.aim(rho_micros);
             }
+        } else if input.previews > 0 && (self.last_seen_ms == 0 || now_ms >= self.last_seen_ms + NO_TRAFFIC_MS) {
+            let micros_per_ms = self.left_micros() / self.share.mean() / self.settings.flight_left_ms(now_ms).max(1) as f64;
+            self.previews.get_or_insert_default().step(input, self.settings.price_micros, micros_per_ms);
         }
         self.losses.observe(input, wanted);
         self.weights()
@@ -354,9 +297,9 @@ impl Pacer {
     fn learn(&mut self, input: &StepInput) {
         let count = input.opportunities as f64;
         self.means.observe(count, input.value_sum, input.price_sum_micros);
-        let known = input.opportunities.min(SAMPLES as u64) as usize;
-        self.ratios.observe(&input.ratios[..known], count, input.price_sum_micros / count);
-        self.contests.observe(input.takes, input.lost.contests());
+        self.ratios.observe(input.samples(), count, input.price_sum_micros / count);
+        self.contests.observe(input.wins(), input.lost.contests());
+        self.previews = None;
         if self.last_seen_ms > 0 {
             let gap_ms = input.now_ms.saturating_sub(self.last_seen_ms) as f64 / count;
             self.gaps.add((-1.0 / GAPS_MEMORY).exp(), 1.0, gap_ms.max(1.0).ln());
@@ -366,9 +309,14 @@ impl Pacer {
 
     /// Sets `mu` so that takes cost `rho_micros` per opportunity.
     fn aim(&mut self, rho_micros: f64) {
-        if let Some(ratio) = self.ratios.threshold(rho_micros / self.contests.share()) {
+        if let Some(ratio) = self.ratios.threshold(rho_micros / self.placed_share()) {
             self.set_threshold(ratio);
         }
+    }
+
+    /// The share of the accepted opportunities that become placements.
+    fn placed_share(&self) -> f64 {
+        self.contests.share() * self.claims.mean()
     }
 
     /// Sets `mu` so that opportunities with more value per micro pass.
@@ -385,9 +333,15 @@ impl Pacer {
         } else {
             (1.0, self.settings.price_micros.max(1) as f64)
         };
+        let value_scale = self.quality / value;
+        // An offer reserves nothing, so a campaign can offer for every candidate until it knows its traffic.
+        let offer_mu = if self.traffic.is_known() { self.mu } else { 0.0 };
+        let preview_threshold = self.previews.as_ref().and_then(|previews| previews.threshold);
         Weights {
             mu: self.mu,
-            value_scale: self.quality / value,
+            offer_mu,
+            preview_mu: preview_threshold.map_or(offer_mu, |ratio| (ratio * value_scale * price).min(MU_BOUNDS.1)),
+            value_scale,
             price_scale: 1.0 / price,
             boost_cap: self.settings.boost_cap,
             relevance_floor: self.settings.relevance_floor,
@@ -457,6 +411,11 @@ impl Pacer {
         self.share.mean()
     }
 
+    /// Learned probability that an offer is claimed.
+    pub fn claimed_share(&self) -> f64 {
+        self.claims.mean()
+    }
+
     /// Learned quality; 1 is neutral.
     pub fn quality(&self) -> f64 {
         self.quality
@@ -494,7 +453,7 @@ impl Pacer {
         let token_micros = self.settings.price_micros.max(1) as f64 * self.share.mean();
         let takes = self.left_micros() / token_micros;
         let planned_ms = if takes > 0.0 { (remaining_ms / takes).min(remaining_ms) } else { remaining_ms };
-        planned_ms.max(self.usual_ms_between_opportunities().unwrap_or(0.0) / self.contests.share())
+        planned_ms.max(self.usual_ms_between_opportunities().unwrap_or(0.0) / self.placed_share())
     }
 
     /// Usual time between two steps with opportunities, milliseconds; `None` before the second one.
@@ -539,7 +498,12 @@ impl Pacer {
         let expected = self.last.holds.expected_micros(self.share.mean());
         let delivered = self.last.settled_micros as f64 + expected;
         match self.lost_reason(now_ms) {
-            Some(reason @ (LostReason::NotStarted | LostReason::Ended | LostReason::BudgetExhausted)) => reason.text(),
+            Some(
+                reason @ (LostReason::NotStarted
+                | LostReason::Ended
+                | LostReason::BudgetExhausted
+                | LostReason::OnlyPreviews),
+            ) => reason.text(),
             Some(reason) if delivered < ON_PLAN_SHARE * self.planned_micros(now_ms) as f64 => reason.text(),
             _ => "",
         }

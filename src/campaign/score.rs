@@ -1,10 +1,25 @@
 //! The promotion score of one candidate: whether a campaign promotes it, and how much it lifts it.
 
+/// What a score request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Intent {
+    /// Only scores. Nothing can be billed.
+    Preview,
+    /// Placements that Andante chooses.
+    Slots,
+    /// Offers that the caller may claim.
+    Offers,
+}
+
 /// What the score path needs of a campaign, published by its pacer. Immutable and small: copied, never locked.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Weights {
     /// The multiplier: required normalised value per normalised price.
     pub mu: f64,
+    /// The multiplier for offers. It is 0 until the campaign has measured its traffic, and `mu` from then on.
+    pub offer_mu: f64,
+    /// The multiplier for previews. It is `offer_mu`, unless previews are the campaign's only traffic.
+    pub preview_mu: f64,
     /// Worth of one unit of value: learned quality over the running mean of values.
     pub value_scale: f64,
     /// Normalised price of one micro: 1 over the running mean of prices.
@@ -47,6 +62,21 @@ pub fn scattered(value: f64, chance: f64) -> f64 {
 }
 
 impl Weights {
+    /// The weights whose `mu` applies to this kind of request.
+    #[inline]
+    pub fn for_intent(self, intent: Intent) -> Self {
+        match intent {
+            Intent::Preview => Self { mu: self.preview_mu, ..self },
+            Intent::Slots => self,
+            Intent::Offers => Self { mu: self.offer_mu, ..self },
+        }
+    }
+
+    /// The value that a candidate must exceed at this price.
+    pub fn value_needed(&self, price_micros: u64) -> f64 {
+        self.mu * (price_micros as f64 * self.price_scale) / self.value_scale
+    }
+
     /// Evaluates a candidate at this price: its organic relevance as the caller gave it, and its value, which is that on
     /// the scale of its source (see [`crate::relevance`]), scattered. A few nanoseconds, no allocation.
     ///
@@ -75,7 +105,7 @@ mod tests {
     use super::*;
 
     fn weights(mu: f64) -> Weights {
-        Weights { mu, value_scale: 2.0, price_scale: 0.01, boost_cap: 1.5, relevance_floor: 0.1 }
+        Weights { mu, offer_mu: mu, preview_mu: mu, value_scale: 2.0, price_scale: 0.01, boost_cap: 1.5, relevance_floor: 0.1 }
     }
 
     #[test]
@@ -95,13 +125,21 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_value_needed_separates_the_promoted_candidates_from_the_others() {
+        let weights = Weights { offer_mu: 3.0, ..weights(1.0) }.for_intent(Intent::Offers);
+        assert_eq!(weights.value_needed(100), 1.5);
+        assert_eq!(weights.evaluate(1.0, 1.499, 100), Verdict::NotWorthIt);
+        assert!(weights.evaluate(1.0, 1.501, 100).score() > 0.0);
+    }
+
     proptest! {
         #[test]
         fn the_score_is_positive_and_never_above_the_cap(
             relevance in 0.0..1e6f64, price in 0u64..(1 << 53), mu in 1e-4..1e4f64,
             value_scale in 1e-9..1e12f64, boost_cap in 1e-6..10.0f64,
         ) {
-            let weights = Weights { mu, value_scale, price_scale: 1e-3, boost_cap, relevance_floor: 0.0 };
+            let weights = Weights { value_scale, price_scale: 1e-3, boost_cap, relevance_floor: 0.0, ..weights(mu) };
             if let Verdict::Promote(score) = weights.evaluate(relevance, relevance, price) {
                 prop_assert!(score > 0.0 && score <= boost_cap, "{score}");
             }

@@ -1,39 +1,54 @@
-//! Delivery tokens: the proof that money was set aside for one placement.
+//! Delivery tokens. A token proves that money was reserved for one placement.
 //!
-//! A token is 58 bytes, big-endian, of a layout that never changes within a version:
+//! Numbers are big-endian, and the layout of a version never changes. Nodes mint version 2 from feature level 4 on.
+//! Version 1 stays valid.
 //!
-//! | offset | bytes | field |
+//! | field | bytes in version 1 | bytes in version 2 |
 //! |---|---|---|
-//! | 0 | 1 | version: 1 |
-//! | 1 | 1 | key id |
-//! | 2 | 4 | incarnation of the cluster |
-//! | 6 | 8 | campaign: hash of its name |
-//! | 14 | 4 | incarnation of the campaign |
-//! | 18 | 4 | allowance |
-//! | 22 | 4 | sequence number within it |
-//! | 26 | 8 | listener: hash of the id |
-//! | 34 | 2 | surface: hash |
-//! | 36 | 6 | expiry, UTC milliseconds |
-//! | 42 | 16 | MAC: BLAKE3 keyed hash of bytes 0-41, truncated |
+//! | version | 1 | 1 |
+//! | key id | 1 | 1 |
+//! | incarnation of the cluster | 4 | 4 |
+//! | campaign: hash of its name | 8 | 8 |
+//! | incarnation of the campaign | 4 | 4 |
+//! | allowance | 4 | 4 |
+//! | sequence number within the allowance | 4 | 2 |
+//! | listener: hash of the id | 8 | 8 |
+//! | surface: low bits of its hash in version 1, its number in version 2 | 2 | 2 |
+//! | expiry, UTC milliseconds | 6 | |
+//! | market: two letters | | 2 |
+//! | arm | | 2 |
+//! | track: low bits of its hash | | 5 |
+//! | time of issue, UTC seconds | | 4 |
+//! | flags: 1 for a hold-out, 2 if the request set its own hold time | | 1 |
+//! | MAC: BLAKE3 keyed hash of all bytes before it, truncated | 16 | 16 |
+//! | total | 58 | 64 |
 //!
-//! The MAC says that this cluster minted the token; whether it bills is for the ledger to say.
+//! The MAC shows that this cluster minted the token. The ledger decides whether it bills.
 
 use std::{cmp::Ordering, fmt};
 
-use constant_time_eq::constant_time_eq_16;
+use constant_time_eq::constant_time_eq;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Length of a token in bytes.
-pub const TOKEN_BYTES: usize = BODY_BYTES + MAC_BYTES;
-/// The only version there is.
-pub const TOKEN_VERSION: u8 = 1;
+use crate::{limits::ALLOWANCE_TOKENS_MAX, packed::{Reader, Writer}, quote::QUOTE_VERSION};
+
+/// The length of a token of version 1.
+pub const TOKEN_V1_BYTES: usize = 58;
+/// The length of a token of version 2.
+pub const TOKEN_V2_BYTES: usize = 64;
 /// Keys valid at once: two during a rotation, more if the next rotation begins early.
 pub const TOKEN_KEYS_MAX: usize = 4;
+/// The bits of a track's hash that a token keeps. Two of a campaign's 500 tracks share them once in nine million
+/// campaigns.
+pub const TRACK_MASK: u64 = (1 << 40) - 1;
 
-const BODY_BYTES: usize = 42;
 const MAC_BYTES: usize = 16;
 /// The expiry has 48 bits: enough until the year 10889.
 const EXPIRY_MAX_MS: u64 = (1 << 48) - 1;
+const HOLD_OUT: u64 = 1;
+const OWN_HOLD: u64 = 2;
+
+const _: () = assert!(ALLOWANCE_TOKENS_MAX <= 1 << 16, "a sequence number has two bytes in version 2");
 
 /// The hash of a campaign's name: its key everywhere, and (modulo 4096) its bucket. Fixed for ever.
 pub fn campaign_key(name: &str) -> u64 {
@@ -45,9 +60,16 @@ pub fn listener_hash(listener_id: &str) -> u64 {
     xxh3_64(listener_id.as_bytes())
 }
 
-/// The hash of a surface: the low 16 bits. Fixed for ever.
-pub fn surface_hash(surface: &str) -> u16 {
-    xxh3_64(surface.as_bytes()) as u16
+/// The hash of a surface. Fixed for ever.
+pub fn surface_hash(surface: &str) -> u64 {
+    xxh3_64(surface.as_bytes())
+}
+
+/// Whether two hashes belong to the same surface. Nodes before feature level 4 send only the low 16 bits of a hash, and
+/// then only these are compared.
+#[inline]
+pub fn is_same_surface(one: u64, other: u64) -> bool {
+    one == other || one.min(other) <= u64::from(u16::MAX) && one as u16 == other as u16
 }
 
 /// The content of a token. Key id and cluster incarnation belong to [`TokenKeys`].
@@ -63,18 +85,59 @@ pub struct TokenFields {
     pub sequence: u32,
     /// Hash of the listener's id ([`listener_hash`]).
     pub listener: u64,
-    /// Hash of the surface ([`surface_hash`]).
+    /// The fields that depend on the version.
+    pub details: TokenDetails,
+}
+
+/// The fields of a token that depend on its version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenDetails {
+    /// Version 1.
+    V1 {
+        /// The low bits of the surface's hash.
+        surface: u16,
+        /// The token is billable until then, in UTC milliseconds. Later than 2^48-1 counts as that.
+        expiry_ms: u64,
+    },
+    /// Version 2.
+    V2(Origin),
+}
+
+/// Where and how a placement was made.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The number that the directory has assigned to the surface, or 0 if it has none.
     pub surface: u16,
-    /// Until then it is billable for certain, UTC milliseconds; later than 2^48-1 counts as that.
-    pub expiry_ms: u64,
+    /// The two letters of the market.
+    pub market: [u8; 2],
+    /// The arm of the caller's experiment.
+    pub arm: u16,
+    /// The hash of the track. A token keeps the bits in [`TRACK_MASK`].
+    pub track: u64,
+    /// The time of issue, in UTC seconds.
+    pub issued_s: u32,
+    /// Whether the token is a hold-out, which never bills.
+    pub hold_out: bool,
+    /// Whether the request set its own hold time.
+    pub own_hold: bool,
+}
+
+impl TokenFields {
+    /// Whether the token is a hold-out.
+    pub fn is_hold_out(&self) -> bool {
+        matches!(self.details, TokenDetails::V2(Origin { hold_out: true, .. }))
+    }
 }
 
 /// Why bytes are not a token of this cluster. A retry helps only after [`TokenError::KeyAhead`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Not [`TOKEN_BYTES`] long.
-    #[error("the token is incomplete or is not a token. A token has exactly {TOKEN_BYTES} bytes")]
+    /// Not as long as a token of its version.
+    #[error("the token is incomplete or is not a token. A token has {TOKEN_V1_BYTES} or {TOKEN_V2_BYTES} bytes")]
     Length,
+    /// The bytes begin like the quote of an offer.
+    #[error("this is the quote of an offer. Claim it, and report the token of the placement")]
+    Quote,
     /// Of a version this program does not know.
     #[error("unknown token version")]
     Version,
@@ -107,7 +170,7 @@ pub enum TokenKeysError {
     NoCurrent,
 }
 
-/// The keys valid now and the cluster's incarnation: mints and opens tokens.
+/// The keys that are valid now, and the cluster's incarnation. They sign and verify tokens and quotes.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TokenKeys {
     cluster_incarnation: u32,
@@ -142,23 +205,21 @@ impl TokenKeys {
         self.cluster_incarnation
     }
 
-    /// A token, with the current key. Allocates nothing: it is on the score path.
-    pub fn mint(&self, fields: &TokenFields) -> [u8; TOKEN_BYTES] {
-        let (key_id, key) = &self.keys[self.current];
-        let mut token = [0; TOKEN_BYTES];
-        token[0] = TOKEN_VERSION;
-        token[1] = *key_id;
-        token[2..6].copy_from_slice(&self.cluster_incarnation.to_be_bytes());
-        token[6..14].copy_from_slice(&fields.campaign.to_be_bytes());
-        token[14..18].copy_from_slice(&fields.incarnation.to_be_bytes());
-        token[18..22].copy_from_slice(&fields.number.to_be_bytes());
-        token[22..26].copy_from_slice(&fields.sequence.to_be_bytes());
-        token[26..34].copy_from_slice(&fields.listener.to_be_bytes());
-        token[34..36].copy_from_slice(&fields.surface.to_be_bytes());
-        token[36..42].copy_from_slice(&fields.expiry_ms.min(EXPIRY_MAX_MS).to_be_bytes()[2..]);
-        let mac = mac(key, &token[..BODY_BYTES]);
-        token[BODY_BYTES..].copy_from_slice(&mac);
-        token
+    /// Creates a token with the current key. Its version follows from `fields.details`.
+    pub fn mint(&self, fields: &TokenFields) -> Vec<u8> {
+        let (version, sequence_bytes) = if matches!(fields.details, TokenDetails::V1 { .. }) { (1u8, 4) } else { (2, 2) };
+        let mut token = Writer::with_capacity(TOKEN_V2_BYTES);
+        token.put(1, version).put(1, self.current_id()).put(4, self.cluster_incarnation);
+        token.put(8, fields.campaign).put(4, fields.incarnation);
+        token.put(4, fields.number).put(sequence_bytes, fields.sequence).put(8, fields.listener);
+        match fields.details {
+            TokenDetails::V1 { surface, expiry_ms } => token.put(2, surface).put(6, expiry_ms.min(EXPIRY_MAX_MS)),
+            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold }) => {
+                let flags = (u64::from(hold_out) * HOLD_OUT) | (u64::from(own_hold) * OWN_HOLD);
+                token.put(2, surface).bytes(&market).put(2, arm).put(5, track).put(4, issued_s).put(1, flags)
+            }
+        };
+        self.sign(token.finish(), MAC_BYTES)
     }
 
     /// The content of an authentic token.
@@ -166,38 +227,59 @@ impl TokenKeys {
     /// # Errors
     /// When the bytes are not a token of this cluster and incarnation.
     pub fn open(&self, token: &[u8]) -> Result<TokenFields, TokenError> {
-        let token: &[u8; TOKEN_BYTES] = token.try_into().map_err(|_| TokenError::Length)?;
-        if token[0] != TOKEN_VERSION {
-            return Err(TokenError::Version);
-        }
-        let incarnation = u32::from_be_bytes(bytes_at(token, 2));
-        let Some((_, key)) = self.keys.iter().find(|(id, _)| *id == token[1]) else {
-            if incarnation < self.cluster_incarnation {
+        let is_v1 = match (token.first(), token.len()) {
+            (Some(1), TOKEN_V1_BYTES) => true,
+            (Some(2), TOKEN_V2_BYTES) => false,
+            (Some(&QUOTE_VERSION), _) => return Err(TokenError::Quote),
+            (Some(0 | 3..), TOKEN_V1_BYTES | TOKEN_V2_BYTES) => return Err(TokenError::Version),
+            _ => return Err(TokenError::Length),
+        };
+        let mut read = Reader::new(&token[1..]);
+        let (key_id, incarnation) = (read.take(1) as u8, read.take(4) as u32);
+        match (self.verify(key_id, token, MAC_BYTES), incarnation.cmp(&self.cluster_incarnation)) {
+            (Ok(()) | Err(TokenError::Key | TokenError::KeyAhead), Ordering::Less) => {
                 return Err(TokenError::ClusterIncarnation);
             }
-            // Keys are in the order of their creation.
-            let ahead = self.keys.last().is_some_and(|(newest, _)| token[1] == Self::id_after(*newest));
-            return Err(if ahead { TokenError::KeyAhead } else { TokenError::Key });
+            (Err(error), _) => return Err(error),
+            (Ok(()), Ordering::Greater) => return Err(TokenError::KeyAhead),
+            (Ok(()), Ordering::Equal) => {}
+        }
+        let (campaign, incarnation, number) = (read.take(8), read.take(4) as u32, read.take(4) as u32);
+        let (sequence, listener) = (read.take(if is_v1 { 4 } else { 2 }) as u32, read.take(8));
+        let surface = read.take(2) as u16;
+        let details = if is_v1 {
+            TokenDetails::V1 { surface, expiry_ms: read.take(6) }
+        } else {
+            let (market, arm) = ((read.take(2) as u16).to_be_bytes(), read.take(2) as u16);
+            let (track, issued_s, flags) = (read.take(5), read.take(4) as u32, read.take(1));
+            let (hold_out, own_hold) = (flags & HOLD_OUT != 0, flags & OWN_HOLD != 0);
+            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold })
         };
-        if !constant_time_eq_16(&mac(key, &token[..BODY_BYTES]), &bytes_at(token, BODY_BYTES)) {
-            return Err(TokenError::Mac);
-        }
-        match incarnation.cmp(&self.cluster_incarnation) {
-            Ordering::Less => return Err(TokenError::ClusterIncarnation),
-            Ordering::Greater => return Err(TokenError::KeyAhead),
-            Ordering::Equal => {}
-        }
-        let mut expiry = [0; 8];
-        expiry[2..].copy_from_slice(&token[36..42]);
-        Ok(TokenFields {
-            campaign: u64::from_be_bytes(bytes_at(token, 6)),
-            incarnation: u32::from_be_bytes(bytes_at(token, 14)),
-            number: u32::from_be_bytes(bytes_at(token, 18)),
-            sequence: u32::from_be_bytes(bytes_at(token, 22)),
-            listener: u64::from_be_bytes(bytes_at(token, 26)),
-            surface: u16::from_be_bytes(bytes_at(token, 34)),
-            expiry_ms: u64::from_be_bytes(expiry),
-        })
+        Ok(TokenFields { campaign, incarnation, number, sequence, listener, details })
+    }
+
+    /// The id of the key that signs.
+    pub(crate) fn current_id(&self) -> u8 {
+        self.keys[self.current].0
+    }
+
+    /// Appends the first `mac_bytes` of the body's MAC under the current key.
+    pub(crate) fn sign(&self, mut body: Vec<u8>, mac_bytes: usize) -> Vec<u8> {
+        let mac = blake3::keyed_hash(&self.keys[self.current].1, &body);
+        body.extend_from_slice(&mac.as_bytes()[..mac_bytes]);
+        body
+    }
+
+    /// Checks that the last `mac_bytes` of `signed` are the MAC of the rest. The error is `Key`, `KeyAhead` or `Mac`.
+    pub(crate) fn verify(&self, key_id: u8, signed: &[u8], mac_bytes: usize) -> Result<(), TokenError> {
+        let Some((_, key)) = self.keys.iter().find(|(id, _)| *id == key_id) else {
+            // Keys are in the order of their creation.
+            let is_ahead = self.keys.last().is_some_and(|(newest, _)| key_id == Self::id_after(*newest));
+            return Err(if is_ahead { TokenError::KeyAhead } else { TokenError::Key });
+        };
+        let (body, mac) = signed.split_at(signed.len() - mac_bytes);
+        let is_authentic = constant_time_eq(&blake3::keyed_hash(key, body).as_bytes()[..mac_bytes], mac);
+        if is_authentic { Ok(()) } else { Err(TokenError::Mac) }
     }
 }
 
@@ -213,127 +295,5 @@ impl fmt::Debug for TokenKeys {
     }
 }
 
-fn mac(key: &[u8; 32], body: &[u8]) -> [u8; MAC_BYTES] {
-    bytes_at(blake3::keyed_hash(key, body).as_bytes(), 0)
-}
-
-/// `N` bytes from an offset that the layout guarantees.
-fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
-    bytes[offset..offset + N].try_into().expect("the layout fits")
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const FIELDS: TokenFields = TokenFields {
-        campaign: 0x0102_0304_0506_0708,
-        incarnation: 0x1112_1314,
-        number: 0x2122_2324,
-        sequence: 0x3132_3334,
-        listener: 0x4142_4344_4546_4748,
-        surface: 0x5152,
-        expiry_ms: 0x6162_6364_6566,
-    };
-
-    fn keys() -> TokenKeys {
-        TokenKeys::new(0x7172_7374, vec![(3, [3; 32]), (4, [4; 32])], 4).unwrap()
-    }
-
-    fn hex(bytes: &[u8]) -> String {
-        bytes.iter().map(|b| format!("{b:02x}")).collect()
-    }
-
-    /// The MAC was computed by another implementation of BLAKE3.
-    #[test]
-    fn the_layout_is_fixed_for_ever() {
-        assert_eq!(
-            hex(&keys().mint(&FIELDS)),
-            concat!(
-                "01",
-                "04",
-                "71727374",
-                "0102030405060708",
-                "11121314",
-                "21222324",
-                "31323334",
-                "4142434445464748",
-                "5152",
-                "616263646566",
-                "",
-                "d491c80a32d900e9e5a29a0d590d8f72"
-            )
-        );
-    }
-
-    /// The values were computed by another implementation of XXH3.
-    #[test]
-    fn the_hashes_are_fixed_for_ever() {
-        assert_eq!(campaign_key("summer-hit"), 0xabc6_889b_deb6_dbb6);
-        assert_eq!(campaign_key(""), 0x2d06_8005_38d3_94c2);
-        assert_eq!(listener_hash("listener-1"), 0xdecc_24de_bdb7_031d);
-        assert_eq!(surface_hash("radio"), 0xbd8e);
-        assert_eq!(surface_hash("autoplay"), 0xfdff);
-    }
-
-    #[test]
-    fn what_was_minted_opens() {
-        assert_eq!(keys().open(&keys().mint(&FIELDS)), Ok(FIELDS));
-        let late = TokenFields { expiry_ms: u64::MAX, ..FIELDS };
-        assert_eq!(keys().open(&keys().mint(&late)), Ok(TokenFields { expiry_ms: EXPIRY_MAX_MS, ..FIELDS }));
-    }
-
-    #[test]
-    fn every_single_bit_flip_is_refused() {
-        let token = keys().mint(&FIELDS);
-        for bit in 0..TOKEN_BYTES * 8 {
-            let mut flipped = token;
-            flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(keys().open(&flipped).is_err(), "bit {bit}");
-        }
-    }
-
-    #[test]
-    fn an_older_key_opens_until_it_is_dropped() {
-        let old = TokenKeys::new(0x7172_7374, vec![(3, [3; 32])], 3).unwrap().mint(&FIELDS);
-        assert_eq!(keys().open(&old), Ok(FIELDS));
-        let rotated = TokenKeys::new(0x7172_7374, vec![(4, [4; 32])], 4).unwrap();
-        assert_eq!(rotated.open(&old), Err(TokenError::Key));
-    }
-
-    #[test]
-    fn each_error_names_what_is_wrong() {
-        let token = keys().mint(&FIELDS);
-        assert_eq!(keys().open(&[]), Err(TokenError::Length));
-        assert_eq!(keys().open(&token[..57]), Err(TokenError::Length));
-        assert_eq!(keys().open(&[token.as_slice(), &[0]].concat()), Err(TokenError::Length));
-        let mut other = token;
-        other[0] = 2;
-        assert_eq!(keys().open(&other), Err(TokenError::Version));
-        other = token;
-        for (id, error) in [(9, TokenError::Key), (2, TokenError::Key), (5, TokenError::KeyAhead)] {
-            other[1] = id;
-            assert_eq!(keys().open(&other), Err(error), "key {id}");
-        }
-        other[1] = 3;
-        assert_eq!(keys().open(&other), Err(TokenError::Mac));
-        let restored = TokenKeys::new(0x7172_7375, vec![(4, [4; 32])], 4).unwrap();
-        assert_eq!(restored.open(&token), Err(TokenError::ClusterIncarnation));
-        let without_the_key = TokenKeys::new(0x7172_7375, vec![(3, [4; 32])], 3).unwrap();
-        assert_eq!(without_the_key.open(&token), Err(TokenError::ClusterIncarnation), "no key that is yet to come");
-        let behind = TokenKeys::new(0x7172_7373, vec![(4, [4; 32])], 4).unwrap();
-        assert_eq!(behind.open(&token), Err(TokenError::KeyAhead), "this node has yet to hear of the restore");
-    }
-
-    #[test]
-    fn keys_must_make_sense_and_are_never_shown() {
-        assert_eq!(TokenKeys::new(1, vec![], 1), Err(TokenKeysError::Count));
-        assert_eq!(TokenKeys::new(1, vec![(0, [0; 32]); 5], 0), Err(TokenKeysError::Count));
-        assert_eq!(TokenKeys::new(1, vec![(1, [0; 32]), (1, [1; 32])], 1), Err(TokenKeysError::SameId));
-        assert_eq!(TokenKeys::new(1, vec![(1, [0; 32])], 2), Err(TokenKeysError::NoCurrent));
-        assert_eq!(
-            format!("{:?}", keys()),
-            "TokenKeys { cluster_incarnation: 1903326068, ids: [3, 4], current: 4, .. }"
-        );
-    }
-}
+mod tests;

@@ -242,6 +242,11 @@ impl Traffic {
         self.level.value().map(|level| level * self.shape.mass(from_ms, until_ms))
     }
 
+    /// Whether the level of the traffic is known.
+    pub fn is_known(&self) -> bool {
+        self.level.value().is_some()
+    }
+
     /// The shape it started from.
     pub fn prior(&self) -> &Arc<Shape> {
         &self.prior

@@ -18,6 +18,7 @@ use super::look;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   andante market
+  andante market --slots
   andante market --days 7 --nodes 5 --requests 300000")]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
@@ -38,6 +39,9 @@ pub(crate) struct Args {
     /// Number of nodes, from 1 to 16. The requests are spread evenly over them.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=16))]
     nodes: u64,
+    /// Let the callers ask for ten slots. By default they rank with offers and claim those in a slate of 30 tracks.
+    #[arg(long)]
+    slots: bool,
     /// Seed from which tracks, listeners and outcomes are generated.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -56,6 +60,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         known_week: args.known_week,
         rescale: args.rescale,
         nodes: args.nodes as usize,
+        slots: args.slots,
         seed: args.seed,
     });
     if args.json {

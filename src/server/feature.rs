@@ -30,6 +30,9 @@
 //!   - Grants ahead ([`GRANTS_AHEAD`]): a campaign gets its first allowance before its flight begins.
 //!   - Short estimates ([`SHORT_ESTIMATES`]): checkpoints have only the hours and values that were seen. Older programs
 //!     would learn anew.
+//! - **4** Offers and claims ([`OFFERS`]), with tokens of version 2 and the directory's numbers of surfaces. In the book:
+//!   - Last reports ([`LAST_REPORTS`]): a play that is over and has not billed frees its money.
+//!   - Hold-outs. They need no check of their own, because only a claim creates such a token.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -46,7 +49,7 @@ use andante_campaign::{
 use andante_cluster::directory::Directory;
 
 /// Highest feature level that this program supports.
-pub const FEATURE_LEVEL: u32 = 3;
+pub const FEATURE_LEVEL: u32 = 4;
 
 /// From this level on campaigns are deleted by a command after which the book still remembers their latest requests,
 /// the deletion included, and the outcomes of their tokens.
@@ -89,6 +92,12 @@ pub const SHORT_ESTIMATES: u32 = 3;
 /// From this level on every node holds allowances of the campaigns that its callers ask for.
 pub const HOLDERS: u32 = 3;
 
+/// From this level on callers can request offers and claim them, and nodes mint tokens of version 2.
+pub const OFFERS: u32 = 4;
+
+/// From this level on the last report of a play finishes its token.
+pub const LAST_REPORTS: u32 = 4;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -99,6 +108,9 @@ pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64) -> Kind {
     let counts_listeners = level >= LISTENERS;
     if !counts_listeners {
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
+    }
+    if level < LAST_REPORTS {
+        outcomes.iter_mut().for_each(|outcome| outcome.last = false);
     }
     let now_ms = if counts_listeners { now_ms } else { 0 };
     Kind::Settle(Settle { outcomes, one_play: level >= ONE_PLAY, now_ms })
@@ -199,6 +211,15 @@ mod tests {
         assert_eq!(command(2), Kind::Update(update.clone()));
         let told = OwnerCommand { content, command: Some(Command::Update(update.clone())) };
         assert_eq!(command(3), Kind::Owner(told));
+    }
+
+    #[test]
+    fn a_last_report_needs_level_4_but_a_hold_out_is_kept_even_by_a_node_that_has_not_seen_that_level() {
+        let outcome = Outcome { last: true, hold_out: true, ..Outcome::default() };
+        for (level, last) in [(3, false), (4, true)] {
+            let expected = Settle { outcomes: vec![Outcome { last, ..outcome }], one_play: true, now_ms: 5 };
+            assert_eq!(outcomes(level, vec![outcome], 5), Kind::Settle(expected));
+        }
     }
 
     #[test]

@@ -62,6 +62,7 @@ macro_rules! rpcs {
 rpcs! {
     ScoreService {
         Score: Some(Role::Score), READS;
+        Claim: Some(Role::Score), READS;
     }
     OutcomeService {
         Report: Some(Role::Outcome), WRITES;

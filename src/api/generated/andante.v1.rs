@@ -3712,7 +3712,7 @@ pub struct Ledger {
     /// The number of reported saves.
     #[prost(uint64, tag = "8")]
     pub saves: u64,
-    /// The number of tokens that were released by NOT_USED, without those that had already billed.
+    /// The number of tokens that were released by NOT_USED, by a last report that did not bill, or as a hold-out.
     #[prost(uint64, tag = "9")]
     pub released: u64,
     /// The number of tokens that were neither billed nor released when their allowance closed.
@@ -3724,6 +3724,12 @@ pub struct Ledger {
     /// The number of open allowances.
     #[prost(uint32, tag = "12")]
     pub open_allowances: u32,
+    /// The number of placements that were claimed as hold-outs. Their outcomes are not part of the counts above.
+    #[prost(uint64, tag = "13")]
+    pub held_out: u64,
+    /// The number of hold-outs whose track was streamed without the promotion.
+    #[prost(uint64, tag = "14")]
+    pub held_out_streams: u64,
 }
 /// The request of CreateCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4062,6 +4068,9 @@ pub struct WatchPacingResponse {
         )
     )]
     pub phase: i32,
+    /// The measured probability that an offer is claimed. It is 1 for a campaign that has made no offers.
+    #[prost(double, tag = "12")]
+    pub claimed_share: f64,
 }
 /// What a campaign's owner pays for. The comments are also the help of `andante campaign create --billable`.
 #[cfg_attr(
@@ -5388,7 +5397,7 @@ pub struct ReportRequest {
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutcomeEvent {
-    /// Required. The placement's token, exactly as Score returned it.
+    /// Required. The placement's token, exactly as Claim or Score returned it.
     #[prost(bytes = "vec", tag = "1")]
     #[cfg_attr(
         feature = "serde",
@@ -5405,10 +5414,21 @@ pub struct OutcomeEvent {
         )
     )]
     pub kind: i32,
-    /// For STREAM, how long the track was played, in milliseconds.
+    /// How long the track was played, in milliseconds, at most 86,400,000 (one day). It counts for STREAM and for a last
+    /// report of any kind.
     #[prost(uint64, tag = "3")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub stream_ms: u64,
+    /// Marks the last report of this play. `stream_ms` must then be the play's total length, also for a SKIP. The play is
+    /// judged by that length, so earlier reports may still arrive later. A campaign that pays for impressions is billed by
+    /// any last report.
+    ///
+    /// If the play does not bill, its money is freed at once and the status is RELEASED. Unlike NOT_USED, the play still
+    /// counts for the frequency cap, and a later SKIP or SAVE is still recorded. With NOT_USED this field has no effect.
+    /// It is also ignored until the cluster uses feature level 4.
+    #[prost(bool, tag = "4")]
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub last: bool,
 }
 /// The response of Report.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5430,6 +5450,10 @@ pub struct OutcomeResult {
     /// earlier attempt in this same call counted the event.
     #[prost(bool, tag = "3")]
     pub retried: bool,
+    /// The amount that this event billed, in micros. It is 0 unless the status is BILLED, and may be 0 until the cluster
+    /// uses feature level 4.
+    #[prost(uint64, tag = "4")]
+    pub billed_micros: u64,
 }
 /// What happened to a placement. The first paragraph of each value is also its help in `andante outcome`.
 #[cfg_attr(
@@ -5455,15 +5479,15 @@ pub enum OutcomeKind {
     Stream = 2,
     /// The listener skipped the track.
     ///
-    /// A skip is recorded but does not free the token's money. It does not count against the campaign if the play also
-    /// counts as a stream.
+    /// A skip frees the token's money only if it is marked as the last report. It does not count against the campaign if
+    /// the play also counts as a stream.
     Skip = 3,
     /// The listener saved the track to their collection.
     Save = 4,
     /// The placement will not bill, so its reserved money is freed.
     ///
-    /// Report this last, for a track that was never played and also for one that was skipped. Later events for the token
-    /// are ignored. If the token has already billed, nothing changes and the status is DUPLICATE.
+    /// Report this for a track that was never played. Later events for the token are ignored. If the token has already
+    /// billed, nothing changes and the status is DUPLICATE.
     NotUsed = 5,
 }
 impl OutcomeKind {
@@ -5530,7 +5554,7 @@ pub enum OutcomeStatus {
     Unavailable = 9,
     /// The event may or may not have been applied. Report it again to find out.
     Unknown = 10,
-    /// The event's kind is missing or unknown.
+    /// The event's kind is missing or unknown, or `stream_ms` is longer than any play can be.
     InvalidEvent = 11,
 }
 impl OutcomeStatus {
@@ -5892,21 +5916,40 @@ pub struct ScoreRequest {
     /// Required. The listener's country as an ISO 3166-1 alpha-2 code in capitals, such as `SE`.
     #[prost(string, tag = "4")]
     pub market: ::prost::alloc::string::String,
-    /// Required. 1 to 500 candidate tracks. If a track is listed more than once, its highest relevance is used.
+    /// 1 to 500 candidate tracks. If a track is listed more than once, its highest relevance is used. Give either this
+    /// field or the packed lists `track_ids` and `relevances`.
     #[prost(message, repeated, tag = "5")]
     pub candidates: ::prost::alloc::vec::Vec<Candidate>,
-    /// The most placements that the caller wants, up to the number of candidates. 0 requests only scores.
+    /// The most placements that Andante should choose, up to the number of candidates. It must be 0 with `offers`.
     #[prost(uint32, tag = "6")]
     pub slots: u32,
     /// An earlier expiry for this response's tokens, in milliseconds from now, from 1,000 to 3,600,000. 0 means each
     /// campaign's own hold time. After `expires_ms`, a token is no longer guaranteed to be billable, but it still bills
-    /// while its allowance is open. Its money does not return sooner. Most callers leave this unset.
+    /// while its allowance is open. Its money does not return sooner. Most callers leave this unset. It must be 0 with
+    /// `offers`, because Claim has its own `hold_ms`.
     #[prost(uint64, tag = "7")]
     pub hold_ms: u64,
     /// The optional name of the model that computed the relevances, up to 64 bytes. Relevances are compared only with
     /// others from the same surface and model.
     #[prost(string, tag = "8")]
     pub model: ::prost::alloc::string::String,
+    /// Requests offers. The cluster must use feature level 4 or later.
+    #[prost(bool, tag = "9")]
+    pub offers: bool,
+    /// The candidates' track ids as a packed list, 1 to 500 of them. Packed lists cost less to send and to answer than
+    /// `candidates`, and the response leaves out the candidates that no campaign promotes.
+    #[prost(string, repeated, tag = "10")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The relevance of each track in `track_ids`, in the same order. The values mean the same as in Candidate.
+    #[prost(double, repeated, tag = "11")]
+    pub relevances: ::prost::alloc::vec::Vec<f64>,
+    /// Requests an explanation of every campaign's decision. It changes nothing else.
+    #[prost(bool, tag = "12")]
+    pub explain: bool,
+    /// The group of your experiment that the listener belongs to, from 0 to 65,535. You choose the numbers, and 0 means no
+    /// experiment. Tokens record the arm.
+    #[prost(uint32, tag = "13")]
+    pub arm: u32,
 }
 /// A track that the caller is considering.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
@@ -5916,7 +5959,8 @@ pub struct Candidate {
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
     /// How well the track suits this listener without promotion, from 0 to 1,000,000. Higher is better. Each combination
-    /// of surface and model may use its own scale, and Andante adapts when a scale changes.
+    /// of surface and model may use its own scale, and Andante adapts when a scale changes. A candidate with any other
+    /// value, such as a negative one or NaN, is not promoted. The rest of the request is answered as usual.
     #[prost(double, tag = "2")]
     pub relevance: f64,
 }
@@ -5924,7 +5968,9 @@ pub struct Candidate {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScoreResponse {
-    /// One score for each candidate, in the order of the request. A repeated track has the same score each time.
+    /// One score for each entry of `candidates`, in the order of the request. A repeated track has the same score each
+    /// time. For packed lists, only the tracks with a score above 0 are listed, each once. For packed lists with `offers`,
+    /// this field is empty.
     #[prost(message, repeated, tag = "1")]
     pub scores: ::prost::alloc::vec::Vec<CandidateScore>,
     /// The tracks to promote, with the highest score first. There are at most `slots` of them, and each track appears
@@ -5935,8 +5981,140 @@ pub struct ScoreResponse {
     #[prost(message, optional, tag = "3")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub coverage: ::core::option::Option<Coverage>,
+    /// The offers, in the order of the request's candidates. Each track has at most one.
+    #[prost(message, repeated, tag = "4")]
+    pub offers: ::prost::alloc::vec::Vec<Offer>,
+    /// The time until which the offers can be claimed, in UTC milliseconds. It is 30 seconds after the call, or 0 if there
+    /// are no offers.
+    #[prost(uint64, tag = "5")]
+    pub offers_expire_ms: u64,
+    /// With `explain`, the decisions of all campaigns that contain one of the candidates. They are in the order of the
+    /// request's candidates. A candidate that no campaign contains has no entry.
+    #[prost(message, repeated, tag = "6")]
+    pub decisions: ::prost::alloc::vec::Vec<CampaignDecision>,
 }
-/// The highest promotion score that any campaign gives to one candidate.
+/// A campaign's bid to promote one candidate. It reserves no money until it is claimed.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Offer {
+    /// The candidate's position in the request, starting at 0. For a repeated track it is the first position.
+    #[prost(uint32, tag = "1")]
+    pub candidate: u32,
+    /// The track's id.
+    #[prost(string, tag = "2")]
+    pub track_id: ::prost::alloc::string::String,
+    /// How much to lift the track. Rank by relevance × (1 + score), so that a score of 0.25 adds 25 %. The score is above 0
+    /// and at most the campaign's `boost_cap`, which is 1 by default and never above 10. It grows with the distance between
+    /// the candidate's relevance and the campaign's pacing threshold.
+    ///
+    /// The score is slightly random. Before the comparison with the threshold, each campaign multiplies the relevance by a
+    /// random factor from 0.95 to 1.05. Within one request and campaign, a track with 11 % more relevance than another one
+    /// therefore never has the lower score.
+    #[prost(double, tag = "3")]
+    pub score: f64,
+    /// The name of the campaign. If several campaigns want the track, the one with the highest price makes the offer, and
+    /// ties are broken at random.
+    #[prost(string, tag = "4")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The campaign's owner, who pays.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// What the owner pays if the placement bills, in micros.
+    #[prost(uint64, tag = "6")]
+    pub price_micros: u64,
+    /// The signed quote to send to Claim. It is opaque, has at most 120 bytes, and cannot be reported as a token.
+    #[prost(bytes = "vec", tag = "7")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(serialize_with = "crate::json::token::serialize")
+    )]
+    pub quote: ::prost::alloc::vec::Vec<u8>,
+}
+/// What one campaign decided about one candidate.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CampaignDecision {
+    /// The candidate's position in the request, starting at 0. For a repeated track it is the first position.
+    #[prost(uint32, tag = "1")]
+    pub candidate: u32,
+    /// The track's id.
+    #[prost(string, tag = "2")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The name of the campaign.
+    #[prost(string, tag = "3")]
+    pub campaign: ::prost::alloc::string::String,
+    /// Whether the campaign promotes the candidate, or the first reason why it does not.
+    #[prost(enumeration = "DecisionReason", tag = "4")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<DecisionReason, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<DecisionReason, _>"
+        )
+    )]
+    pub reason: i32,
+    /// The same reason as a sentence for people.
+    #[prost(string, tag = "5")]
+    pub detail: ::prost::alloc::string::String,
+    /// The campaign's score for the candidate. It is 0 unless the reason is PROMOTED, OUTBID or NO_SLOT.
+    #[prost(double, tag = "6")]
+    pub score: f64,
+    /// The campaign's price, in micros.
+    #[prost(uint64, tag = "7")]
+    pub price_micros: u64,
+    /// The relevance that a candidate needs now to pass the campaign's relevance floor and pacing threshold, on the scale
+    /// of this request. It leaves out the random factor.
+    #[prost(double, tag = "8")]
+    pub relevance_needed: f64,
+}
+/// The offers that the caller has chosen.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimRequest {
+    /// Required. The quotes of 1 to 500 offers, exactly as Score returned them. They may come from different responses.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub quotes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Claims the offers for a hold-out group, whose listeners do not get the promotion. A hold-out passes the same pacing
+    /// and frequency caps as any other claim, so both groups are selected alike. Its token never bills, and its money is
+    /// freed right after the call. Report its outcomes as usual if the listener plays the track anyway.
+    #[prost(bool, tag = "2")]
+    pub hold_out: bool,
+    /// An earlier expiry for the tokens, with the same meaning as in ScoreRequest. Most callers leave this unset.
+    #[prost(uint64, tag = "3")]
+    pub hold_ms: u64,
+    /// An optional id of up to 64 bytes. It is used only for tracing.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+}
+/// The response of Claim.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClaimResponse {
+    /// One result for each quote, in the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<ClaimResult>,
+}
+/// The result of claiming one quote.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClaimResult {
+    /// Whether the quote was exchanged for a placement, or why not.
+    #[prost(enumeration = "ClaimStatus", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<ClaimStatus, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<ClaimStatus, _>"
+        )
+    )]
+    pub status: i32,
+    /// The placement. It is set only if the status is PLACED.
+    #[prost(message, optional, tag = "2")]
+    pub placement: ::core::option::Option<Placement>,
+    /// An explanation for people. It is empty if the status is PLACED.
+    #[prost(string, tag = "3")]
+    pub detail: ::prost::alloc::string::String,
+}
+/// The highest promotion score that any campaign gives to one candidate. With `offers`, it is the score of the offer.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CandidateScore {
@@ -5944,7 +6122,7 @@ pub struct CandidateScore {
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
     /// How strongly the campaign wants to promote the track, from 0 to its `boost_cap`. 0 means that no campaign promotes
-    /// it now. The score does not use the scale of the relevances.
+    /// it now. Offer explains how to apply a score.
     #[prost(double, tag = "2")]
     pub score: f64,
     /// The name of the campaign that gave the score. Empty if the score is 0.
@@ -5975,6 +6153,13 @@ pub struct Placement {
     /// The time until which the token is guaranteed to be billable, in UTC milliseconds. Report outcomes before then.
     #[prost(uint64, tag = "5")]
     pub expires_ms: u64,
+    /// What the campaign pays if the token bills, in micros. It is 0 for a hold-out. It may be 0 for other placements until
+    /// the cluster uses feature level 4.
+    #[prost(uint64, tag = "6")]
+    pub price_micros: u64,
+    /// Whether the placement was claimed as a hold-out, so that it never bills.
+    #[prost(bool, tag = "7")]
+    pub hold_out: bool,
 }
 /// How complete a response is. The campaigns of a missing shard could not compete, but the rest of the response is
 /// valid.
@@ -6008,6 +6193,163 @@ pub struct MissingShard {
         )
     )]
     pub reason: i32,
+}
+/// Whether a campaign promotes a candidate, or why it does not.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DecisionReason {
+    /// Not set.
+    Unspecified = 0,
+    /// The response has the campaign's offer, placement or preview score for this candidate.
+    Promoted = 1,
+    /// The campaign is paused or ended, or is being deleted.
+    NotActive = 2,
+    /// The campaign's flight has not started or is over.
+    OutsideFlight = 3,
+    /// The campaign does not target this market.
+    OtherMarket = 4,
+    /// The campaign does not target this surface.
+    OtherSurface = 5,
+    /// The whole budget has been billed.
+    BudgetExhausted = 6,
+    /// The candidate's relevance is not a number from 0 to 1,000,000.
+    InvalidRelevance = 7,
+    /// The candidate's relevance is below the campaign's relevance floor.
+    RelevanceFloor = 8,
+    /// Pacing saves the budget for more relevant candidates.
+    Pacing = 9,
+    /// The listener has reached the campaign's frequency cap.
+    FrequencyCap = 10,
+    /// The rest of the budget is reserved for placements whose outcomes have not been reported yet.
+    BudgetReserved = 11,
+    /// The campaign has money but cannot issue a token now. It waits for its next allowance, or its actor has failed.
+    NoAllowance = 12,
+    /// Another campaign got the track.
+    Outbid = 13,
+    /// Candidates with higher scores filled the slots or the promoted share of the response.
+    NoSlot = 14,
+    /// The answering node has lost contact with the leader of the campaign's shard, so it does not know the decision.
+    Unknown = 15,
+}
+impl DecisionReason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DECISION_REASON_UNSPECIFIED",
+            Self::Promoted => "DECISION_REASON_PROMOTED",
+            Self::NotActive => "DECISION_REASON_NOT_ACTIVE",
+            Self::OutsideFlight => "DECISION_REASON_OUTSIDE_FLIGHT",
+            Self::OtherMarket => "DECISION_REASON_OTHER_MARKET",
+            Self::OtherSurface => "DECISION_REASON_OTHER_SURFACE",
+            Self::BudgetExhausted => "DECISION_REASON_BUDGET_EXHAUSTED",
+            Self::InvalidRelevance => "DECISION_REASON_INVALID_RELEVANCE",
+            Self::RelevanceFloor => "DECISION_REASON_RELEVANCE_FLOOR",
+            Self::Pacing => "DECISION_REASON_PACING",
+            Self::FrequencyCap => "DECISION_REASON_FREQUENCY_CAP",
+            Self::BudgetReserved => "DECISION_REASON_BUDGET_RESERVED",
+            Self::NoAllowance => "DECISION_REASON_NO_ALLOWANCE",
+            Self::Outbid => "DECISION_REASON_OUTBID",
+            Self::NoSlot => "DECISION_REASON_NO_SLOT",
+            Self::Unknown => "DECISION_REASON_UNKNOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DECISION_REASON_UNSPECIFIED" => Some(Self::Unspecified),
+            "DECISION_REASON_PROMOTED" => Some(Self::Promoted),
+            "DECISION_REASON_NOT_ACTIVE" => Some(Self::NotActive),
+            "DECISION_REASON_OUTSIDE_FLIGHT" => Some(Self::OutsideFlight),
+            "DECISION_REASON_OTHER_MARKET" => Some(Self::OtherMarket),
+            "DECISION_REASON_OTHER_SURFACE" => Some(Self::OtherSurface),
+            "DECISION_REASON_BUDGET_EXHAUSTED" => Some(Self::BudgetExhausted),
+            "DECISION_REASON_INVALID_RELEVANCE" => Some(Self::InvalidRelevance),
+            "DECISION_REASON_RELEVANCE_FLOOR" => Some(Self::RelevanceFloor),
+            "DECISION_REASON_PACING" => Some(Self::Pacing),
+            "DECISION_REASON_FREQUENCY_CAP" => Some(Self::FrequencyCap),
+            "DECISION_REASON_BUDGET_RESERVED" => Some(Self::BudgetReserved),
+            "DECISION_REASON_NO_ALLOWANCE" => Some(Self::NoAllowance),
+            "DECISION_REASON_OUTBID" => Some(Self::Outbid),
+            "DECISION_REASON_NO_SLOT" => Some(Self::NoSlot),
+            "DECISION_REASON_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// The result of claiming a quote. With any status except PLACED, nobody pays for the track, so rank it without its lift.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ClaimStatus {
+    /// Not set.
+    Unspecified = 0,
+    /// The result has a placement.
+    Placed = 1,
+    /// The quote is older than 30 seconds. Score again.
+    Expired = 2,
+    /// The quote is damaged, or is not a quote.
+    InvalidQuote = 3,
+    /// Another cluster issued the quote, or this cluster was restored from a backup since.
+    OtherCluster = 4,
+    /// The campaign was edited after the offer. Score again.
+    CampaignChanged = 5,
+    /// The campaign is paused, ended or deleted, or its flight is over.
+    NotRunning = 6,
+    /// The listener has reached the campaign's frequency cap since the offer.
+    FrequencyCap = 7,
+    /// The rest of the budget has been billed or reserved since the offer.
+    NoBudget = 8,
+    /// No token could be issued before the deadline. You may claim the quote again. If the answer of another node was
+    /// lost, the money of one token stays reserved until that token expires.
+    Unavailable = 9,
+}
+impl ClaimStatus {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CLAIM_STATUS_UNSPECIFIED",
+            Self::Placed => "CLAIM_STATUS_PLACED",
+            Self::Expired => "CLAIM_STATUS_EXPIRED",
+            Self::InvalidQuote => "CLAIM_STATUS_INVALID_QUOTE",
+            Self::OtherCluster => "CLAIM_STATUS_OTHER_CLUSTER",
+            Self::CampaignChanged => "CLAIM_STATUS_CAMPAIGN_CHANGED",
+            Self::NotRunning => "CLAIM_STATUS_NOT_RUNNING",
+            Self::FrequencyCap => "CLAIM_STATUS_FREQUENCY_CAP",
+            Self::NoBudget => "CLAIM_STATUS_NO_BUDGET",
+            Self::Unavailable => "CLAIM_STATUS_UNAVAILABLE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CLAIM_STATUS_UNSPECIFIED" => Some(Self::Unspecified),
+            "CLAIM_STATUS_PLACED" => Some(Self::Placed),
+            "CLAIM_STATUS_EXPIRED" => Some(Self::Expired),
+            "CLAIM_STATUS_INVALID_QUOTE" => Some(Self::InvalidQuote),
+            "CLAIM_STATUS_OTHER_CLUSTER" => Some(Self::OtherCluster),
+            "CLAIM_STATUS_CAMPAIGN_CHANGED" => Some(Self::CampaignChanged),
+            "CLAIM_STATUS_NOT_RUNNING" => Some(Self::NotRunning),
+            "CLAIM_STATUS_FREQUENCY_CAP" => Some(Self::FrequencyCap),
+            "CLAIM_STATUS_NO_BUDGET" => Some(Self::NoBudget),
+            "CLAIM_STATUS_UNAVAILABLE" => Some(Self::Unavailable),
+            _ => None,
+        }
+    }
 }
 /// Why a shard did not answer.
 #[cfg_attr(
@@ -6140,28 +6482,21 @@ pub mod score_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Scores up to 500 candidate tracks for one listener. The field `slots` selects one of two ways to use the call.
+        /// Scores up to 500 candidate tracks for one listener. There are three ways to use the call.
         ///
-        /// If `slots` is above 0, Andante chooses up to that many placements. Each placement is a promoted track with a token,
-        /// and its price is reserved from the campaign's budget. Put these tracks into what you play or show, and report what
-        /// happened to each token with OutcomeService. Report NOT_USED last, to free unbilled money. Only placements can be
-        /// billed. A track that has a score but no placement earns nothing.
+        /// With `offers`, you make the final choice. The response has an offer for each candidate that a campaign wants to
+        /// promote. Rank your candidates by relevance × (1 + score), and call Claim for the offers that you use. An offer
+        /// reserves nothing, so this call is safe to repeat.
         ///
-        /// If `slots` is 0, the response has only scores. They show how strongly campaigns would promote each track at this
-        /// moment. Nothing is reserved or billed, and pacing and frequency caps do not count the request.
+        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. Put these tracks into
+        /// what you play or show. This call is not safe to repeat, because every call issues new tokens. The tokens of a lost
+        /// response are never billed, but their money stays reserved until they expire. A campaign without recent traffic
+        /// needs about 100 ms to reserve money, and gets no slot until then.
         ///
-        /// A campaign that has had no recent traffic needs a moment to reserve money, so the first requests for its tracks may
-        /// return no placement.
+        /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
+        /// billed, and the pacing of offers and slots does not count the request.
         ///
-        /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
-        /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
-        ///
-        /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
-        /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
-        /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
-        ///
-        /// Not safe to repeat if `slots` is above 0. Every call issues new tokens, even with the same `request_id`. The tokens
-        /// of a lost response are never billed, but their money stays reserved until they expire.
+        /// In all three cases a campaign scores 0 if it is paused, outside its flight or out of money.
         pub async fn score(
             &mut self,
             request: impl tonic::IntoRequest<super::ScoreRequest>,
@@ -6183,6 +6518,43 @@ pub mod score_service_client {
                 .insert(GrpcMethod::new("andante.v1.ScoreService", "Score"));
             self.inner.unary(req, path, codec).await
         }
+        /// Exchanges the quotes of offers for placements. Each placement has a token, and its price is reserved from the
+        /// campaign's budget. Only placements can be billed. Report what happened to each token with OutcomeService.
+        ///
+        /// Any node accepts the quotes of any other node. Check every result, because the call can succeed while single quotes
+        /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
+        /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
+        ///
+        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
+        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
+        ///
+        /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
+        /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
+        ///
+        /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
+        /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
+        /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
+        pub async fn claim(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ClaimRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClaimResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.ScoreService/Claim",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.ScoreService", "Claim"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6198,18 +6570,34 @@ pub mod score_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ScoreServiceServer.
     #[async_trait]
     pub trait ScoreService: std::marker::Send + std::marker::Sync + 'static {
-        /// Scores up to 500 candidate tracks for one listener. The field `slots` selects one of two ways to use the call.
+        /// Scores up to 500 candidate tracks for one listener. There are three ways to use the call.
         ///
-        /// If `slots` is above 0, Andante chooses up to that many placements. Each placement is a promoted track with a token,
-        /// and its price is reserved from the campaign's budget. Put these tracks into what you play or show, and report what
-        /// happened to each token with OutcomeService. Report NOT_USED last, to free unbilled money. Only placements can be
-        /// billed. A track that has a score but no placement earns nothing.
+        /// With `offers`, you make the final choice. The response has an offer for each candidate that a campaign wants to
+        /// promote. Rank your candidates by relevance × (1 + score), and call Claim for the offers that you use. An offer
+        /// reserves nothing, so this call is safe to repeat.
         ///
-        /// If `slots` is 0, the response has only scores. They show how strongly campaigns would promote each track at this
-        /// moment. Nothing is reserved or billed, and pacing and frequency caps do not count the request.
+        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. Put these tracks into
+        /// what you play or show. This call is not safe to repeat, because every call issues new tokens. The tokens of a lost
+        /// response are never billed, but their money stays reserved until they expire. A campaign without recent traffic
+        /// needs about 100 ms to reserve money, and gets no slot until then.
         ///
-        /// A campaign that has had no recent traffic needs a moment to reserve money, so the first requests for its tracks may
-        /// return no placement.
+        /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
+        /// billed, and the pacing of offers and slots does not count the request.
+        ///
+        /// In all three cases a campaign scores 0 if it is paused, outside its flight or out of money.
+        async fn score(
+            &self,
+            request: tonic::Request<super::ScoreRequest>,
+        ) -> std::result::Result<tonic::Response<super::ScoreResponse>, tonic::Status>;
+        /// Exchanges the quotes of offers for placements. Each placement has a token, and its price is reserved from the
+        /// campaign's budget. Only placements can be billed. Report what happened to each token with OutcomeService.
+        ///
+        /// Any node accepts the quotes of any other node. Check every result, because the call can succeed while single quotes
+        /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
+        /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
+        ///
+        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
+        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
         ///
         /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
         /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
@@ -6217,13 +6605,10 @@ pub mod score_service_server {
         /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
         /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
         /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
-        ///
-        /// Not safe to repeat if `slots` is above 0. Every call issues new tokens, even with the same `request_id`. The tokens
-        /// of a lost response are never billed, but their money stays reserved until they expire.
-        async fn score(
+        async fn claim(
             &self,
-            request: tonic::Request<super::ScoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::ScoreResponse>, tonic::Status>;
+            request: tonic::Request<super::ClaimRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClaimResponse>, tonic::Status>;
     }
     /// Tells a ranking service which of its candidate tracks to promote.
     #[derive(Debug)]
@@ -6331,6 +6716,50 @@ pub mod score_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScoreSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.ScoreService/Claim" => {
+                    #[allow(non_camel_case_types)]
+                    struct ClaimSvc<T: ScoreService>(pub Arc<T>);
+                    impl<
+                        T: ScoreService,
+                    > tonic::server::UnaryService<super::ClaimRequest> for ClaimSvc<T> {
+                        type Response = super::ClaimResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ClaimRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ScoreService>::claim(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ClaimSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

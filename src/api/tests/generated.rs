@@ -65,7 +65,6 @@ const MODULES: &[Module] = &[
             "andante/node/v1/keys.proto",
             "andante/node/v1/market_week.proto",
             "andante/node/v1/settings.proto",
-            "andante/node/v1/surfaces.proto",
         ],
         settings: |builder| builder.btree_map(".").skip_debug([".andante.node.v1.TokenKey"]),
         descriptors: None,

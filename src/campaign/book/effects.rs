@@ -91,7 +91,7 @@ pub struct OutcomeDelta {
     pub incarnation: u32,
     /// The money that was billed.
     pub settled_micros: u64,
-    /// The money that NOT_USED outcomes released.
+    /// The money that outcomes released.
     pub released_micros: u64,
     /// The increase of each counter (`granted`, `expired` and `shrunk` stay 0).
     pub counters: Counters,

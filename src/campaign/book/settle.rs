@@ -23,8 +23,23 @@ enum Action {
     Bill(Note),
     /// Records the outcome without billing.
     Note(Note),
-    /// Frees the money.
+    /// Frees the money of a token that was not used.
     Release,
+    /// Frees the money of a hold-out, or of a play that is over. The token still counts for the frequency cap.
+    Finish,
+    /// Changes nothing.
+    Nothing,
+}
+
+/// One of the facts that an outcome states. An ordinary outcome states only its kind.
+#[derive(Clone, Copy)]
+enum Fact {
+    /// This kind of event happened.
+    Event(Kind),
+    /// The track was shown or played. This matters only to a campaign that pays for impressions.
+    Started,
+    /// The token will not bill any more.
+    Over,
 }
 
 /// The rules that a command sets for all its outcomes.
@@ -46,18 +61,38 @@ impl Book {
         }
         let heard_ms = (settle.now_ms > 0).then(|| self.time(settle.now_ms));
         let rules = Rules { one_play: settle.one_play, heard_ms };
-        let outcomes = settle.outcomes.iter().map(|outcome| self.outcome(outcome, rules) as i32).collect();
-        Reply { outcomes, ..Reply::default() }
+        let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
+        for outcome in &settle.outcomes {
+            let status = self.outcome(outcome, rules, &mut reply.billed_micros);
+            reply.outcomes.push(status.into());
+        }
+        reply
     }
 
-    fn outcome(&mut self, outcome: &Outcome, rules: Rules) -> OutcomeStatus {
+    /// Applies each fact of an outcome, and returns the status that matters most. If the outcome bills, its amount is
+    /// appended to `billed`.
+    fn outcome(&mut self, outcome: &Outcome, rules: Rules, billed: &mut Vec<u64>) -> OutcomeStatus {
+        let statuses = facts(outcome).into_iter().flatten().map(|fact| self.fact(outcome, fact, rules, billed));
+        let rank = |status: &OutcomeStatus| match status {
+            OutcomeStatus::Billed => 5,
+            OutcomeStatus::RefusedClosed => 4,
+            // Every hold-out is released, so its events say what else happened.
+            OutcomeStatus::Released if outcome.hold_out => 0,
+            OutcomeStatus::Released => 3,
+            OutcomeStatus::Duplicate => 1,
+            _ => 2,
+        };
+        statuses.max_by_key(rank).expect("an outcome states at least one fact")
+    }
+
+    fn fact(&mut self, outcome: &Outcome, fact: Fact, rules: Rules, billed: &mut Vec<u64>) -> OutcomeStatus {
         let Some(at) = self.by_key.get(&outcome.campaign).copied() else {
-            return self.status_after_deletion(outcome, rules).unwrap_or(OutcomeStatus::UnknownCampaign);
+            return self.status_after_deletion(outcome, fact, rules).unwrap_or(OutcomeStatus::UnknownCampaign);
         };
         let (number, sequence) = (outcome.number, outcome.sequence);
         let is_other_incarnation = self.state(at).incarnation != outcome.incarnation && !mutant!(IncarnationIgnored);
         if is_other_incarnation {
-            return self.status_after_deletion(outcome, rules).unwrap_or(OutcomeStatus::InvalidToken);
+            return self.status_after_deletion(outcome, fact, rules).unwrap_or(OutcomeStatus::InvalidToken);
         }
         if number == 0 || number >= self.state(at).next_allowance {
             return OutcomeStatus::InvalidToken;
@@ -68,7 +103,7 @@ impl Book {
         let allowances = if is_open { &mut state.open } else { &mut state.closed };
         let allowance = allowances.get_mut(&number);
         let min_stream_ms = allowance.as_ref().and_then(|allowance| allowance.min_stream_ms);
-        let Some(action) = action(outcome, spec.billable, min_stream_ms.unwrap_or(spec.min_stream_ms)) else {
+        let Some(action) = action(outcome, fact, spec.billable, min_stream_ms.unwrap_or(spec.min_stream_ms)) else {
             return OutcomeStatus::InvalidEvent;
         };
         let Some(allowance) = allowance else {
@@ -79,6 +114,7 @@ impl Book {
         }
         #[cfg(andante_mutants)]
         if matches!(action, Action::Bill(_)) && bills_again(allowance, sequence) {
+            billed.push(allowance.price_micros);
             return self.bill_again(at, number);
         }
         let was_stream = rules.one_play && is_stream(allowance, sequence, spec.billable);
@@ -93,16 +129,21 @@ impl Book {
 
         let is_capped = FrequencyLimit::from(spec).is_set();
         let is_first_play = is_capped && !allowance.is_heard(sequence);
-        let becomes_stream = rules.one_play && action.note() == Some(Note::Stream);
+        // The outcomes of hold-outs say nothing about the promotion, so they have counters of their own.
+        let note = action.note().filter(|_| !outcome.hold_out);
+        let held_out = u64::from(outcome.hold_out && action == Action::Finish);
+        let held_out_streams = u64::from(outcome.hold_out && action == Action::Note(Note::Stream));
+        let becomes_stream = rules.one_play && note == Some(Note::Stream);
         let taken_back =
             NEGATIVE_NOTES.map(|note| (becomes_stream && allowance.is_noted(note, sequence)).then_some(note));
-        let counted = action.note().filter(|note| !(was_stream && NEGATIVE_NOTES.contains(note)));
+        let counted = note.filter(|note| !(was_stream && NEGATIVE_NOTES.contains(note)));
         let price_micros = allowance.price_micros;
         let allowance = Arc::make_mut(allowance);
         let status = match action {
             Action::Bill(_) => {
                 allowance.settle(sequence);
                 state.counters.billed += 1;
+                billed.push(price_micros);
                 OutcomeStatus::Billed
             }
             Action::Release => {
@@ -110,11 +151,19 @@ impl Book {
                 state.counters.released += 1;
                 OutcomeStatus::Released
             }
+            Action::Finish => {
+                allowance.finish(sequence);
+                state.counters.released += 1;
+                OutcomeStatus::Released
+            }
             Action::Note(note) => {
                 allowance.note(note, sequence);
                 OutcomeStatus::Recorded
             }
+            Action::Nothing => unreachable!("it changes nothing"),
         };
+        state.counters.held_out += held_out;
+        state.counters.held_out_streams += held_out_streams;
         let is_complete = allowance.is_open() && allowance.outstanding() == 0;
         if let Some(note) = counted {
             *note.counter(&mut state.counters) += 1;
@@ -125,8 +174,8 @@ impl Book {
         }
         match action {
             Action::Bill(_) => self.change_ledger(at, |ledger| ledger.settle(price_micros)),
-            Action::Release => self.change_ledger(at, |ledger| ledger.give_back(1, price_micros)),
-            Action::Note(_) => {}
+            Action::Release | Action::Finish => self.change_ledger(at, |ledger| ledger.give_back(1, price_micros)),
+            Action::Note(_) | Action::Nothing => {}
         }
 
         self.mark_allowance(at, number);
@@ -136,19 +185,22 @@ impl Book {
                 delta.settled_micros += price_micros;
                 delta.counters.billed += 1;
             }
-            Action::Release => {
+            Action::Release | Action::Finish => {
                 delta.released_micros += price_micros;
                 delta.counters.released += 1;
             }
-            Action::Note(_) => {}
+            Action::Note(_) | Action::Nothing => {}
         }
+        delta.counters.held_out += held_out;
+        delta.counters.held_out_streams += held_out_streams;
         if let Some(note) = counted {
             *note.counter(&mut delta.counters) += 1;
         }
         for note in taken_back.into_iter().flatten() {
             *note.counter(&mut delta.taken_back) += 1;
         }
-        if is_capped && action == Action::Release {
+        let is_forgotten = outcome.last && mutant!(FinishedPlayForgotten);
+        if is_capped && (action == Action::Release || is_forgotten) {
             self.count_for_cap(at, outcome, None);
         } else if is_first_play && rules.heard_ms.is_some() {
             self.count_for_cap(at, outcome, rules.heard_ms);
@@ -161,7 +213,7 @@ impl Book {
 
     /// Returns the status for a token of a deleted campaign, or `None` if the deletion is no longer remembered. The
     /// status is the same as if all the campaign's allowances were closed, except that nothing new is recorded.
-    fn status_after_deletion(&self, outcome: &Outcome, rules: Rules) -> Option<OutcomeStatus> {
+    fn status_after_deletion(&self, outcome: &Outcome, fact: Fact, rules: Rules) -> Option<OutcomeStatus> {
         let DeletedCampaign { deletion, closed } = &**self.deletions.get((outcome.campaign, outcome.incarnation))?;
         let (number, sequence) = (outcome.number, outcome.sequence);
         if number == 0 || number >= deletion.next_allowance {
@@ -169,7 +221,7 @@ impl Book {
         }
         let allowance = closed.get(&number);
         let min_stream_ms = allowance.and_then(|allowance| allowance.min_stream_ms).unwrap_or(deletion.min_stream_ms);
-        let Some(action) = action(outcome, deletion.billable, min_stream_ms) else {
+        let Some(action) = action(outcome, fact, deletion.billable, min_stream_ms) else {
             return Some(OutcomeStatus::InvalidEvent);
         };
         let Some(allowance) = allowance else {
@@ -209,18 +261,18 @@ impl Book {
 #[cfg(andante_mutants)]
 fn bills_again(allowance: &Allowance, sequence: u32) -> bool {
     match allowance.token(sequence) {
-        TokenState::Released => mutant!(ReleasedSettles),
+        TokenState::Released | TokenState::Finished => mutant!(ReleasedSettles),
         TokenState::Settled => allowance.dirty_in == 0 && mutant!(DedupSkippedAfterRestore),
         TokenState::Outstanding => false,
     }
 }
 
 impl Action {
-    /// The kind that is recorded; `None` for a release.
+    /// The kind that is recorded, if any.
     fn note(self) -> Option<Note> {
         match self {
             Self::Bill(note) | Self::Note(note) => Some(note),
-            Self::Release => None,
+            Self::Release | Self::Finish | Self::Nothing => None,
         }
     }
 }
@@ -234,8 +286,14 @@ fn status_if_unchanged(
     was_stream: bool,
 ) -> Option<OutcomeStatus> {
     match (allowance.token(sequence), action) {
-        (TokenState::Released, _) => Some(OutcomeStatus::Released),
-        (TokenState::Settled, Action::Bill(_) | Action::Release) => Some(OutcomeStatus::Duplicate),
+        (TokenState::Released, _) | (TokenState::Finished, Action::Bill(_) | Action::Release | Action::Finish) => {
+            Some(OutcomeStatus::Released)
+        }
+        (_, Action::Nothing) | (TokenState::Settled, Action::Bill(_) | Action::Release | Action::Finish) => {
+            Some(OutcomeStatus::Duplicate)
+        }
+        // The closing has freed the money already.
+        (TokenState::Outstanding, Action::Finish) => (!allowance.is_open()).then_some(OutcomeStatus::Duplicate),
         (TokenState::Outstanding, Action::Bill(_) | Action::Release) => {
             (!allowance.is_open()).then_some(OutcomeStatus::RefusedClosed)
         }
@@ -248,28 +306,44 @@ fn status_if_unchanged(
 
 /// Returns whether a token's play counts as a stream. If streams are billable, every settled token is one.
 fn is_stream(allowance: &Allowance, sequence: u32, billable: i32) -> bool {
-    if billable == Kind::Stream as i32 {
-        allowance.is_settled(sequence)
-    } else {
-        allowance.is_noted(Note::Stream, sequence)
+    allowance.is_noted(Note::Stream, sequence) || billable == Kind::Stream as i32 && allowance.is_settled(sequence)
+}
+
+/// The facts that an outcome states, in the order in which they are applied.
+fn facts(outcome: &Outcome) -> [Option<Fact>; 4] {
+    let kind = outcome.kind();
+    let event = Some(Fact::Event(kind));
+    // A track that was shown and never played is no short stream.
+    let length = (outcome.last && kind != Kind::Stream && outcome.stream_ms > 0).then_some(Fact::Event(Kind::Stream));
+    match kind {
+        Kind::ShortStream | Kind::Unspecified => [event, None, None, None],
+        Kind::NotUsed if outcome.hold_out => [Some(Fact::Over), None, None, None],
+        Kind::NotUsed => [event, None, None, None],
+        _ if outcome.hold_out && !mutant!(HoldOutBills) => [event, length, Some(Fact::Over), None],
+        _ if outcome.last => [event, length, (kind != Kind::Impression).then_some(Fact::Started), Some(Fact::Over)],
+        _ => [event, None, None, None],
     }
 }
 
-/// Returns what an outcome does, or `None` for a kind that callers cannot report.
-fn action(outcome: &Outcome, billable: i32, min_stream_ms: u64) -> Option<Action> {
-    let note = match outcome.kind() {
-        Kind::Impression => Note::Impression,
-        Kind::Stream if outcome.stream_ms >= min_stream_ms => Note::Stream,
-        Kind::Stream => Note::ShortStream,
-        Kind::Skip => Note::Skip,
-        Kind::Save => Note::Save,
-        Kind::NotUsed => return Some(Action::Release),
-        Kind::ShortStream | Kind::Unspecified => return None,
+/// Returns what one fact of an outcome does, or `None` for a kind that callers cannot report.
+fn action(outcome: &Outcome, fact: Fact, billable: i32, min_stream_ms: u64) -> Option<Action> {
+    let note = match fact {
+        Fact::Event(Kind::Impression) => Note::Impression,
+        Fact::Event(Kind::Stream) if outcome.stream_ms >= min_stream_ms => Note::Stream,
+        Fact::Event(Kind::Stream) => Note::ShortStream,
+        Fact::Event(Kind::Skip) => Note::Skip,
+        Fact::Event(Kind::Save) => Note::Save,
+        Fact::Event(Kind::NotUsed) => return Some(Action::Release),
+        Fact::Event(Kind::ShortStream | Kind::Unspecified) => return None,
+        Fact::Started if billable == Kind::Impression as i32 => Note::Impression,
+        Fact::Started => return Some(Action::Nothing),
+        Fact::Over => return Some(Action::Finish),
     };
-    let bills = match note {
+    let is_billable = match note {
         Note::Impression => billable == Kind::Impression as i32,
         Note::Stream => billable == Kind::Stream as i32,
         Note::ShortStream | Note::Skip | Note::Save => false,
     };
+    let bills = is_billable && (!outcome.hold_out || mutant!(HoldOutBills));
     Some(if bills { Action::Bill(note) } else { Action::Note(note) })
 }

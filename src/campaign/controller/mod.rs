@@ -90,6 +90,8 @@ pub struct Observation {
     pub allowance: Option<OwnAllowance>,
     /// Whether that allowance will soon be used up or expire. See [`schedule::Outlook::runs_out`].
     pub runs_out: bool,
+    /// Whether a claim waits for the leader's next allowance.
+    pub claim_waits: bool,
     /// The reports of cells on other nodes, at most one for each node.
     pub reports: Vec<Report>,
     /// When the cell's [`PacingStatus`] was last updated, in UTC milliseconds.
@@ -124,6 +126,8 @@ pub struct PacingStatus {
     pub mu: f64,
     /// The learned probability that a placement is billed.
     pub billable_share: f64,
+    /// The learned probability that an offer is claimed.
+    pub claimed_share: f64,
     /// Reserved money that is not expected to be billed.
     pub stranded_micros: u64,
     /// Why the campaign does not deliver as planned. Empty if it does.
@@ -151,6 +155,9 @@ pub struct Controller {
     /// Grants were returned, and their entry is not done yet.
     grants_in_flight: bool,
     last_traffic_ms: u64,
+    /// Previews keep the actor running, but never lead to a grant.
+    last_preview_ms: u64,
+    is_first_step: bool,
     last_checkpoint_ms: u64,
     /// Opportunities since the last checkpoint.
     unsaved: u64,
@@ -173,6 +180,8 @@ impl Controller {
             closed_until_ms: time.shard_time_ms,
             grants_in_flight: false,
             last_traffic_ms: time.now_ms,
+            last_preview_ms: 0,
+            is_first_step: true,
             last_checkpoint_ms: match control {
                 Some(_) => time.now_ms,
                 None => (time.now_ms + FIRST_CHECKPOINT_MS).saturating_sub(CHECKPOINT_EVERY_MS),
@@ -193,8 +202,9 @@ impl Controller {
         let weights = self.pace(time, campaign, seen.allowance, traffic);
         let has_traffic = traffic.opportunities > 0;
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
-        let idle_at_ms = self.expected_until_ms().max(self.last_traffic_ms + IDLE_MS);
-        let need = Need { has_traffic, has_allowance: usable.is_some(), runs_out: seen.runs_out };
+        let idle_at_ms = self.expected_until_ms().max(self.last_traffic_ms.max(self.last_preview_ms) + IDLE_MS);
+        let has_demand = traffic.has_demand() || seen.claim_waits;
+        let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
         Decision {
             weights,
             seal: seen.allowance.is_some() && usable.is_none(),
@@ -225,6 +235,14 @@ impl Controller {
             self.unsaved += traffic.opportunities;
             self.last_traffic_ms = now_ms;
         }
+        if traffic.previews > 0 {
+            self.last_preview_ms = now_ms;
+            if self.is_first_step && traffic.opportunities == 0 {
+                // A preview has started the actor. That is no reason to expect traffic and reserve money for it.
+                self.last_traffic_ms = 0;
+            }
+        }
+        self.is_first_step = false;
         if campaign.ledger.free_micros() < campaign.spec.price_micros {
             // A cell only knows that it had no token. The ledger shows why.
             traffic.lost[LostReason::NothingFree] = std::mem::take(&mut traffic.lost[LostReason::NoAllowance]);
@@ -294,16 +312,16 @@ impl Controller {
         let start_ms = campaign.spec.start_ms;
         let starts_soon = book_now_ms < start_ms && campaign.is_eligible_within(book_now_ms, GRANT_AHEAD_MS);
         let wanted = if need.has_allowance {
-            need.has_traffic && need.runs_out
+            need.has_demand && need.runs_out
         } else {
-            need.has_traffic || starts_soon || now_ms < self.expected_until_ms()
+            need.has_demand || starts_soon || now_ms < self.expected_until_ms()
         };
         if !wanted {
             return None;
         }
         let from_ms = if starts_soon { start_ms } else { book_now_ms };
         let grant = grant(&self.pacer, self.holder, self.sharing.own_share(), campaign, from_ms, self.life_max_ms)?;
-        let is_standby = !need.has_traffic && !starts_soon;
+        let is_standby = !need.has_demand && !starts_soon;
         Some(if is_standby { Grant { n: grant.n.min(STANDBY_TOKENS), ..grant } } else { grant })
     }
 
@@ -329,6 +347,7 @@ impl Controller {
         PacingStatus {
             mu: self.pacer.mu(),
             billable_share: self.pacer.billable_share(),
+            claimed_share: self.pacer.claimed_share(),
             stranded_micros: self.pacer.stranded_micros(),
             explanation: self.pacer.explanation(now_ms),
             at_ms: now_ms,
@@ -339,7 +358,7 @@ impl Controller {
 /// The facts that decide whether the leader's cell needs a grant.
 #[derive(Clone, Copy)]
 struct Need {
-    has_traffic: bool,
+    has_demand: bool,
     has_allowance: bool,
     runs_out: bool,
 }

@@ -113,7 +113,7 @@ pub struct Outlook {
 pub struct Backlog {
     /// Opportunities since the previous step, including those that other nodes have reported.
     pub opportunities: u64,
-    /// Unissued tokens wait to be returned, or another node has asked for an allowance.
+    /// Unissued tokens wait to be returned, or a claim or another node waits for an allowance.
     pub is_urgent: bool,
     /// The cell is on a follower that may hold an allowance, and the leader had tokens when it last answered.
     pub may_request: bool,

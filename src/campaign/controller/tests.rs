@@ -7,6 +7,7 @@ use crate::{
     proto::{
         CloseExpired, Command, Create, GrantStatus, Kind, Outcome, Reply, SetState, Settle, Spec, State, Tick, command,
     },
+    score::Intent,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -81,6 +82,12 @@ fn at(now_ms: u64) -> StepTime {
 fn traffic(opportunities: u64) -> StepInput {
     let (value_sum, price_sum_micros) = (opportunities as f64, (opportunities * PRICE_MICROS) as f64);
     StepInput { opportunities, value_sum, price_sum_micros, ratios: [0.1; _], ..StepInput::default() }
+}
+
+/// A cell without an allowance that saw this many previews, with values from 0.5 to 1.5.
+fn previews(previews: u64) -> Observation {
+    let ratios = std::array::from_fn(|i| (0.5 + i as f32 / 15.0) / PRICE_MICROS as f32);
+    Observation { traffic: StepInput { previews, ratios, ..StepInput::default() }, runs_out: true, ..Observation::default() }
 }
 
 /// A cell without an allowance that saw this many opportunities.
@@ -289,4 +296,73 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn a_new_campaign_offers_for_every_candidate_until_it_knows_its_traffic() {
+    let mut stage = Stage::new(10, START_MS);
+    assert_eq!(stage.step(START_MS, &empty_cell(100)).weights.offer_mu, 0.0);
+    let weights = stage.step(START_MS + 100, &empty_cell(100)).weights;
+    assert!(weights.offer_mu == weights.mu && weights.mu > 0.9, "{weights:?}");
+}
+
+#[test]
+fn a_waiting_claim_gets_an_allowance_without_any_other_traffic() {
+    let mut stage = Stage::new(1_000, START_MS);
+    assert_eq!(stage.step(START_MS, &empty_cell(0)).grants, []);
+    let grants = stage.step(START_MS + 100, &Observation { claim_waits: true, ..empty_cell(0) }).grants;
+    assert_eq!(grants.iter().map(|grant| grant.holder).collect::<Vec<_>>(), [Some(LEADER)]);
+}
+
+#[test]
+fn previews_are_paced_by_the_budget_and_reserve_nothing() {
+    let value_needed = |deliveries| {
+        let mut stage = Stage::new(deliveries, START_MS);
+        let steps = [0, 1, 2].map(|second| stage.step(START_MS + second * 1_000, &previews(16)));
+        for decision in &steps {
+            assert!(decision.grants.is_empty() && decision.checkpoint.is_none() && !decision.idle);
+            assert_eq!(decision.status.as_ref().map(|status| status.explanation), Some(LostReason::OnlyPreviews.text()));
+        }
+        steps[2].weights.for_intent(Intent::Preview).value_needed(PRICE_MICROS)
+    };
+    // 16 previews a second are 1,382,400 in the flight, and half of the placements are expected to bill.
+    let [tiny, half, huge] = [1, 345_600, 10_000_000].map(value_needed);
+    assert!(tiny > 1.45 && (0.9..1.1).contains(&half) && huge == 0.0, "{tiny} {half} {huge}");
+}
+
+#[test]
+fn previews_do_not_change_the_pacing_of_other_traffic() {
+    let [mut plain, mut previewed] = [(); 2].map(|()| Stage::new(1_000, START_MS));
+    for second in 0..10 {
+        let now_ms = START_MS + second * 1_000;
+        assert_eq!(plain.step(now_ms, &empty_cell(20)).weights, previewed.step(now_ms, &empty_cell(20)).weights);
+        assert_eq!(plain.step(now_ms + 500, &empty_cell(0)).weights, previewed.step(now_ms + 500, &previews(900)).weights);
+    }
+}
+
+#[test]
+fn a_preview_that_wakes_an_idle_campaign_gets_no_standby_allowance() {
+    let mut stage = Stage::new(1_000, START_MS);
+    for minute in 0..3 {
+        stage.step(START_MS + minute * 60_000, &empty_cell(1));
+    }
+    let now_ms = START_MS + HOUR_MS;
+    stage.controller = Controller::new(at(now_ms), stage.campaign(), stage.controller.pacer.clone(), LEADER, HOUR_MS);
+    assert_eq!(stage.step(now_ms, &previews(1)).grants, []);
+}
+
+#[test]
+fn a_campaign_whose_offers_are_seldom_claimed_offers_for_more_candidates() {
+    let mu = |claimed| {
+        let mut stage = Stage::new(100_000, START_MS);
+        let traffic = StepInput { offered: 20, claimed, takes: claimed, ratios: previews(0).traffic.ratios, ..traffic(100) };
+        let seen = Observation { traffic, ..Observation::default() };
+        let last = (0..60).map(|second| stage.step(START_MS + second * 1_000, &seen)).last().expect("it has stepped");
+        let share = last.status.expect("a second has passed").claimed_share;
+        assert!((share * 20.0 / claimed as f64 - 1.0).abs() < 0.05, "{share}");
+        last.weights.mu
+    };
+    // The plan needs 2.3 placements a second. These are the best 2.3 % of the candidates, or the best 46 %.
+    let (always, seldom) = (mu(20), mu(1));
+    assert!(always > 1.4 && (0.9..1.15).contains(&seldom), "{always} {seldom}");
 }

@@ -376,6 +376,14 @@ pub struct Outcome {
     /// Hash of the listener's id, from the token. Feature level 3.
     #[prost(fixed64, tag = "7")]
     pub listener: u64,
+    /// Whether this is the last report of the play, and `stream_ms` is its total length. The outcome then also counts as a
+    /// stream of that length, and as an impression if those are billable. If it does not bill, the token is finished. It has
+    /// no effect with NOT_USED. Feature level 4.
+    #[prost(bool, tag = "8")]
+    pub last: bool,
+    /// Whether the token is a hold-out. Any outcome finishes such a token, and none bills it. Feature level 4.
+    #[prost(bool, tag = "9")]
+    pub hold_out: bool,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -536,6 +544,10 @@ pub struct Reply {
     /// Campaigns of a CreateMany that were not created, in order.
     #[prost(message, repeated, tag = "9")]
     pub not_created: ::prost::alloc::vec::Vec<NotCreated>,
+    /// The amount of each outcome of a Settle whose status is BILLED, in order. Programs before feature level 4 leave it
+    /// empty.
+    #[prost(uint64, repeated, tag = "10")]
+    pub billed_micros: ::prost::alloc::vec::Vec<u64>,
 }
 /// Why a campaign of a CreateMany was not created.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -638,7 +650,7 @@ pub struct Counters {
     /// Tokens that were billed.
     #[prost(uint64, tag = "7")]
     pub billed: u64,
-    /// Tokens that NOT_USED released.
+    /// Tokens that NOT_USED released, and finished tokens.
     #[prost(uint64, tag = "8")]
     pub released: u64,
     /// Tokens that were neither settled nor released when their allowance closed, whether or not they were issued.
@@ -651,6 +663,12 @@ pub struct Counters {
     /// allowances.
     #[prost(uint64, tag = "11")]
     pub shrunk: u64,
+    /// Hold-out tokens. Their outcomes are left out of the counts above. Feature level 4.
+    #[prost(uint64, tag = "12")]
+    pub held_out: u64,
+    /// Streams of hold-out tokens that are long enough. Feature level 4.
+    #[prost(uint64, tag = "13")]
+    pub held_out_streams: u64,
 }
 /// A write request that was applied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -726,6 +744,10 @@ pub struct Allowance {
     /// level 3.
     #[prost(uint64, optional, tag = "18")]
     pub min_stream_ms: ::core::option::Option<u64>,
+    /// The released tokens that are finished: hold-outs, and plays whose last report did not bill. Unlike other released
+    /// tokens, they count for frequency caps and still record outcomes. Feature level 4.
+    #[prost(bytes = "vec", tag = "19")]
+    pub finished: ::prost::alloc::vec::Vec<u8>,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
 /// same upper 12 bits. There is one entry for each placement, sorted by listener and time. The key consists of the
@@ -1195,4 +1217,10 @@ pub struct PacingEstimates {
     /// The number of the first bin.
     #[prost(uint32, tag = "23")]
     pub ratio_first: u32,
+    /// The offers that were made, and the placements that requests with slots got (decayed).
+    #[prost(double, tag = "24")]
+    pub offered: f64,
+    /// The placements among them (decayed).
+    #[prost(double, tag = "25")]
+    pub claimed: f64,
 }

@@ -3,7 +3,7 @@
 use prost::Message;
 
 use super::{
-    Contests, Means, Pacer,
+    ClaimedShare, Contests, Means, Pacer,
     ratios::{self, Bin, Ratios},
 };
 use crate::{
@@ -50,6 +50,8 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         gaps: pacer.gaps.count,
         gaps_logarithms: pacer.gaps.mass,
         last_seen_ms: pacer.last_seen_ms,
+        offered: pacer.claims.offered,
+        claimed: pacer.claims.claimed,
     }
     .encode_to_vec()
 }
@@ -96,6 +98,9 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
     }
     if sound(&[stored.won, stored.accepted]) && stored.won <= stored.accepted {
         pacer.contests = Contests { won: stored.won, accepted: stored.accepted };
+    }
+    if sound(&[stored.offered, stored.claimed]) {
+        pacer.claims = ClaimedShare { offered: stored.offered, claimed: stored.claimed };
     }
     if sound(&[stored.gaps, stored.gaps_logarithms]) {
         pacer.gaps = Ratio { count: stored.gaps, mass: stored.gaps_logarithms };

@@ -1,4 +1,4 @@
-//! Tests how campaigns count plays that are reported several times, and how they apply frequency caps.
+//! Tests how campaigns count plays that are reported several times, finish plays and hold-outs, and apply frequency caps.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use andante_campaign::{
     book::{Book, CampaignState},
     guardrails::FrequencyLimit,
     proto::{
-        CloseExpired, Command, Create, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus, Reply, Settle, Spec,
+        CloseExpired, Command, Counters, Create, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus, Reply, Settle, Spec,
         Tick, command,
     },
     token::campaign_key,
@@ -74,12 +74,16 @@ impl Stage {
     }
 
     fn report(&mut self, sequence: u32, (kind, stream_ms): (Kind, u64), listener: u64, now_ms: u64) -> OutcomeStatus {
-        let (campaign, kind) = (campaign_key("a"), kind as i32);
-        let outcome = Outcome { campaign, incarnation: 1, number: 1, sequence, kind, stream_ms, listener };
+        self.settle(Outcome { sequence, listener, ..outcome((kind, stream_ms)) }, now_ms).0
+    }
+
+    /// The status of the outcome, and the amounts that were billed.
+    fn settle(&mut self, outcome: Outcome, now_ms: u64) -> (OutcomeStatus, Vec<u64>) {
         let is_newest = self.level >= 3;
         let now_ms = if is_newest { now_ms } else { 0 };
         let settle = Settle { outcomes: vec![outcome], one_play: is_newest, now_ms };
-        self.apply(command::Kind::Settle(settle)).outcomes().next().unwrap()
+        let reply = self.apply(command::Kind::Settle(settle));
+        (reply.outcomes().next().unwrap(), reply.billed_micros.clone())
     }
 
     fn campaign(&self) -> &CampaignState {
@@ -93,7 +97,84 @@ impl Stage {
     }
 }
 
+/// A report of the first token, whose listener is 7.
+fn outcome((kind, stream_ms): (Kind, u64)) -> Outcome {
+    let (campaign, kind) = (campaign_key("a"), kind as i32);
+    Outcome { campaign, incarnation: 1, number: 1, kind, stream_ms, listener: 7, ..Outcome::default() }
+}
+
+fn last(report: (Kind, u64)) -> Outcome {
+    Outcome { last: true, ..outcome(report) }
+}
+
+/// The reports of one play, with repeats, in their order and shuffled. One of them is its last report.
+fn finished_play() -> impl Strategy<Value = (Outcome, Vec<Outcome>, Vec<Outcome>)> {
+    let kinds = || prop::sample::select(vec![Kind::Impression, Kind::Stream, Kind::Skip, Kind::Save]);
+    let lengths = prop::sample::select(vec![1_u64, 29_999, 30_000, 187_000]);
+    (kinds(), lengths, prop::collection::vec((kinds(), 0..=100_u64), 0..6), 1..3_usize).prop_flat_map(
+        |(kind, length_ms, earlier, repeats)| {
+            let earlier = earlier.into_iter().map(|(kind, percent)| outcome((kind, length_ms * percent / 100)));
+            let reports: Vec<Outcome> = earlier.chain(vec![last((kind, length_ms)); repeats]).collect();
+            (Just(last((kind, length_ms))), Just(reports.clone()), Just(reports).prop_shuffle())
+        },
+    )
+}
+
 proptest! {
+    #[test]
+    fn a_last_report_bills_or_frees_the_money_whatever_the_order(
+        (last, in_order, shuffled) in finished_play(),
+        impressions_bill in any::<bool>(),
+    ) {
+        let bills = impressions_bill || last.stream_ms >= 30_000;
+        let mut counters = Vec::new();
+        for reports in [in_order, shuffled] {
+            let mut stage = Stage::new(4, if impressions_bill { Kind::Impression } else { Kind::Stream });
+            let mut billed = Vec::new();
+            for report in reports {
+                let (status, amounts) = stage.settle(report, START_MS);
+                prop_assert_eq!(amounts.len(), usize::from(status == OutcomeStatus::Billed));
+                prop_assert_eq!(status == OutcomeStatus::Released, report.last && !bills);
+                billed.extend(amounts);
+                stage.book = Book::restore(stage.book.snapshot()).unwrap();
+            }
+            let ledger = stage.campaign().ledger;
+            prop_assert_eq!(billed, if bills { vec![1] } else { vec![] });
+            prop_assert_eq!((ledger.settled_micros(), ledger.open_micros()), (u64::from(bills), 99));
+            prop_assert_eq!(stage.heard(7, START_MS), 1, "the play counts for the frequency cap");
+            counters.push(stage.campaign().counters);
+        }
+        prop_assert_eq!(counters[0], counters[1]);
+    }
+
+    #[test]
+    fn a_hold_out_never_bills_and_teaches_nothing_about_quality(
+        reports in prop::collection::vec((0..=REPORTS.len(), any::<bool>()), 1..8),
+        impressions_bill in any::<bool>(),
+    ) {
+        let mut stage = Stage::new(4, if impressions_bill { Kind::Impression } else { Kind::Stream });
+        let mut is_streamed = false;
+        for (report, last) in reports {
+            let report = REPORTS.get(report).copied().unwrap_or((Kind::NotUsed, 0));
+            let (status, billed) = stage.settle(Outcome { hold_out: true, last, ..outcome(report) }, START_MS);
+            let expected = match report.0 {
+                Kind::NotUsed => vec![OutcomeStatus::Released],
+                _ => vec![OutcomeStatus::Recorded, OutcomeStatus::Duplicate],
+            };
+            prop_assert!(expected.contains(&status) && billed.is_empty(), "{report:?}: {status:?}");
+            is_streamed |= report.1 >= 30_000;
+            let expected = Counters {
+                granted: 100,
+                released: 1,
+                held_out: 1,
+                held_out_streams: is_streamed.into(),
+                ..Counters::default()
+            };
+            prop_assert_eq!((stage.campaign().counters, stage.campaign().ledger.open_micros()), (expected, 99));
+            prop_assert_eq!(stage.heard(7, START_MS), 1, "it passes the same cap as a placement");
+        }
+    }
+
     #[test]
     fn reports_of_one_play_count_as_one_in_any_order(
         reports in prop::collection::vec(0..REPORTS.len(), 1..12),
@@ -159,4 +240,35 @@ fn a_book_of_level_2_is_readable_at_level_2_and_goes_on_at_level_3() {
     assert_eq!((counters.streams, counters.short_streams), (1, 0), "the short report is taken back");
     assert_eq!(new.report(1, (Kind::Stream, 40_000), 7, START_MS), OutcomeStatus::Billed);
     assert_eq!(new.heard(7, START_MS), 1, "of the placement that was first reported at this level");
+}
+
+#[test]
+fn a_finished_play_stays_unbilled_but_records_what_not_used_would_ignore() {
+    let (short, long, save) = ((Kind::Skip, 5_000), (Kind::Stream, 40_000), (Kind::Save, 0));
+    for (first, saved, heard) in [(last(short), OutcomeStatus::Recorded, 1), (last((Kind::NotUsed, 40_000)), OutcomeStatus::Released, 0)] {
+        let mut stage = Stage::new(4, Kind::Stream);
+        let statuses = [first, outcome(long), last(long), outcome(save)].map(|report| stage.settle(report, START_MS).0);
+        assert_eq!(statuses, [OutcomeStatus::Released, OutcomeStatus::Released, OutcomeStatus::Released, saved]);
+        assert_eq!((stage.campaign().ledger.settled_micros(), stage.heard(7, START_MS)), (0, heard));
+    }
+}
+
+#[test]
+fn a_track_that_was_only_shown_is_no_short_stream() {
+    let mut stage = Stage::new(4, Kind::Stream);
+    assert_eq!(stage.settle(last((Kind::Impression, 0)), START_MS).0, OutcomeStatus::Released);
+    assert_eq!(stage.campaign().counters, Counters { granted: 100, impressions: 1, released: 1, ..Counters::default() });
+}
+
+#[test]
+fn a_last_report_after_the_closing_changes_no_money() {
+    let mut stage = Stage::new(4, Kind::Stream);
+    let now_ms = START_MS + 2 * 3_600_000;
+    let close = CloseExpired { now_ms, retry_window_ms: 86_400_000, purge_after_ms: u64::MAX, ..CloseExpired::default() };
+    assert_eq!(stage.apply(command::Kind::CloseExpired(close)).closed, 1);
+    let reports = [last((Kind::Skip, 5_000)), last((Kind::Skip, 5_000)), Outcome { sequence: 1, ..last((Kind::Skip, 40_000)) }];
+    let statuses = reports.map(|report| stage.settle(report, now_ms).0);
+    assert_eq!(statuses, [OutcomeStatus::Recorded, OutcomeStatus::Duplicate, OutcomeStatus::RefusedClosed]);
+    let counters = stage.campaign().counters;
+    assert_eq!((counters.billed, counters.released, counters.refused_closed), (0, 0, 1));
 }

@@ -311,6 +311,7 @@ impl Stage {
             kind: kind as i32,
             stream_ms: if kind == Kind::Stream { line.time("length", 30_000) } else { 0 },
             listener: listener_hash(&line.text("by")),
+            ..Outcome::default()
         };
         let sequences = first.parse().unwrap()..=last.parse().unwrap();
         let outcomes = sequences.map(outcome).collect();

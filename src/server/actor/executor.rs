@@ -87,7 +87,8 @@ impl Executor {
             issue_until_ms: block.issue_until_ms,
             is_sealed: block.is_sealed(),
         });
-        Observation { traffic, allowance, runs_out, reports, status_at_ms: self.cell.status().at_ms }
+        let claim_waits = self.cell.take_waiting_claim();
+        Observation { traffic, allowance, runs_out, claim_waits, reports, status_at_ms: self.cell.status().at_ms }
     }
 
     /// Installs the allowances that were applied for this holder. After a lost reply there may be several. The cell

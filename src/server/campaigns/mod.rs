@@ -57,6 +57,8 @@ pub struct PacingView {
     pub mu: f64,
     /// Learned probability that a placement becomes billable.
     pub billable_share: f64,
+    /// Learned probability that an offer is claimed.
+    pub claimed_share: f64,
     /// Money in open allowances that is not expected to be billed, micros.
     pub stranded_micros: u64,
 }

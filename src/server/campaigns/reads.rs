@@ -159,8 +159,9 @@ impl Campaigns {
         let local = || self.pacing_here(name);
         let remote = |mut response: v1::ReadCampaignsResponse| {
             let view = response.campaigns.pop().and_then(view_from_wire)?;
-            let v1::Pacing { now_ms, planned_micros, mu, billable_share, stranded_micros } = response.pacing?;
-            Some(PacingView { view, now_ms, planned_micros, mu, billable_share, stranded_micros })
+            let v1::Pacing { now_ms, planned_micros, mu, billable_share, stranded_micros, claimed_share } = response.pacing?;
+            let claimed_share = claimed_share.unwrap_or(1.0);
+            Some(PacingView { view, now_ms, planned_micros, mu, billable_share, claimed_share, stranded_micros })
         };
         self.read_one(self.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
     }
@@ -326,6 +327,7 @@ impl Campaigns {
                     planned_micros: pacing.planned_micros,
                     mu: pacing.mu,
                     billable_share: pacing.billable_share,
+                    claimed_share: Some(pacing.claimed_share),
                     stranded_micros: pacing.stranded_micros,
                 });
                 pacing.into_iter().map(|pacing| pacing.view).collect()
@@ -381,9 +383,9 @@ impl Campaigns {
         if cell.schedule().has_new_traffic() {
             cell.schedule().request_step();
         }
-        let (mu, billable_share) = match &live {
-            Some(status) => (status.mu, status.billable_share),
-            None => (stored.mu(), stored.billable_share()),
+        let (mu, billable_share, claimed_share) = match &live {
+            Some(status) => (status.mu, status.billable_share, status.claimed_share),
+            None => (stored.mu(), stored.billable_share(), stored.claimed_share()),
         };
         // The plan does not advance while the campaign is paused or ended.
         let is_active = view.campaign.state() == proto::State::Active;
@@ -393,6 +395,7 @@ impl Campaigns {
             planned_micros: stored.planned_micros(planned_at_ms),
             mu,
             billable_share,
+            claimed_share,
             stranded_micros: live.map_or(0, |status| status.stranded_micros),
             view,
         })

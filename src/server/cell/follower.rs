@@ -1,6 +1,6 @@
 //! A cell's work on a node that does not lead its shard: it reports to the leader and applies the answer.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{Block, Cell, CellSettings, HolderState, LeaderAnswer};
 use andante_campaign::{
@@ -8,15 +8,10 @@ use andante_campaign::{
     proto::{Holder, Shrink},
 };
 
-/// A cell whose requests ask for no placements fetches new weights this often.
-const WEIGHTS_EVERY_MS: u64 = 1_000;
-
 #[derive(Default)]
 pub(super) struct State {
     /// The leader had no tokens when it last answered.
     leader_lacks_tokens: AtomicBool,
-    /// From this monotonic time on, any score makes the cell fetch new weights.
-    weights_due_ms: AtomicU64,
 }
 
 /// A cell's side of the exchange with its leader.
@@ -56,20 +51,23 @@ impl<'a> Follower<'a> {
             current: tokens.block().map(|block| block.current()),
             newest: tokens.newest_installed(),
             // Without traffic, the cell does not ask the leader to reserve money again.
-            runs_out: runs_out && seen.opportunities > 0,
+            runs_out: runs_out && seen.has_demand(),
             seen,
         };
         (report, tokens.take_shrinks())
     }
 
     /// Applies the leader's answer to this report.
-    pub fn apply(self, report: &Report, answer: LeaderAnswer, monotonic_ms: u64) {
+    pub fn apply(self, report: &Report, answer: LeaderAnswer) {
         if report.runs_out && answer.granted.is_empty() {
             // The leader may be granting an allowance now. The cell must fetch it even if no more traffic comes.
             self.0.schedule().request_step();
         }
         self.state().leader_lacks_tokens.store(!answer.has_tokens, Ordering::Relaxed);
-        self.state().weights_due_ms.store(monotonic_ms + WEIGHTS_EVERY_MS, Ordering::Relaxed);
+        if !self.0.shard.knows_listeners() {
+            // Only a node without a replica in sync needs this. The book of any other node is as recent as the answer.
+            self.0.funds.set_nothing_free(answer.nothing_free);
+        }
         self.0.publish_weights(answer.weights);
         match answer.actor {
             HolderState::Running | HolderState::Dormant => {
@@ -101,10 +99,5 @@ impl<'a> Follower<'a> {
     /// Whether the leader had tokens when it last answered. Before its first answer, the cell assumes that it has.
     pub(super) fn leader_has_tokens(self) -> bool {
         !self.state().leader_lacks_tokens.load(Ordering::Relaxed)
-    }
-
-    /// Whether the weights are old enough that any score should fetch new ones.
-    pub(super) fn wants_weights(self, monotonic_ms: u64) -> bool {
-        monotonic_ms >= self.state().weights_due_ms.load(Ordering::Relaxed)
     }
 }

@@ -24,6 +24,8 @@ pub struct LeaderAnswer {
     pub weights: Weights,
     /// Whether the leader can issue tokens for a node that has none.
     pub has_tokens: bool,
+    /// Whether the campaign's free money does not pay for another token.
+    pub nothing_free: bool,
     /// The allowances that were applied for the reporting holder and that it has not received yet.
     pub granted: Vec<Granted>,
 }
@@ -49,7 +51,7 @@ impl<'a> Inbox<'a> {
         let schedule = self.0.schedule();
         if report.runs_out || schedule.is_busy() {
             schedule.wake_now();
-        } else if report.seen.opportunities > 0 || report.seen.takes > 0 {
+        } else if report.seen.opportunities > 0 || report.seen.takes > 0 || report.seen.previews > 0 {
             schedule.wake();
         }
     }
@@ -65,6 +67,7 @@ impl<'a> Inbox<'a> {
             },
             weights: self.0.view().weights,
             has_tokens: self.0.tokens().can_issue(monotonic_ms),
+            nothing_free: self.0.funds.is_nothing_free(),
             granted: granted.map(|(_, allowance)| Granted::from(&**allowance)).collect(),
         }
     }

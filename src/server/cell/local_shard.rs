@@ -166,7 +166,7 @@ impl LocalShard {
     }
 
     /// Sets [`LocalShard::knows_listeners`].
-    pub(crate) fn set_knows_listeners(&self, knows: bool) {
+    pub fn set_knows_listeners(&self, knows: bool) {
         self.knows_listeners.store(knows, Ordering::Release);
     }
 

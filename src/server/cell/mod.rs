@@ -4,7 +4,9 @@
 //!
 //! | type | job | used by |
 //! |---|---|---|
-//! | [`Cell::offer`], [`Cell::take`] | Bid for a candidate and issue a token. | the router |
+//! | [`Cell::bid`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
+//! | [`Cell::claim`] | Issue a token for a quote. | the router |
+//! | [`Funds`] | Know whether the campaign has money left. | `apply`, the exchange |
 //! | [`Tokens`] | Track the holder and its allowance, and return unissued tokens. | the actor, its supervisor |
 //! | [`Schedule`] | Decide at which tick the cell steps. | the supervisor, the exchange |
 //! | [`Inbox`] | On the leader, queue reports for the actor and detect that it hangs. | the actor, the exchange |
@@ -16,8 +18,10 @@
 //! cell suspends itself. The score path takes a lock only for the frequency cap and for the first request after a step.
 
 mod block;
+mod claiming;
 mod follower;
 mod frequency_cap;
+mod funds;
 mod inbox;
 mod local_shard;
 mod pending_messages;
@@ -38,8 +42,10 @@ use parking_lot::Mutex;
 
 pub use self::{
     block::{Block, Granted},
+    claiming::ClaimRefused,
     follower::Follower,
     frequency_cap::FrequencyCap,
+    funds::Funds,
     inbox::{Inbox, LeaderAnswer},
     local_shard::{IssuedToken, LEADER_SILENCE_MS, LocalShard, WakeReason},
     schedule::Schedule,
@@ -76,6 +82,7 @@ pub struct Cell {
     view: ArcSwap<View>,
     /// A [`HolderState`]. Only [`Tokens`] changes it.
     state: AtomicU8,
+    funds: Funds,
     /// Allocated when the campaign first has a frequency cap.
     frequency: OnceLock<Box<Mutex<FrequencyFilter>>>,
     /// Allocated with the first traffic or the first holder, because it is most of a cell's memory.
@@ -89,6 +96,7 @@ struct Activity {
     schedule: schedule::State,
     inbox: inbox::State,
     follower: follower::State,
+    claims: claiming::State,
     traffic: Traffic,
     /// The latest [`OffTarget`] sample, in the encoding of [`scoring`].
     off_target: AtomicU64,
@@ -99,7 +107,10 @@ impl Cell {
     /// Creates a dormant cell for a campaign in this node's book.
     pub fn new(shard: Arc<LocalShard>, campaign: &CampaignState, weights: Weights) -> Self {
         let settings = Arc::new(CellSettings::new(campaign));
-        Self::dormant(shard, (campaign.key, campaign.incarnation), View { settings, weights }, campaign.heard.clone())
+        let view = View { settings, weights };
+        let cell = Self::dormant(shard, (campaign.key, campaign.incarnation), view, campaign.heard.clone());
+        cell.funds.follow_book(campaign);
+        cell
     }
 
     /// Creates a dormant cell for a campaign (key, incarnation) whose shard has no replica on this node.
@@ -116,6 +127,7 @@ impl Cell {
             shard,
             view: ArcSwap::from_pointee(view),
             state: AtomicU8::new(HolderState::Dormant as u8),
+            funds: Funds::default(),
             frequency: filter.map(OnceLock::from).unwrap_or_default(),
             activity: OnceLock::new(),
         }
@@ -138,6 +150,11 @@ impl Cell {
     /// The state of the cell's holder.
     pub fn state(&self) -> HolderState {
         HolderState::from_u8(self.state.load(Ordering::Acquire))
+    }
+
+    /// What the cell knows about the campaign's money.
+    pub fn funds(&self) -> &Funds {
+        &self.funds
     }
 
     /// The counts since the previous step.
@@ -173,6 +190,7 @@ impl Cell {
     /// Takes over the campaign's settings and frequency-cap counts from the book.
     pub(crate) fn publish_settings(&self, campaign: &CampaignState) {
         self.frequency_cap().follow_book(campaign);
+        self.funds.follow_book(campaign);
         self.set_settings(CellSettings::new(campaign).into());
         // New guardrails apply at once, without waiting for the controller's next step.
         let Spec { boost_cap, relevance_floor, .. } = *campaign.spec;

@@ -9,7 +9,7 @@ use super::Cell;
 const VIEWS_AT_ONCE: usize = 7;
 
 impl Cell {
-    /// Reads what [`Cell::offer`] will read of these cells. Changes nothing.
+    /// Reads what [`Cell::bid`] will read of these cells. Changes nothing.
     pub(crate) fn preload(cells: &[&Cell]) {
         for cell in cells {
             black_box((cell.key, cell.state(), cell.was_used()));

@@ -153,7 +153,9 @@ impl<'a> Schedule<'a> {
         let (cell, follower) = (self.0, self.0.follower());
         Backlog {
             opportunities: self.opportunities(),
-            is_urgent: cell.tokens().has_shrinks() || cell.inbox().has_request_for_allowance(),
+            is_urgent: cell.tokens().has_shrinks()
+                || cell.inbox().has_request_for_allowance()
+                || cell.shard.hosts_actors() && cell.has_waiting_claim(),
             may_request: !cell.shard.hosts_actors()
                 && follower.leader_has_tokens()
                 && follower.may_hold(&cell.view().settings),

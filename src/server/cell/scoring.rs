@@ -3,11 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use super::{Cell, CellSettings, HolderState};
+use andante_api::v1::DecisionReason;
 use andante_campaign::{
     explain::LostReason,
     markets::served_as,
     merge::chance,
-    score::{Verdict, scattered},
+    score::{Intent, Verdict, scattered},
+    token::is_same_surface,
 };
 
 /// The parts of a score request that are the same for all its candidates.
@@ -20,11 +22,11 @@ pub struct ScoreQuery {
     /// Hash of the listener.
     pub listener: u64,
     /// Hash of the surface.
-    pub surface: u16,
+    pub surface: u64,
     /// The two letters of the market.
     pub market: [u8; 2],
-    /// Whether the request asks for placements. Other requests do not count as traffic.
-    pub placing: bool,
+    /// What the request asks for. A claim has the intent of its offer.
+    pub intent: Intent,
     /// The typical relevance of the request's source. It is above 0.
     pub typical_relevance: f64,
     /// The seed of the request's random choices. Each request has another one.
@@ -58,6 +60,8 @@ pub struct Taken {
     pub sequence: u32,
     /// Its longest hold time.
     pub hold_ms: u64,
+    /// Its price.
+    pub price_micros: u64,
 }
 
 /// Why a cell issued no token.
@@ -83,63 +87,77 @@ pub enum OffTarget {
 }
 
 impl Cell {
-    /// The campaign's bid for one candidate. The cell checks all targeting again, because the catalog may be stale.
-    pub fn offer(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Option<Bid> {
+    /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
+    /// because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
+    pub fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Bid, DecisionReason> {
         let view = self.view.load();
         let settings = &*view.settings;
-        if !settings.delivers(query.now_ms) {
-            return None;
-        }
-        let in_market = settings.markets.is_empty() || settings.markets.binary_search(&served_as(query.market)).is_ok();
-        let on_surface = settings.surfaces.is_empty() || settings.surfaces.binary_search(&query.surface).is_ok();
-        if !in_market || !on_surface {
-            if query.placing {
-                self.sample_off_target(query, in_market);
-            }
-            return None;
-        }
-        if settings.tracks.binary_search(&track).is_err() {
-            return None;
-        }
+        self.check_targeting(query, track, settings)?;
         let is_leader = self.shard.hosts_actors();
         let quarantined = self.state() == HolderState::Quarantined;
         // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
-        if query.placing && !(quarantined && is_leader)
-            || !is_leader && self.follower().wants_weights(query.monotonic_ms)
-        {
+        if !(quarantined && is_leader) {
             self.schedule().wake();
         }
         if quarantined {
-            return None;
+            return Err(DecisionReason::NoAllowance);
         }
+        let is_preview = query.intent == Intent::Preview;
+        let lost = |lost: LostReason, reason: DecisionReason| {
+            if !is_preview {
+                self.traffic().lost(lost);
+            }
+            Err(reason)
+        };
         let price_micros = settings.price_micros;
         let value = query.value(self.key, track, relevance);
-        let verdict = view.weights.evaluate(relevance, value, price_micros);
-        if query.placing {
-            match verdict {
-                Verdict::BelowFloor => self.traffic().lost(LostReason::RelevanceFloor),
-                Verdict::Promote(_) | Verdict::NotWorthIt => {
-                    if self.traffic().opportunity(value, price_micros) == self.schedule().step_threshold() {
-                        self.schedule().wake_now();
-                    }
-                }
-            }
+        let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros);
+        if verdict == Verdict::BelowFloor {
+            let reason = if relevance.is_nan() { DecisionReason::InvalidRelevance } else { DecisionReason::RelevanceFloor };
+            return lost(LostReason::RelevanceFloor, reason);
         }
-        let Verdict::Promote(score) = verdict else { return None };
+        if is_preview {
+            self.traffic().preview(value, price_micros);
+        } else if self.traffic().opportunity(value, price_micros) == self.schedule().step_threshold() {
+            self.schedule().wake_now();
+        }
+        let Verdict::Promote(score) = verdict else { return Err(DecisionReason::Pacing) };
         if settings.frequency.cap > 0 && !self.frequency_cap().allows(query) {
-            if query.placing {
-                self.traffic().lost(LostReason::FrequencyCap);
+            return lost(LostReason::FrequencyCap, DecisionReason::FrequencyCap);
+        }
+        let has_token = self.tokens().can_issue(query.monotonic_ms) || !is_leader && self.follower().leader_has_tokens();
+        if has_token || query.intent != Intent::Slots && self.can_get_allowance(query.monotonic_ms) {
+            return Ok(Bid { score, price_micros });
+        }
+        let is_reserved = self.funds.is_nothing_free();
+        lost(LostReason::NoAllowance, if is_reserved { DecisionReason::BudgetReserved } else { DecisionReason::NoAllowance })
+    }
+
+    #[inline]
+    fn check_targeting(&self, query: &ScoreQuery, track: u64, settings: &CellSettings) -> Result<(), DecisionReason> {
+        if !settings.delivers(query.now_ms) {
+            return Err(if settings.active { DecisionReason::OutsideFlight } else { DecisionReason::NotActive });
+        }
+        let in_market = settings.markets.is_empty() || settings.markets.binary_search(&served_as(query.market)).is_ok();
+        let on_surface = settings.surfaces.is_empty()
+            || settings.surfaces.iter().any(|surface| is_same_surface(*surface, query.surface));
+        if !in_market || !on_surface {
+            if query.intent != Intent::Preview {
+                self.sample_off_target(query, in_market);
             }
-            return None;
+            return Err(if in_market { DecisionReason::OtherSurface } else { DecisionReason::OtherMarket });
         }
-        if query.placing
-            && !self.tokens().can_issue(query.monotonic_ms)
-            && (is_leader || !self.follower().leader_has_tokens())
-        {
-            self.traffic().lost(LostReason::NoAllowance);
-            return None;
+        if settings.tracks.binary_search(&track).is_err() {
+            return Err(DecisionReason::Unspecified);
         }
-        Some(Bid { score, price_micros })
+        if self.funds.is_exhausted() { Err(DecisionReason::BudgetExhausted) } else { Ok(()) }
+    }
+
+    /// The relevance that a candidate of this request needs to pass the floor and the pacing threshold.
+    pub(crate) fn relevance_needed(&self, query: &ScoreQuery) -> f64 {
+        let view = self.view.load();
+        let value = view.weights.for_intent(query.intent).value_needed(view.settings.price_micros);
+        (value * query.typical_relevance).max(view.weights.relevance_floor)
     }
 
     /// Issues one token for the query's listener. A refusal counts as a lost placement, unless the leader is to be
@@ -152,7 +170,7 @@ impl Cell {
         taken
     }
 
-    fn try_take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
+    pub(super) fn try_take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
         let view = self.view.load();
         let settings = &*view.settings;
         if !settings.delivers(query.now_ms) {
@@ -174,6 +192,12 @@ impl Cell {
         }
         let block = self.tokens().borrow_block();
         let block = block.as_ref().ok_or(TakeRefused::NoAllowance)?;
+        if query.intent == Intent::Offers && block.price_micros != settings.price_micros {
+            // The offer has promised the current price, and this allowance was granted at another one.
+            self.tokens().seal();
+            self.schedule().wake_now();
+            return Err(TakeRefused::NoAllowance);
+        }
         let sequence = if settings.frequency.is_set() {
             self.frequency_cap().take(query, block)?
         } else {
@@ -190,7 +214,7 @@ impl Cell {
         if self.schedule().outlook(Some(block)).is_used_up_soon(query.monotonic_ms) {
             self.schedule().wake_now();
         }
-        Ok(Taken { number: block.number, sequence, hold_ms: block.hold_ms })
+        Ok(Taken { number: block.number, sequence, hold_ms: block.hold_ms, price_micros: block.price_micros })
     }
 
     /// Records the first off-target request of each minute. The two lowest bytes of the sample hold the market, or 0 if

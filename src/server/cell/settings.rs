@@ -1,18 +1,20 @@
 //! Settings of a campaign, in the form that the score path reads.
 
-use std::sync::Arc;
-
 use andante_campaign::{book::CampaignState, guardrails::FrequencyLimit, markets::served_as, proto::State, token};
 
 /// Settings of a campaign, in the form that the score path reads.
 #[derive(Debug)]
 pub struct CellSettings {
     /// The campaign's name.
-    pub name: Arc<str>,
+    pub name: Box<str>,
+    /// Its owner.
+    pub owner: Box<str>,
+    /// The revision of its settings and state.
+    pub revision: u64,
     /// Hashes of its tracks, sorted.
     pub tracks: Box<[u64]>,
-    /// Hashes of its surfaces, sorted; empty: all.
-    pub surfaces: Box<[u16]>,
+    /// Hashes of its surfaces; empty: all.
+    pub surfaces: Box<[u64]>,
     /// Its markets, sorted; empty: all.
     pub markets: Box<[[u8; 2]]>,
     /// Start of the flight.
@@ -33,15 +35,15 @@ impl CellSettings {
         let spec = &campaign.spec;
         let mut tracks: Vec<u64> = spec.tracks.iter().map(|track| track_key(track)).collect();
         tracks.sort_unstable();
-        let mut surfaces: Vec<u16> = spec.surfaces.iter().map(|surface| token::surface_hash(surface)).collect();
-        surfaces.sort_unstable();
         let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
         let mut markets: Vec<[u8; 2]> = markets.map(served_as).collect();
         markets.sort_unstable();
         Self {
             name: spec.name.as_str().into(),
+            owner: spec.owner.as_str().into(),
+            revision: campaign.revision,
             tracks: tracks.into(),
-            surfaces: surfaces.into(),
+            surfaces: spec.surfaces.iter().map(|surface| token::surface_hash(surface)).collect(),
             markets: markets.into(),
             start_ms: spec.start_ms,
             end_ms: spec.end_ms,
@@ -56,7 +58,7 @@ impl CellSettings {
     }
 
     /// Whether it is active and within its flight.
-    pub(super) fn delivers(&self, now_ms: u64) -> bool {
+    pub(crate) fn delivers(&self, now_ms: u64) -> bool {
         self.active && (self.start_ms..self.end_ms).contains(&now_ms)
     }
 }

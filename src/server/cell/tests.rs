@@ -1,5 +1,7 @@
 use super::*;
+use andante_api::v1::{ClaimStatus, DecisionReason};
 use andante_campaign::{
+    score::Intent,
     book::Book,
     controller::schedule::{FIRST_STEP_THRESHOLD, LOOKAHEAD_TICKS, Moment},
     explain::LostReason,
@@ -19,7 +21,7 @@ fn cell(frequency_cap: u32) -> Cell {
 fn cell_of(targeting: Spec) -> Cell {
     let book = book_of(targeting);
     let campaign = book.campaigns().next().expect("it was created");
-    let weights = Weights { mu: 0.5, value_scale: 1.0, price_scale: 1.0, boost_cap: 1.0, relevance_floor: 0.25 };
+    let weights = Weights { mu: 0.5, offer_mu: 0.5, preview_mu: 0.5, value_scale: 1.0, price_scale: 1.0, boost_cap: 1.0, relevance_floor: 0.25 };
     let shard = LocalShard::new(ShardId(0), TICK_MS);
     shard.lead();
     Cell::new(shard, campaign, weights)
@@ -62,7 +64,7 @@ fn query(monotonic_ms: u64) -> ScoreQuery {
         listener: 7,
         surface: 0,
         market: *b"DE",
-        placing: true,
+        intent: Intent::Slots,
         typical_relevance: 1.0,
         seed: 0,
     }
@@ -79,11 +81,11 @@ fn a_cell_suspends_itself_while_its_actor_or_the_supervisor_hangs() {
 
     cell.inbox().admit_message(10_000);
     cell.inbox().admit_message(10_100);
-    assert!(cell.offer(&query(10_000 + late_ms - 1), track_key("track"), 1.0).is_some());
-    assert!(cell.offer(&query(10_000 + late_ms), track_key("track"), 1.0).is_none());
+    assert!(cell.bid(&query(10_000 + late_ms - 1), track_key("track"), 1.0).is_ok());
+    assert!(cell.bid(&query(10_000 + late_ms), track_key("track"), 1.0).is_err());
     assert_eq!(cell.take(&query(10_000 + late_ms)), Err(TakeRefused::NotServing));
     assert!(cell.inbox().message_handled(10_000 + late_ms), "it had suspended itself");
-    assert!(cell.offer(&query(10_000 + 2 * late_ms - 1), track_key("track"), 1.0).is_some(), "it lives");
+    assert!(cell.bid(&query(10_000 + 2 * late_ms - 1), track_key("track"), 1.0).is_ok(), "it lives");
     assert_eq!(cell.take(&query(10_000 + 2 * late_ms)), Err(TakeRefused::NotServing), "it hangs in the next message");
     assert!(cell.inbox().message_handled(10_000 + 2 * late_ms) && !cell.inbox().message_handled(10_000 + 3 * late_ms));
 
@@ -208,8 +210,8 @@ fn a_market_may_be_named_by_either_of_its_codes() {
         [("UK", b"GB", true), ("UK", b"UK", true), ("GB", b"UK", true), ("GB", b"GB", true), ("GB", b"SE", false)]
     {
         let cell = cell_of(Spec { markets: vec![named.into()], ..Spec::default() });
-        let query = ScoreQuery { market: *asked, placing: false, ..query(0) };
-        assert_eq!(cell.offer(&query, track_key("track"), 1.0).is_some(), served, "{named} {asked:?}");
+        let query = ScoreQuery { market: *asked, intent: Intent::Preview, ..query(0) };
+        assert_eq!(cell.bid(&query, track_key("track"), 1.0).is_ok(), served, "{named} {asked:?}");
     }
 }
 
@@ -220,26 +222,25 @@ fn candidates_off_target_are_told_for_a_while() {
     let track = track_key("track");
     let asked = |now_ms, market, surface| ScoreQuery { now_ms, market, surface, ..query(0) };
     let mix = token::surface_hash("mix");
-    assert!(cell.offer(&asked(50, *b"SE", mix), track, 1.0).is_none(), "without a holder it serves nobody");
+    assert!(cell.bid(&asked(50, *b"SE", mix), track, 1.0).is_err(), "without a holder it serves nobody");
     assert_eq!(cell.off_target(50), None);
-    cell.offer(&asked(60, *b"GB", mix), track, 1.0);
+    let _ = cell.bid(&asked(60, *b"GB", mix), track, 1.0);
     assert_eq!(cell.off_target(70), Some(OffTarget::Market(*b"GB")));
     assert_eq!(cell.off_target(60_000), Some(OffTarget::Market(*b"GB")));
     assert_eq!(cell.off_target(120_000), None);
-    cell.offer(&asked(120_000, *b"SE", mix + 1), track, 1.0);
+    let _ = cell.bid(&asked(120_000, *b"SE", mix + 1), track, 1.0);
     assert_eq!(cell.off_target(120_000), Some(OffTarget::Surface));
 }
 
 #[test]
-fn only_requests_for_placements_count_as_traffic_and_wake() {
+fn previews_are_counted_apart_from_opportunities() {
     let cell = served(0);
     let track = track_key("track");
-    assert!(cell.offer(&ScoreQuery { placing: false, ..query(0) }, track, 1.0).is_some());
-    assert_eq!(cell.traffic().drain(), StepInput::default());
-    assert!(!cell.shard.has_traffic());
-    assert!(cell.offer(&query(0), track, 1.0).is_some());
-    assert_eq!(cell.offer(&query(0), track, 0.2), None, "below the floor");
-    assert_eq!(cell.offer(&query(0), track_key("another"), 1.0), None);
+    assert!(cell.bid(&ScoreQuery { intent: Intent::Preview, ..query(0) }, track, 1.0).is_ok());
+    assert_eq!(StepInput { ratios: [0.0; _], ..cell.traffic().drain() }, StepInput { previews: 1, ..StepInput::default() });
+    assert!(cell.bid(&query(0), track, 1.0).is_ok());
+    assert_eq!(cell.bid(&query(0), track, 0.2), Err(DecisionReason::RelevanceFloor));
+    assert_eq!(cell.bid(&query(0), track_key("another"), 1.0), Err(DecisionReason::Unspecified));
     let counts = cell.traffic().drain();
     assert_eq!((counts.opportunities, counts.lost[LostReason::RelevanceFloor]), (1, 1));
     assert_eq!(cell.shard.take_woken(0), [(cell.key, WakeReason::Requested)], "once, however often it was scored");
@@ -259,7 +260,7 @@ fn the_next_allowance_is_asked_for_before_the_current_one_ends_and_once() {
     let cell = served_until(50_000);
     cell.schedule().begin_step(49_000, 0);
     cell.schedule().begin_step(49_100, 0);
-    assert!(cell.offer(&ScoreQuery { now_ms: 49_200, ..query(49_200) }, track_key("track"), 1.0).is_some());
+    assert!(cell.bid(&ScoreQuery { now_ms: 49_200, ..query(49_200) }, track_key("track"), 1.0).is_ok());
     let mut steps = Vec::new();
     for at_ms in (49_200..50_200).step_by(TICK_MS as usize) {
         let turns = cell.shard.take_woken(at_ms).into_iter();
@@ -292,7 +293,7 @@ fn a_cell_with_little_traffic_gets_few_turns() {
         steps
     };
     // The flight has 1,000 s: a step each second.
-    let offer = |monotonic_ms| assert!(cell.offer(&query(monotonic_ms), track_key("track"), 1.0).is_some());
+    let offer = |monotonic_ms| assert!(cell.bid(&query(monotonic_ms), track_key("track"), 1.0).is_ok());
     for at_ms in (10_000..20_000).step_by(TICK_MS as usize) {
         offer(at_ms);
         step_if_due(at_ms);
@@ -307,15 +308,65 @@ fn takes_and_much_traffic_do_not_wait_for_their_turn() {
     let cell = served(0);
     cell.schedule().begin_step(1_000, 0);
     let turns = |monotonic_ms| cell.shard.take_woken(monotonic_ms);
-    cell.offer(&query(1_010), track_key("track"), 1.0);
+    let _ = cell.bid(&query(1_010), track_key("track"), 1.0);
     let [(_, touched)] = turns(1_010)[..] else { panic!("the first candidate asks for a turn") };
     assert!(!cell.schedule().poll(touched, Moment { now_ms: 50, monotonic_ms: 1_010 }), "it has just had one");
-    cell.offer(&query(1_020), track_key("track"), 1.0);
+    let _ = cell.bid(&query(1_020), track_key("track"), 1.0);
     assert!(turns(1_020).is_empty(), "it waits");
     assert!(cell.take(&query(1_020)).is_ok());
     assert_eq!(turns(1_020).len(), 1, "the allowance runs out");
     for _ in 0..FIRST_STEP_THRESHOLD {
-        cell.offer(&query(1_030), track_key("track"), 1.0);
+        let _ = cell.bid(&query(1_030), track_key("track"), 1.0);
     }
     assert_eq!(turns(1_030).len(), 0, "it has asked for a turn already");
+}
+
+fn claim(cell: &Cell, revision: u32, awaits_allowance: bool) -> Result<Taken, ClaimRefused> {
+    cell.claim(&ScoreQuery { intent: Intent::Offers, ..query(0) }, revision, || awaits_allowance)
+}
+
+fn bid(cell: &Cell, intent: Intent, monotonic_ms: u64) -> Result<(), DecisionReason> {
+    cell.bid(&ScoreQuery { intent, ..query(monotonic_ms) }, track_key("track"), 1.0).map(drop)
+}
+
+#[test]
+fn a_cell_without_tokens_offers_only_while_a_claim_could_get_one() {
+    let cell = cell(0);
+    assert_eq!([Intent::Offers, Intent::Preview].map(|intent| bid(&cell, intent, 0)), [Ok(()); 2]);
+    assert_eq!(bid(&cell, Intent::Slots, 0), Err(DecisionReason::NoAllowance));
+    cell.claim_timed_out(0);
+    assert_eq!([999, 1_000].map(|at_ms| bid(&cell, Intent::Offers, at_ms)), [Err(DecisionReason::NoAllowance), Ok(())]);
+    cell.tokens().set_state(HolderState::Failed);
+    assert_eq!(bid(&cell, Intent::Offers, 1_000), Err(DecisionReason::NoAllowance));
+    cell.tokens().begin(1);
+    cell.funds().set_nothing_free(true);
+    assert_eq!(bid(&cell, Intent::Preview, 1_000), Err(DecisionReason::BudgetReserved));
+    cell.funds().set_exhausted(true);
+    assert_eq!(bid(&cell, Intent::Preview, 1_000), Err(DecisionReason::BudgetExhausted));
+}
+
+#[test]
+fn a_claim_without_a_token_waits_only_if_an_allowance_can_come() {
+    let cell = cell(0);
+    assert_eq!(claim(&cell, 1, false), Err(ClaimRefused::Final(ClaimStatus::NoBudget)));
+    assert!(!cell.take_waiting_claim());
+    assert_eq!(claim(&cell, 1, true), Err(ClaimRefused::NotYet));
+    assert!(cell.take_waiting_claim() && cell.shard.needs_tick(0));
+}
+
+#[test]
+fn a_claim_needs_the_revision_and_the_price_of_its_offer() {
+    let cell = served(0);
+    assert_eq!(claim(&cell, 0, true), Err(ClaimRefused::Final(ClaimStatus::CampaignChanged)));
+    assert_eq!(claim(&cell, 2, true), Err(ClaimRefused::NotYet), "this node is behind");
+    assert_eq!(cell.tokens().block().map(|block| block.left()), Some(3));
+
+    // The allowance has the price 5, and the campaign has the price 1.
+    assert_eq!(claim(&cell, 1, true), Err(ClaimRefused::NotYet));
+    assert_eq!(cell.tokens().take_shrinks().iter().map(|shrink| shrink.issued).collect::<Vec<_>>(), [0]);
+    let granted = Granted { number: 2, n: 3, price_micros: 1, hold_ms: 10, issue_until_ms: 100 };
+    cell.tokens().install(Block::granted(Holder { cell_epoch: 1, ..Holder::default() }, granted));
+    assert_eq!(claim(&cell, 1, true), Ok(Taken { number: 2, sequence: 0, hold_ms: 10, price_micros: 1 }));
+    let counts = cell.traffic().drain();
+    assert_eq!((counts.claimed, counts.takes), (1, 1));
 }

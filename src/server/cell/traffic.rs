@@ -13,6 +13,9 @@ pub struct Traffic {
     opportunities: AtomicU64,
     value_sum_bits: AtomicU64,
     price_sum_micros: AtomicU64,
+    previews: AtomicU64,
+    offered: AtomicU64,
+    claimed: AtomicU64,
     takes: AtomicU64,
     taken_micros: AtomicU64,
     lost: [AtomicU64; LostReason::COUNT],
@@ -32,15 +35,37 @@ fn add_f64(bits: &AtomicU64, x: f64) {
 }
 
 impl Traffic {
-    /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for placements.
+    /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for offers or slots.
     /// Returns how many there are since the previous step.
     pub(crate) fn opportunity(&self, value: f64, price_micros: u64) -> u64 {
         let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
-        let ratio = (value / price_micros.max(1) as f64) as f32;
-        self.ratios[before as usize % SAMPLES].store(ratio.to_bits(), Ordering::Relaxed);
+        self.sample(before, value, price_micros);
         add_f64(&self.value_sum_bits, value);
         self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
         before + 1
+    }
+
+    /// Counts a candidate of a preview that would have been an opportunity. The samples of opportunities take priority.
+    pub(crate) fn preview(&self, value: f64, price_micros: u64) {
+        let before = self.previews.fetch_add(1, Ordering::Relaxed);
+        if self.opportunities() == 0 {
+            self.sample(before, value, price_micros);
+        }
+    }
+
+    fn sample(&self, position: u64, value: f64, price_micros: u64) {
+        let ratio = (value / price_micros.max(1) as f64) as f32;
+        self.ratios[position as usize % SAMPLES].store(ratio.to_bits(), Ordering::Relaxed);
+    }
+
+    /// Counts an offer that is sent to a caller.
+    pub fn offered(&self) {
+        self.offered.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a take as a claim.
+    pub(super) fn claimed(&self) {
+        self.claimed.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Brings the counters into the processor's cache.
@@ -84,6 +109,9 @@ impl Traffic {
             value_sum: f64::from_bits(take(&self.value_sum_bits)),
             ratios: self.ratios.each_ref().map(|ratio| f32::from_bits(ratio.load(Ordering::Relaxed))),
             price_sum_micros: take(&self.price_sum_micros) as f64,
+            previews: take(&self.previews),
+            offered: take(&self.offered),
+            claimed: take(&self.claimed),
             takes: take(&self.takes),
             taken_micros: take(&self.taken_micros),
             lost: Losses::new(self.lost.each_ref().map(take)),

@@ -267,6 +267,6 @@ impl Exchange {
         for granted in &answer.granted {
             self.expiries.lock().insert((granted.issue_until_ms, cell.shard.id, cell.key));
         }
-        cell.follower().apply(&report, answer, self.topology.clock.monotonic_ms());
+        cell.follower().apply(&report, answer);
     }
 }

@@ -34,7 +34,10 @@ pub(super) fn report_to_wire(
         opportunities: seen.opportunities,
         value_sum: seen.value_sum,
         price_sum_micros: seen.price_sum_micros,
-        ratios: seen.ratios[..seen.opportunities.min(SAMPLES as u64) as usize].to_vec(),
+        ratios: seen.samples().to_vec(),
+        previews: seen.previews,
+        offered: seen.offered,
+        claimed: seen.claimed,
         takes: seen.takes,
         taken_micros: seen.taken_micros,
         ..Default::default()
@@ -73,6 +76,9 @@ pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
             value_sum: number_or(counts.value_sum),
             price_sum_micros: number_or(counts.price_sum_micros),
             ratios,
+            previews: counts.previews,
+            offered: counts.offered,
+            claimed: counts.claimed,
             takes: counts.takes,
             taken_micros: counts.taken_micros,
             lost,
@@ -92,7 +98,8 @@ pub(super) fn answer_to_wire(answer: LeaderAnswer) -> v1::CellAnswer {
         v1::GrantedAllowance { number, n, price_micros, hold_ms, issue_until_ms }
     });
     let weights = Some(listing::to_wire(&answer.weights));
-    v1::CellAnswer { owner: owner.into(), weights, has_tokens: answer.has_tokens, granted: granted.collect() }
+    let (has_tokens, nothing_free) = (answer.has_tokens, answer.nothing_free);
+    v1::CellAnswer { owner: owner.into(), weights, has_tokens, nothing_free, granted: granted.collect() }
 }
 
 /// Returns `None` if the called node no longer leads the campaign's shard, or the campaign was removed.
@@ -108,7 +115,8 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
         Granted { number, n, price_micros, hold_ms, issue_until_ms }
     });
     let weights = listing::from_wire(answer.weights.unwrap_or_default());
-    Some(LeaderAnswer { actor, weights, has_tokens: answer.has_tokens, granted: granted.collect() })
+    let (has_tokens, nothing_free) = (answer.has_tokens, answer.nothing_free);
+    Some(LeaderAnswer { actor, weights, has_tokens, nothing_free, granted: granted.collect() })
 }
 
 #[cfg(test)]
@@ -135,6 +143,9 @@ mod tests {
                 value_sum: 1.5,
                 price_sum_micros: 8.0,
                 ratios,
+                previews: 5,
+                offered: 2,
+                claimed: 1,
                 takes: 1,
                 taken_micros: 4,
                 lost,

@@ -15,7 +15,9 @@ use tracing::{Instrument as _, Span};
 use super::{error::ApiError, shed::Shedding};
 use crate::{node::Node, rpc::Method, settings::Settings, telemetry::CallSpan};
 
-/// Longest deadline of Score; longer ones are cut to it, so that every request releases its memory.
+/// The deadline of a Claim whose caller sets none. The claim may wait some ticks for an allowance.
+const CLAIM_DEADLINE_MS: u64 = 1_000;
+/// Longest deadline of Score and Claim; longer ones are cut to it, so that every request releases its memory.
 const SCORE_DEADLINE_MAX: Duration = Duration::from_secs(60);
 /// Longest deadline of other calls.
 const DEADLINE_MAX: Duration = Duration::from_secs(600);
@@ -67,7 +69,7 @@ impl Api {
         Self { node, clock, shedding: Arc::default(), scores, events, watches, draining }
     }
 
-    /// Admits a score request or refuses it at once.
+    /// Admits a score request or a claim, or refuses it at once.
     pub(crate) fn admit_score(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         if self.shedding.on() {
             return Err(ApiError::Overloaded("score requests"));
@@ -136,7 +138,7 @@ impl Api {
 fn log_fields(method: Method, request_id: &str) -> Span {
     let method_name = method.name();
     match method {
-        Method::Score | Method::Report => tracing::debug_span!("rpc", method = method_name, request_id),
+        Method::Score | Method::Claim | Method::Report => tracing::debug_span!("rpc", method = method_name, request_id),
         _ => tracing::info_span!("rpc", method = method_name, request_id),
     }
 }
@@ -159,6 +161,7 @@ impl Deadline {
     ) -> Result<Self, ApiError> {
         let (default_ms, max) = match method {
             Method::Score => (settings.score_deadline_ms, SCORE_DEADLINE_MAX),
+            Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
             Method::ImportCampaigns => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
             _ => (settings.report_deadline_ms, DEADLINE_MAX),

@@ -2,7 +2,7 @@
 //! and map errors.
 //!
 //! - [`Listeners`], [`serve`]: sockets, start and drain.
-//! - `validate`, `spec`, `mask`, `page`, `repeats`: requests, as pure functions.
+//! - `validate`, `spec`, `mask`, `page`: requests, as pure functions.
 //! - `call`: what all RPCs share: deadline, admission, metrics, span, panics. `shed`: refuses new requests under
 //!   overload.
 //! - `incoming`, `connections`: TLS, limits and the end of connections.
@@ -31,7 +31,6 @@ mod monitor;
 mod operation;
 mod outcome;
 mod page;
-mod repeats;
 mod score;
 mod serve;
 mod server;

@@ -132,6 +132,8 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
             released: counters.released,
             expired: counters.expired,
             refused_closed: counters.refused_closed,
+            held_out: counters.held_out,
+            held_out_streams: counters.held_out_streams,
             open_allowances: view.open_allowances,
         }),
         explanation: view.explanation.clone(),

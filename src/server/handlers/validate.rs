@@ -2,10 +2,10 @@
 
 use tonic_types::FieldViolation;
 
-use andante_api::{CANDIDATES_MAX, EVENTS_MAX, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, v1};
+use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, QUOTES_MAX, v1};
 use andante_campaign::{
     limits::{
-        HOLD_MAX_MS, LABEL_BYTES_MAX, NAME_BYTES_MAX, OWNER_BYTES_MAX, RELEVANCE_MAX, REQUEST_ID_BYTES_MAX,
+        HOLD_MAX_MS, LABEL_BYTES_MAX, NAME_BYTES_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX,
         SURFACE_BYTES_MAX, TRACK_BYTES_MAX,
     },
     spec::{is_market_code, is_name, is_surface},
@@ -52,7 +52,7 @@ impl Violations {
 
 /// Checks a score request. Allocates nothing if it is valid.
 pub(crate) fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation>> {
-    let v1::ScoreRequest { request_id, listener_id, surface, market, candidates, slots, hold_ms, model } = request;
+    let v1::ScoreRequest { request_id, listener_id, surface, market, slots, hold_ms, model, offers, arm, .. } = request;
     let mut bad = Violations::default();
     bad.bytes("request_id", request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.bytes("listener_id", listener_id, 1, LISTENER_BYTES_MAX);
@@ -66,39 +66,80 @@ pub(crate) fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation
         || "market".into(),
         || "must be a country code of two capital letters, like SE".into(),
     );
-    bad.check(
-        *hold_ms == 0 || (REQUEST_HOLD_MIN_MS..=HOLD_MAX_MS).contains(hold_ms),
-        || "hold_ms".into(),
-        || format!("must be 0 or from {REQUEST_HOLD_MIN_MS} ms to {HOLD_MAX_MS} ms, but is {hold_ms} ms"),
-    );
+    check_hold(&mut bad, *hold_ms);
     bad.bytes("model", model, 0, MODEL_BYTES_MAX);
-    let count = candidates.len();
+    bad.check(*arm <= ARM_MAX, || "arm".into(), || format!("must be at most {ARM_MAX}, but is {arm}"));
+    let count = check_candidates(&mut bad, request);
+    if *offers {
+        let why = "must be 0 in a request for offers, because the caller chooses and claims the placements";
+        bad.check(*slots == 0, || "slots".into(), || why.into());
+        let why = "must be 0 in a request for offers. Give it with the claim instead";
+        bad.check(*hold_ms == 0, || "hold_ms".into(), || why.into());
+    } else {
+        bad.check(
+            *slots as usize <= count,
+            || "slots".into(),
+            || format!("must be at most the number of candidates ({count}), but is {slots}"),
+        );
+    }
+    bad.finish()
+}
+
+/// Checks the candidates in either form, and returns their number. Any relevance is valid here, because the router
+/// gives no lift to a candidate whose relevance is out of range.
+fn check_candidates(bad: &mut Violations, request: &v1::ScoreRequest) -> usize {
+    let v1::ScoreRequest { candidates, track_ids, relevances, .. } = request;
+    let is_packed = !track_ids.is_empty() || !relevances.is_empty();
+    let (field, count) = if is_packed { ("track_ids", track_ids.len()) } else { ("candidates", candidates.len()) };
     bad.check(
         (1..=CANDIDATES_MAX).contains(&count),
-        || "candidates".into(),
+        || field.into(),
         || format!("must have 1 to {CANDIDATES_MAX} entries, but has {count}"),
     );
     bad.check(
-        *slots as usize <= count,
-        || "slots".into(),
-        || format!("must be at most the number of candidates ({count}), but is {slots}"),
+        !is_packed || candidates.is_empty(),
+        || "candidates".into(),
+        || "must be empty if the request has `track_ids` or `relevances`".into(),
     );
-    if count <= CANDIDATES_MAX {
-        for (i, v1::Candidate { track_id, relevance }) in candidates.iter().enumerate() {
-            let len = track_id.len();
-            bad.check(
-                (1..=TRACK_BYTES_MAX).contains(&len),
-                || format!("candidates[{i}].track_id"),
-                || format!("must have 1 to {TRACK_BYTES_MAX} bytes, but has {len}"),
-            );
-            // NaN is in no range.
-            bad.check(
-                (0.0..=RELEVANCE_MAX).contains(relevance),
-                || format!("candidates[{i}].relevance"),
-                || format!("must be a number from 0 to {RELEVANCE_MAX}, but is {relevance}"),
-            );
-        }
+    bad.check(
+        relevances.len() == track_ids.len(),
+        || "relevances".into(),
+        || format!("must have as many entries as `track_ids` ({}), but has {}", track_ids.len(), relevances.len()),
+    );
+    let mut check_track = |i: usize, track_id: &str| {
+        bad.check(
+            (1..=TRACK_BYTES_MAX).contains(&track_id.len()),
+            || if is_packed { format!("track_ids[{i}]") } else { format!("candidates[{i}].track_id") },
+            || format!("must have 1 to {TRACK_BYTES_MAX} bytes, but has {}", track_id.len()),
+        );
+    };
+    match count {
+        0..=CANDIDATES_MAX if is_packed => track_ids.iter().enumerate().for_each(|(i, id)| check_track(i, id)),
+        0..=CANDIDATES_MAX => candidates.iter().enumerate().for_each(|(i, each)| check_track(i, &each.track_id)),
+        _ => {}
     }
+    count
+}
+
+fn check_hold(bad: &mut Violations, hold_ms: u64) {
+    bad.check(
+        hold_ms == 0 || (REQUEST_HOLD_MIN_MS..=HOLD_MAX_MS).contains(&hold_ms),
+        || "hold_ms".into(),
+        || format!("must be 0 or from {REQUEST_HOLD_MIN_MS} ms to {HOLD_MAX_MS} ms, but is {hold_ms} ms"),
+    );
+}
+
+/// Checks a claim as a whole. Invalid quotes are answered one by one.
+pub(crate) fn claim(request: &v1::ClaimRequest) -> Result<(), Vec<FieldViolation>> {
+    let mut bad = Violations::default();
+    let count = request.quotes.len();
+    bad.check(
+        (1..=QUOTES_MAX).contains(&count),
+        || "quotes".into(),
+        || format!("must have 1 to {QUOTES_MAX} entries, but has {count}"),
+    );
+    check_hold(&mut bad, request.hold_ms);
+    bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.finish()
 }
 
@@ -239,10 +280,12 @@ mod tests {
             listener_id: "l".into(),
             surface: "radio".into(),
             market: "SE".into(),
-            candidates: vec![candidate("a", 0.0), candidate("b", RELEVANCE_MAX)],
+            candidates: vec![candidate("a", 0.0), candidate("b", -0.5)],
             slots: 2,
             hold_ms: 0,
             model: "m".repeat(64),
+            arm: ARM_MAX,
+            ..Default::default()
         }
     }
 
@@ -275,10 +318,13 @@ mod tests {
             ("candidates", |r| r.candidates = vec![candidate("a", 1.0); 501]),
             ("candidates[1].track_id", |r| r.candidates[1].track_id = String::new()),
             ("candidates[0].track_id", |r| r.candidates[0].track_id = "x".repeat(65)),
-            ("candidates[0].relevance", |r| r.candidates[0].relevance = f64::NAN),
-            ("candidates[0].relevance", |r| r.candidates[0].relevance = f64::INFINITY),
-            ("candidates[0].relevance", |r| r.candidates[0].relevance = -0.1),
-            ("candidates[0].relevance", |r| r.candidates[0].relevance = 1_000_000.5),
+            ("candidates", |r| (r.track_ids, r.relevances) = (vec!["a".into(); 2], vec![1.0; 2])),
+            ("relevances", |r| (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(); 2], vec![1.0])),
+            ("track_ids", |r| (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(); 501], vec![1.0; 501])),
+            ("track_ids[1]", |r| (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(), String::new()], vec![1.0; 2])),
+            ("arm", |r| r.arm = 65_536),
+            ("slots", |r| r.offers = true),
+            ("hold_ms", |r| (r.offers, r.slots, r.hold_ms) = (true, 0, 1_000)),
             ("slots", |r| r.slots = 3),
             ("slots", |r| r.slots = u32::MAX),
             ("hold_ms", |r| r.hold_ms = 999),
@@ -301,9 +347,17 @@ mod tests {
 
     #[test]
     fn the_number_of_violations_in_an_answer_is_bounded() {
-        let candidates = (0..500).map(|i| candidate(&format!("t{i}"), f64::NAN)).collect();
+        let candidates = vec![candidate("", 1.0); 500];
         let error = score(&v1::ScoreRequest { candidates, ..request() }).unwrap_err();
         assert_eq!(error.len(), VIOLATIONS_MAX);
+    }
+
+    #[test]
+    fn a_claim_has_one_to_five_hundred_quotes() {
+        let of = |n| v1::ClaimRequest { quotes: vec![Vec::new(); n], ..Default::default() };
+        assert_eq!([0, 1, 500, 501].map(|n| fields(claim(&of(n))).concat()), ["quotes", "", "", "quotes"]);
+        let request = v1::ClaimRequest { hold_ms: 999, request_id: "x".repeat(65), ..of(1) };
+        assert_eq!(fields(claim(&request)), ["hold_ms", "request_id"]);
     }
 
     #[test]

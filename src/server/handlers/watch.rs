@@ -105,6 +105,7 @@ fn message(pacing: &PacingView) -> v1::WatchPacingResponse {
         budget_micros: campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros),
         mu: pacing.mu,
         billable_share: pacing.billable_share,
+        claimed_share: pacing.claimed_share,
         stranded_micros: pacing.stranded_micros,
         state: spec::state_to_wire(campaign.state()) as i32,
         explanation: pacing.view.explanation.clone(),

@@ -94,6 +94,10 @@ metrics! {
         "Candidates received in score requests";
     pub promotable: Counter = "score_promotable", "candidates",
         "Candidates with a promotion score above 0";
+    pub offers: Counter = "score_made", "offers",
+        "Offers sent to callers";
+    claims: CounterBy<v1::ClaimStatus> = "claim", "quotes",
+        "Quotes that callers have claimed, by status";
     pub placements: Counter = "score_handed_out", "placements",
         "Placements handed out with a token";
     pub takes_refused: Counter = "score_refused", "takes",
@@ -238,6 +242,12 @@ impl Metrics {
     /// Counts the answer to one outcome event.
     pub fn outcome(&self, status: v1::OutcomeStatus) {
         self.outcomes.inc(status);
+    }
+
+    /// Counts the answer to one quote of a claim.
+    pub fn claim(&self, status: v1::ClaimStatus) {
+        self.claims.inc(status);
+        self.placements.inc_by((status == v1::ClaimStatus::Placed).into());
     }
 
     /// Counts the answer to one grant.

@@ -115,6 +115,15 @@ impl LabelValue for v1::MissingReason {
     }
 }
 
+impl LabelValue for v1::ClaimStatus {
+    const LABEL: &'static str = "status";
+    const PREFIX: &'static str = "CLAIM_STATUS_";
+
+    fn name(number: i32) -> Option<&'static str> {
+        Self::try_from(number).ok().map(|value| value.as_str_name())
+    }
+}
+
 impl LabelValue for v1::OutcomeStatus {
     const LABEL: &'static str = "status";
     const PREFIX: &'static str = "OUTCOME_STATUS_";

@@ -298,7 +298,7 @@ mod tests {
     use crate::settings::VersionedSettings;
     use andante_campaign::{
         limits::HOLD_MAX_MS,
-        token::{TokenError, TokenFields},
+        token::{Origin, TokenDetails, TokenError, TokenFields},
     };
 
     const NOW: u64 = 1_800_000_000_000;
@@ -371,8 +371,7 @@ mod tests {
             number: 1,
             sequence: 0,
             listener: 1,
-            surface: 1,
-            expiry_ms: NOW,
+            details: TokenDetails::V2(Origin::default()),
         };
         let published = step(&first(), NOW + lives().rotation_ms).expect("publishes");
         let switched = step(&published, u64::MAX / 2).expect("switches");

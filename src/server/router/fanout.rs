@@ -17,16 +17,17 @@ use tokio::time::{Duration, Instant};
 
 use super::{
     Router,
-    place::{Placing, placement},
-    score::{Found, Lookup, PartialScore, ShardCoverage, offer},
+    mint::Token,
+    place::Placing,
+    score::{Found, Scoring, offer},
 };
 use crate::{
-    cell::{Bid, ScoreQuery},
+    cell::Bid,
     peer::{CallError, v1 as peer},
     topology::{Entry, Route, ShardSet, TrackEntries},
 };
 use andante_api::v1::{self, MissingReason};
-use andante_campaign::{explain::LostReason, key_hash::KeyState, merge::Offer};
+use andante_campaign::{explain::LostReason, key_hash::KeyState, merge::Offer, score::Intent};
 
 /// The time left divided by this is reserved for merging.
 const RESERVE_PART: u32 = 8;
@@ -59,11 +60,8 @@ type NodeShards = BTreeMap<NodeId, ShardSet>;
 /// A request in progress.
 struct FanOut<'a> {
     router: &'a Router,
-    request: &'a v1::ScoreRequest,
-    query: ScoreQuery,
-    lookup: &'a Lookup<TrackEntries>,
+    scoring: Scoring<'a, TrackEntries>,
     offers: Vec<Offer>,
-    coverage: ShardCoverage,
     /// Where each shard was scored; a shard without a route was scored on this node.
     routes: BTreeMap<ShardId, Route>,
     /// Shards that were requested twice.
@@ -74,30 +72,27 @@ impl Router {
     /// Requests the rest from other nodes and makes the reply.
     pub(super) async fn score_remotely(
         &self,
-        request: &v1::ScoreRequest,
-        part: PartialScore,
+        scoring: Scoring<'_, TrackEntries>,
+        found: Found,
         deadline: Instant,
     ) -> v1::ScoreResponse {
-        let PartialScore { query, lookup, coverage, found } = part;
+        let has_slots = scoring.query.intent == Intent::Slots;
         let (offers, routes, retried) = Default::default();
-        let mut fan_out = FanOut { router: self, request, query, lookup: &lookup, offers, coverage, routes, retried };
+        let mut fan_out = FanOut { router: self, scoring, offers, routes, retried };
         let now = Instant::now();
         let left = deadline.saturating_duration_since(now);
         let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
-        let (scores, placing) = match found {
-            Found::Winners(scores, placing) => (scores, placing),
+        let mut placing = match found {
+            Found::Winners(placing) => placing,
             Found::Offers(offers) => {
-                let for_takes =
-                    if query.placing { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
+                let for_takes = if has_slots { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
                 fan_out.offers = offers;
                 fan_out.collect_offers(until - for_takes).await;
-                let scores = lookup.scores(request, &fan_out.offers);
-                let offers = if query.placing { std::mem::take(&mut fan_out.offers) } else { Vec::new() };
-                (scores, Placing::new(self, request, offers))
+                Placing::new(self, &fan_out.scoring, std::mem::take(&mut fan_out.offers))
             }
         };
-        let placements = fan_out.place(placing, until).await;
-        self.response(scores, placements, &fan_out.coverage)
+        fan_out.place(&mut placing, until).await;
+        self.response(&fan_out.scoring, placing)
     }
 }
 
@@ -105,9 +100,9 @@ impl<'a> FanOut<'a> {
     /// Calls every node once. Shards whose route was stale are requested once more.
     async fn collect_offers(&mut self, until: Instant) {
         let mut next = NodeShards::new();
-        let remote = *self.coverage.remote();
+        let remote = *self.scoring.coverage.remote();
         for shard in remote.iter() {
-            self.request_shard(shard, self.router.route(shard, self.query.monotonic_ms), &mut next);
+            self.request_shard(shard, self.router.route(shard, self.scoring.query.monotonic_ms), &mut next);
         }
         let mut calls = FuturesUnordered::new();
         loop {
@@ -125,7 +120,7 @@ impl<'a> FanOut<'a> {
         match route {
             Route::Remote(node) => next.entry(node).or_default().put(shard),
             Route::Local => self.score_locally(shard),
-            Route::NoLeader => self.coverage.set_missing(shard, MissingReason::NoLeader),
+            Route::NoLeader => self.scoring.coverage.set_missing(shard, MissingReason::NoLeader),
         }
     }
 
@@ -144,22 +139,24 @@ impl<'a> FanOut<'a> {
         let mut part = NodePart {
             shards,
             request: peer::ScoreRequest {
-                listener: self.query.listener,
-                surface: self.query.surface.into(),
-                market: self.query.market.to_vec(),
-                placing: self.query.placing,
-                typical_relevance: self.query.typical_relevance,
-                seed: self.query.seed,
+                listener: self.scoring.query.listener,
+                surface: self.scoring.query.surface,
+                market: self.scoring.query.market.to_vec(),
+                placing: self.scoring.query.intent != Intent::Preview,
+                offers: self.scoring.query.intent == Intent::Offers,
+                typical_relevance: self.scoring.query.typical_relevance,
+                seed: self.scoring.query.seed,
                 shards: shards.iter().map(|shard| shard.0).collect(),
                 ..Default::default()
             },
             candidates: Vec::new(),
         };
-        for (i, candidate) in self.request.candidates.iter().enumerate() {
-            if self.lookup.entries(i).iter().any(|entry| shards.has(entry.shard())) {
+        let candidates = &self.scoring.candidates;
+        for i in 0..candidates.len() {
+            if self.scoring.entries(i).iter().any(|entry| shards.has(entry.shard())) {
                 part.candidates.push(i as u32);
-                part.request.tracks.push(self.lookup.tracks[i]);
-                part.request.relevances.push(candidate.relevance);
+                part.request.tracks.push(candidates.tracks[i]);
+                part.request.relevances.push(candidates.relevances[i]);
             }
         }
         part
@@ -188,7 +185,7 @@ impl<'a> FanOut<'a> {
                         let reason = if leads { MissingReason::Unreachable } else { MissingReason::NoLeader };
                         self.retry(shard, node, None, reason, next);
                     } else {
-                        self.coverage.set_missing(shard, missing(error));
+                        self.scoring.coverage.set_missing(shard, missing(error));
                     }
                 }
             }
@@ -208,7 +205,7 @@ impl<'a> FanOut<'a> {
         let me = self.router.topology.me;
         let route = next_route(self.router.route(shard, self.router.topology.clock.monotonic_ms()), called, leader, me);
         if self.retried.has(shard) || route == Route::NoLeader {
-            return self.coverage.set_missing(shard, reason);
+            return self.scoring.coverage.set_missing(shard, reason);
         }
         self.retried.put(shard);
         self.request_shard(shard, route, next);
@@ -221,8 +218,8 @@ impl<'a> FanOut<'a> {
         let prices = response.prices_micros.iter().copied().chain(repeat(0));
         for (((candidate, campaign), score), price_micros) in offers.zip(prices) {
             let Some(candidate) = part.candidates.get(*candidate as usize) else { continue };
-            let offer = offer(&self.query, *candidate as usize, *campaign, Bid { score: *score, price_micros });
-            let Some(entry) = self.lookup.entry(&offer) else { continue };
+            let offer = offer(&self.scoring.query, *candidate as usize, *campaign, Bid { score: *score, price_micros });
+            let Some(entry) = self.scoring.entry(&offer) else { continue };
             let route = self.routes.get(&entry.shard());
             if score.is_finite() && *score > 0.0 && route == Some(&Route::Remote(node)) {
                 self.offers.push(offer);
@@ -232,22 +229,16 @@ impl<'a> FanOut<'a> {
 
     /// Scores a shard that moved to this node meanwhile.
     fn score_locally(&mut self, shard: ShardId) {
-        for (i, candidate) in self.request.candidates.iter().enumerate() {
-            for entry in self.lookup.entries(i).iter().filter(|entry| entry.shard() == shard) {
-                if let Some(bid) = entry.cell.offer(&self.query, self.lookup.tracks[i], candidate.relevance) {
-                    self.offers.push(offer(&self.query, i, entry.key(), bid));
-                }
-            }
-        }
+        self.scoring.collect_bids(&mut self.offers, |_, other| other == shard);
     }
 
     /// Takes tokens for the best offers, one per candidate, each round in parallel. A refused take falls to the next
     /// best offer. A node that did not reply is not called again.
-    async fn place(&mut self, mut placing: Placing, until: Instant) -> Vec<v1::Placement> {
+    async fn place(&mut self, placing: &mut Placing, until: Instant) {
         let mut unresponsive: BTreeSet<NodeId> = BTreeSet::new();
         loop {
             let is_remote = |entry: &Entry| matches!(self.route(entry), Route::Remote(_));
-            placing.take_here(self.router, self.request, &self.query, self.lookup, is_remote);
+            placing.take_here(self.router, &self.scoring, is_remote);
             if !placing.waits_for_leaders() {
                 break;
             }
@@ -261,7 +252,7 @@ impl<'a> FanOut<'a> {
             let calls = calls.into_iter().map(|(node, offers)| self.take_remotely(node, offers, until));
             for (node, offers, result) in join_all(calls).await {
                 match result {
-                    Ok(taken) => self.take_tokens(offers, taken, &mut placing),
+                    Ok(taken) => self.take_tokens(offers, taken, placing),
                     Err(error) => {
                         unresponsive.insert(node);
                         offers.iter().for_each(|offer| placing.selection.refuse(offer));
@@ -271,13 +262,16 @@ impl<'a> FanOut<'a> {
                 }
             }
         }
-        self.report_losses(&placing);
-        placing.placements
+        placing.count_here(&self.scoring, |entry| self.route(entry) != Route::Local);
+        // With offers, the other node has counted each of its bids as an offer.
+        if self.scoring.query.intent == Intent::Slots {
+            self.report_losses(placing);
+        }
     }
 
     /// The node to ask for the token of a winner for which this node has none.
     fn issuer(&self, offer: &Offer) -> Option<NodeId> {
-        let entry = self.lookup.entry(offer)?;
+        let entry = self.scoring.entry(offer)?;
         match self.route(entry) {
             Route::Remote(node) => Some(node),
             Route::Local => self.router.topology.remote_leader(entry.shard()),
@@ -292,11 +286,15 @@ impl<'a> FanOut<'a> {
         until: Instant,
     ) -> (NodeId, Vec<Offer>, Result<peer::TakeResponse, CallError>) {
         let request = peer::TakeRequest {
-            listener: self.query.listener,
-            surface: self.query.surface.into(),
-            market: self.query.market.to_vec(),
-            hold_ms: self.request.hold_ms,
+            listener: self.scoring.query.listener,
+            surface: self.scoring.query.surface,
+            market: self.scoring.query.market.to_vec(),
+            hold_ms: self.scoring.request.hold_ms,
             campaigns: offers.iter().map(|offer| offer.campaign).collect(),
+            tracks: offers.iter().map(|offer| self.scoring.candidates.tracks[offer.candidate as usize]).collect(),
+            surface_number: self.scoring.surface.number.into(),
+            arm: self.scoring.request.arm,
+            ..peer::TakeRequest::default()
         };
         let result = self.router.topology.links.take(node, request, until).await;
         (node, offers, result)
@@ -305,12 +303,9 @@ impl<'a> FanOut<'a> {
     fn take_tokens(&self, offers: Vec<Offer>, response: peer::TakeResponse, placing: &mut Placing) {
         let mut taken = response.taken.into_iter();
         for offer in offers {
-            let Some(entry) = self.lookup.entry(&offer) else { continue };
-            match taken.next() {
-                Some(peer::Taken { token, expires_ms }) if !token.is_empty() => {
-                    placing.placements.push(placement(self.request, &offer, entry.name(), token, expires_ms));
-                }
-                _ => {
+            match taken.next().and_then(Token::from_peer) {
+                Some(token) => placing.placed.push((offer, token)),
+                None => {
                     // The leader has counted the lost placement.
                     self.router.topology.metrics.takes_refused.inc();
                     placing.selection.refuse(&offer);
@@ -319,19 +314,13 @@ impl<'a> FanOut<'a> {
         }
     }
 
-    /// Reports to campaigns which of their offers were lost: pacing and explanations need it.
+    /// Tells other nodes which of their campaigns' bids for slots were lost. Pacing and explanations need it.
     fn report_losses(&self, placing: &Placing) {
         let mut remote: BTreeMap<(NodeId, bool), HashMap<u64, u32, KeyState>> = BTreeMap::new();
         for offer in placing.selection.losers() {
-            let Some(entry) = self.lookup.entry(offer) else { continue };
-            let lost = placing.why_lost(offer);
-            match self.route(entry) {
-                Route::Local => entry.cell.traffic().lost(lost),
-                Route::Remote(node) => {
-                    let is_shared = lost == LostReason::SharedTrack;
-                    *remote.entry((node, is_shared)).or_default().entry(offer.campaign).or_default() += 1
-                }
-                Route::NoLeader => {}
+            if let Some(Route::Remote(node)) = self.scoring.entry(offer).map(|entry| self.route(entry)) {
+                let is_shared = placing.why_lost(offer) == LostReason::SharedTrack;
+                *remote.entry((node, is_shared)).or_default().entry(offer.campaign).or_default() += 1;
             }
         }
         for ((node, is_shared), campaigns) in remote {
@@ -347,7 +336,7 @@ impl<'a> FanOut<'a> {
 
     fn set_all_missing(&mut self, node: NodeId, reason: MissingReason) {
         for (shard, _) in self.routes.iter().filter(|(_, route)| **route == Route::Remote(node)) {
-            self.coverage.set_missing(*shard, reason);
+            self.scoring.coverage.set_missing(*shard, reason);
         }
     }
 }

@@ -5,9 +5,9 @@ use std::iter::repeat;
 use andante_cluster::ShardId;
 use tonic::Status;
 
-use super::Router;
+use super::{Router, mint::Token};
 use crate::{cell::ScoreQuery, peer::v1, topology::ShardSet};
-use andante_campaign::explain::LostReason;
+use andante_campaign::{explain::LostReason, score::Intent, token::Origin};
 
 /// The most candidates in a request, which is the API's limit.
 const CANDIDATES_MAX: usize = 500;
@@ -34,20 +34,28 @@ impl Router {
                 response.silent.push(self.topology.unanswered(shard, String::new()));
             }
         }
-        let surface = request.surface as u16;
+        let surface = request.surface;
         let typical_relevance = if request.typical_relevance > 0.0 {
             request.typical_relevance
         } else {
             self.sources.typical(surface, "", request.relevances.iter().copied())
         };
-        let query = self.score_query(request.listener, surface, &request.market, request.placing);
+        let intent = match (request.offers, request.placing) {
+            (true, _) => Intent::Offers,
+            (false, true) => Intent::Slots,
+            (false, false) => Intent::Preview,
+        };
+        let query = self.score_query(request.listener, surface, &request.market, intent);
         let query = ScoreQuery { typical_relevance, seed: request.seed, ..query };
         let catalog = self.topology.catalog.pin();
         for (i, (track, relevance)) in request.tracks.iter().zip(&request.relevances).enumerate() {
             let entries = catalog.entries(*track).map_or(&[][..], AsRef::as_ref);
             for entry in entries.iter().filter(|entry| served.has(entry.shard())) {
                 let cell = &entry.cell;
-                if let Some(bid) = cell.offer(&query, *track, *relevance) {
+                if let Ok(bid) = cell.bid(&query, *track, *relevance) {
+                    if intent == Intent::Offers {
+                        cell.traffic().offered();
+                    }
                     response.candidates.push(i as u32);
                     response.campaigns.push(cell.key);
                     response.scores.push(bid.score);
@@ -78,26 +86,28 @@ impl Router {
         Ok(())
     }
 
-    /// Tokens for another node's winners.
+    /// Tokens for another node's winners or quotes.
     pub(crate) fn take_for_peer(&self, request: &v1::TakeRequest) -> Result<v1::TakeResponse, Status> {
-        let count = request.campaigns.len();
+        let count = request.campaigns.len().max(request.quotes.len());
         if count > CANDIDATES_MAX {
             return Err(Status::invalid_argument(format!(
-                "expected at most {CANDIDATES_MAX} campaigns, but got {count}"
+                "expected at most {CANDIDATES_MAX} campaigns or quotes, but got {count}"
             )));
         }
-        let query = self.score_query(request.listener, request.surface as u16, &request.market, true);
-        let take = |campaign: &u64| {
-            let shard = self.topology.host.shard_of(*campaign);
-            let shard = self.topology.shards.get(shard).filter(|shard| shard.hosts_actors());
-            let token = shard
-                .and_then(|shard| shard.cell(*campaign))
-                .and_then(|cell| self.take_token(&query, &cell, request.hold_ms).ok());
-            match token {
-                Some(token) => v1::Taken { token: token.bytes.to_vec(), expires_ms: token.expires_ms },
-                None => v1::Taken::default(),
-            }
+        if !request.quotes.is_empty() {
+            return Ok(v1::TakeResponse { taken: self.claim_for_peer(request) });
+        }
+        let query = self.score_query(request.listener, request.surface, &request.market, Intent::Slots);
+        let (surface, arm) = (request.surface_number as u16, request.arm as u16);
+        let take = |(campaign, track): (&u64, u64)| {
+            let shard = self.topology.shards.get(self.topology.host.shard_of(*campaign));
+            let cell = shard.filter(|shard| shard.hosts_actors()).and_then(|shard| shard.cell(*campaign));
+            let origin = Origin { surface, arm, track, ..Origin::default() };
+            let token = cell.and_then(|cell| self.take_token(&query, &cell, origin, request.hold_ms).ok());
+            token.map(Token::for_peer).unwrap_or_default()
         };
-        Ok(v1::TakeResponse { taken: request.campaigns.iter().map(take).collect() })
+        // Nodes before feature level 4 send no tracks.
+        let tracks = request.tracks.iter().copied().chain(repeat(0));
+        Ok(v1::TakeResponse { taken: request.campaigns.iter().zip(tracks).map(take).collect() })
     }
 }

@@ -1,36 +1,61 @@
-//! Scores and outcomes. Any node answers any client, and calls other nodes only for what it cannot do itself.
+//! Scores, claims and outcomes. Any node answers any client, and calls other nodes only for what it cannot do itself.
 //!
 //! The handlers have validated the requests. Replies name what is missing or unknown.
 //!
-//! - `score` collects the bids of this node's cells, and `place` takes tokens for the winners.
+//! - `score` collects the bids of this node's cells for the `candidates`, and `place` picks the winners. `reply` makes
+//!   the response, with its `coverage` and its `decisions`.
+//! - `claim` exchanges quotes for tokens, and `mint` signs each token.
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
-//! - `demand` counts requests by market, and `sources` learns the scale of their relevance.
+//! - `demand` counts requests by market, `sources` learns the scale of their relevance, and `surfaces` numbers their
+//!   surfaces.
 
+mod candidates;
+mod claim;
+mod coverage;
+mod decisions;
 mod demand;
 mod fanout;
 mod for_peers;
+mod mint;
 mod outcome;
 mod place;
+mod reply;
 mod score;
 mod settle;
 mod sources;
+mod surfaces;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering},
+};
 
 use andante_cluster::ShardId;
 use arc_swap::ArcSwap;
 use tokio::{task::JoinHandle, time::Instant};
 
-use self::{demand::Demand, score::LocalScore, sources::Sources};
-use crate::{settings::Settings, shard::Proposer, topology::Topology};
+use self::{
+    demand::Demand,
+    score::{LocalScore, Surface, intent},
+    sources::Sources,
+    surfaces::Surfaces,
+};
+use crate::{feature, settings::Settings, shard::Proposer, topology::Topology};
 use andante_api::v1;
-use andante_campaign::token::TokenKeys;
+use andante_campaign::{
+    score::Intent,
+    token::{TokenKeys, surface_hash},
+};
 
-/// Answers the score requests and the outcome reports of one node.
+/// Answers the score requests, claims and outcome reports of one node.
 pub struct Router {
     topology: Arc<Topology>,
+    cluster_id: [u8; 16],
     keys: ArcSwap<TokenKeys>,
+    /// The highest feature level of the cluster that the router has seen.
+    level: AtomicU32,
+    surfaces: Surfaces,
     settings: Arc<Settings>,
     demand: Demand,
     sources: Sources,
@@ -44,9 +69,17 @@ impl Router {
         let Topology { host, shards, clock, metrics, .. } = &*topology;
         let start = |shard| Proposer::start(host.clone(), shard, clock.clone(), metrics.clone());
         let proposers = shards.iter().map(|shard| start(shard.id)).collect();
-        let (demand, sources) = Default::default();
-        let router =
-            Arc::new(Self { topology, keys: ArcSwap::from_pointee(keys), settings, demand, sources, proposers });
+        let router = Arc::new(Self {
+            cluster_id: host.identity().cluster_id,
+            keys: ArcSwap::from_pointee(keys),
+            level: AtomicU32::new(0),
+            surfaces: Surfaces::start(host.clone()),
+            topology,
+            settings,
+            demand: Demand::default(),
+            sources: Sources::default(),
+            proposers,
+        });
         router.topology.host.set_answerer(settle::PeerAnswerer(Arc::downgrade(&router)));
         router
     }
@@ -55,7 +88,15 @@ impl Router {
         self.proposers.get(shard.0 as usize).map(|(proposer, _)| proposer)
     }
 
-    /// The requests for placements that clients sent to this node.
+    /// The cluster's feature level. It never falls, so the directory is read only until it has reached this program's.
+    pub(crate) fn feature_level(&self) -> u32 {
+        if self.level.load(Ordering::Relaxed) < feature::FEATURE_LEVEL {
+            self.level.fetch_max(feature::level(&self.topology.host.directory().borrow()), Ordering::Relaxed);
+        }
+        self.level.load(Ordering::Relaxed)
+    }
+
+    /// The requests for offers or slots that clients sent to this node.
     pub(crate) fn demand(&self) -> &Demand {
         &self.demand
     }
@@ -70,21 +111,28 @@ impl Router {
         self.keys.store(Arc::new(keys));
     }
 
-    /// Scores the candidates of a valid request and takes tokens for at most `slots` winners before `deadline`.
+    /// Scores the candidates of a valid request before `deadline`, and makes offers or takes tokens for the winners.
     /// Always replies. The coverage names missing shards: all of them, if the deadline has passed already.
     pub async fn score(&self, request: &v1::ScoreRequest, deadline: Instant) -> v1::ScoreResponse {
-        if request.slots > 0 {
+        let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
+        if intent(request) != Intent::Preview {
             self.demand.count(&request.market);
+            match self.surfaces.known(surface.hash) {
+                Some(number) => surface.number = number,
+                None if self.feature_level() < feature::OFFERS => {}
+                None => surface.number = Box::pin(self.surfaces.assign(&request.surface, deadline)).await,
+            }
         }
-        match self.score_locally(request, deadline) {
+        match self.score_locally(request, surface, deadline) {
             LocalScore::Complete(response) => response,
             // Boxed, so that requests without a remote part have small futures.
-            LocalScore::Partial(part) => Box::pin(self.score_remotely(request, *part, deadline)).await,
+            LocalScore::Partial(part) => Box::pin(self.score_remotely(part.0, part.1, deadline)).await,
         }
     }
 
     /// Stops settling. The results of outcomes in flight may stay unknown.
     pub(crate) fn stop(&self) {
         self.proposers.iter().for_each(|(_, task)| task.abort());
+        self.surfaces.stop();
     }
 }

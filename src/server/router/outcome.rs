@@ -9,8 +9,8 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Router;
-use crate::shard::SettleResult;
-use andante_api::v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus};
+use crate::shard::{SettleResult, Settled};
+use andante_api::{STREAM_MAX_MS, v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus}};
 use andante_campaign::{
     proto::{self, Kind},
     token::TokenError,
@@ -34,6 +34,12 @@ impl Router {
                 results[i] = result(OutcomeStatus::InvalidEvent, "kind: must be a known kind of outcome");
                 continue;
             };
+            let has_length = kind == Kind::Stream || event.last && kind != Kind::NotUsed;
+            if has_length && event.stream_ms > STREAM_MAX_MS {
+                let detail = format!("stream_ms: must be at most {STREAM_MAX_MS} (one day), but is {}", event.stream_ms);
+                results[i] = result(OutcomeStatus::InvalidEvent, detail);
+                continue;
+            }
             match keys.open(&event.token) {
                 Ok(token) => {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
@@ -46,6 +52,8 @@ impl Router {
                         kind: kind.into(),
                         stream_ms: event.stream_ms,
                         listener: token.listener,
+                        last: event.last,
+                        hold_out: token.is_hold_out(),
                     });
                 }
                 // Most likely the keys were rotated and this node has not received the new one yet.
@@ -59,9 +67,9 @@ impl Router {
         }));
         for (positions, settled) in settled.await {
             match settled {
-                SettleResult::Applied { statuses, retried } => {
-                    for (i, status) in positions.into_iter().zip(statuses) {
-                        results[i] = OutcomeResult { retried, ..applied(status) };
+                SettleResult::Applied { settled, retried } => {
+                    for (i, Settled { status, billed_micros }) in positions.into_iter().zip(settled) {
+                        results[i] = OutcomeResult { retried, billed_micros, ..applied(status) };
                     }
                 }
                 SettleResult::NotApplied(reason) => {
@@ -86,7 +94,7 @@ impl Router {
 }
 
 fn result(status: OutcomeStatus, detail: impl Into<String>) -> OutcomeResult {
-    OutcomeResult { status: status.into(), detail: detail.into(), retried: false }
+    OutcomeResult { status: status.into(), detail: detail.into(), retried: false, billed_micros: 0 }
 }
 
 /// `apply` decides whether a stream is a short one: only the book knows the minimum length for its token.

@@ -1,17 +1,18 @@
-//! Takes tokens for the winners of a request from this node's cells, and notes the winners for which a leader must be
-//! asked.
+//! Picks the winners among the bids of a request. For a request with slots, it takes their tokens from this node's cells
+//! and notes the winners for which a leader must be asked.
 
-use super::{Router, score::Lookup};
+use super::{Router, mint::Token, score::Scoring};
 use crate::{
-    cell::{Cell, ScoreQuery, TakeRefused, Taken},
-    topology::{Entry, TrackEntries},
+    cell::{Cell, ScoreQuery, TakeRefused},
+    topology::Entry,
 };
 use andante_api::v1;
 use andante_campaign::{
     explain::LostReason,
     guardrails::max_placements,
-    merge::{Offer, Selection},
-    token::{TOKEN_BYTES, TokenFields},
+    merge::{Offer, Selection, best_per_candidate},
+    score::Intent,
+    token::Origin,
 };
 
 /// The winners of a request so far.
@@ -19,32 +20,49 @@ pub(super) struct Placing {
     pub(super) selection: Selection,
     /// Why the other offers lose.
     pub(super) lost: LostReason,
-    pub(super) placements: Vec<v1::Placement>,
+    /// The bids whose scores the reply shows, in the order of their candidates. With offers, these are the offers.
+    pub(super) shown: Vec<Offer>,
+    /// The winners that got a token.
+    pub(super) placed: Vec<(Offer, Token)>,
     /// The winners for which only the leader may have a token.
     pub(super) at_leaders: Vec<Offer>,
+    /// With `explain`, all bids.
+    pub(super) bids: Vec<Offer>,
 }
 
 impl Placing {
-    /// Picks the winners among these offers.
-    pub(super) fn new(router: &Router, request: &v1::ScoreRequest, offers: Vec<Offer>) -> Self {
-        let candidates = request.candidates.len();
-        let placements_max = max_placements(request.slots, candidates, router.settings.promoted_share);
-        let beyond_share = placements_max < request.slots as usize;
-        let lost = if beyond_share { LostReason::PromotedShare } else { LostReason::NoSlot };
-        let selection = Selection::new(candidates, offers, placements_max);
-        Self { selection, lost, placements: Vec::new(), at_leaders: Vec::new() }
+    /// Picks the winners among these bids.
+    pub(super) fn new<L>(router: &Router, scoring: &Scoring<L>, offers: Vec<Offer>) -> Self {
+        let (request, intent, candidates) = (scoring.request, scoring.query.intent, &scoring.candidates);
+        let wanted = if intent == Intent::Offers { u32::MAX } else { request.slots }.min(candidates.distinct() as u32);
+        let winners_max = max_placements(wanted, candidates.distinct(), router.settings.promoted_share);
+        let lost = if winners_max < wanted as usize { LostReason::PromotedShare } else { LostReason::NoSlot };
+        let bids = if request.explain { offers.clone() } else { Vec::new() };
+        let highest = || best_per_candidate(candidates.len(), &offers).into_iter().flatten().collect();
+        let (shown, selection) = match intent {
+            Intent::Preview => (highest(), Selection::new(0, Vec::new(), 0)),
+            Intent::Slots => (highest(), Selection::new(candidates.len(), offers, winners_max)),
+            Intent::Offers => {
+                let mut selection = Selection::new(candidates.len(), offers, winners_max);
+                let mut winners = selection.winners();
+                winners.sort_unstable_by_key(|offer| offer.candidate);
+                (winners, selection)
+            }
+        };
+        Self { selection, lost, shown, placed: Vec::new(), at_leaders: Vec::new(), bids }
     }
 
-    /// Takes tokens for the best offers, one per candidate; a refused take falls to the next best. Campaigns that
-    /// another node has scored (`is_remote`) have no cell here that could issue a token.
+    /// For a request with slots, takes tokens for the best offers, one per candidate; a refused take falls to the next
+    /// best. Campaigns that another node has scored (`is_remote`) have no cell here that could issue a token.
     pub(super) fn take_here<L: AsRef<[Entry]>>(
         &mut self,
         router: &Router,
-        request: &v1::ScoreRequest,
-        query: &ScoreQuery,
-        lookup: &Lookup<L>,
+        scoring: &Scoring<L>,
         is_remote: impl Fn(&Entry) -> bool,
     ) {
+        if scoring.query.intent != Intent::Slots {
+            return;
+        }
         loop {
             let winners = self.selection.winners();
             if winners.is_empty() {
@@ -52,17 +70,16 @@ impl Placing {
             }
             for offer in winners {
                 // The request holds on to what it has found in the catalog, so that the entries of all offers exist.
-                let Some(entry) = lookup.entry(&offer) else { continue };
+                let Some(entry) = scoring.entry(&offer) else { continue };
                 if is_remote(entry) {
                     self.at_leaders.push(offer);
                     continue;
                 }
-                let cell = &entry.cell;
-                match router.take_token(query, cell, request.hold_ms) {
-                    Ok(Token { bytes, expires_ms }) => {
-                        let campaign = cell.view().settings.name.to_string();
-                        self.placements.push(placement(request, &offer, campaign, bytes.to_vec(), expires_ms));
-                    }
+                let v1::ScoreRequest { arm, hold_ms, .. } = *scoring.request;
+                let track = scoring.candidates.tracks[offer.candidate as usize];
+                let origin = Origin { surface: scoring.surface.number, arm: arm as u16, track, ..Origin::default() };
+                match router.take_token(&scoring.query, &entry.cell, origin, hold_ms) {
+                    Ok(token) => self.placed.push((offer, token)),
                     Err(TakeRefused::AtLeader) => self.at_leaders.push(offer),
                     Err(_) => self.selection.refuse(&offer),
                 }
@@ -75,12 +92,16 @@ impl Placing {
         !self.at_leaders.is_empty()
     }
 
-    /// Tells the campaigns of this node's cells which of their offers were lost: pacing and explanations need it.
-    pub(super) fn report_losses(&self, lookup: &Lookup<&TrackEntries>) {
+    /// Tells this node's cells which of their bids were lost and which became offers. Pacing and explanations need it.
+    pub(super) fn count_here<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, is_remote: impl Fn(&Entry) -> bool) {
+        let local = |offer: &Offer| scoring.entry(offer).filter(|entry| !is_remote(entry));
         for offer in self.selection.losers() {
-            if let Some(entry) = lookup.entry(offer) {
+            if let Some(entry) = local(offer) {
                 entry.cell.traffic().lost(self.why_lost(offer));
             }
+        }
+        if scoring.query.intent == Intent::Offers {
+            self.shown.iter().filter_map(local).for_each(|entry| entry.cell.traffic().offered());
         }
     }
 
@@ -92,47 +113,17 @@ impl Placing {
 
 impl Router {
     /// Takes one token from a cell of this node. A refusal is counted, unless the leader may still have a token.
-    pub(super) fn take_token(&self, query: &ScoreQuery, cell: &Cell, hold_ms: u64) -> Result<Token, TakeRefused> {
-        match cell.take(query) {
-            Ok(taken) => Ok(self.mint(query, cell, taken, hold_ms)),
-            Err(TakeRefused::AtLeader) => Err(TakeRefused::AtLeader),
-            Err(refused) => {
-                self.topology.metrics.takes_refused.inc();
-                Err(refused)
-            }
+    pub(super) fn take_token(
+        &self,
+        query: &ScoreQuery,
+        cell: &Cell,
+        origin: Origin,
+        hold_ms: u64,
+    ) -> Result<Token, TakeRefused> {
+        let taken = cell.take(query);
+        if taken.is_err_and(|refused| refused != TakeRefused::AtLeader) {
+            self.topology.metrics.takes_refused.inc();
         }
+        Ok(self.mint(query, cell, taken?, origin, hold_ms))
     }
-
-    fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, hold_ms: u64) -> Token {
-        let hold_ms = if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
-        let expires_ms = query.now_ms + hold_ms;
-        let bytes = self.keys.load().mint(&TokenFields {
-            campaign: cell.key,
-            incarnation: cell.incarnation,
-            number: taken.number,
-            sequence: taken.sequence,
-            listener: query.listener,
-            surface: query.surface,
-            expiry_ms: expires_ms,
-        });
-        Token { bytes, expires_ms }
-    }
-}
-
-/// A token, with the time until which it is billable for certain.
-pub(super) struct Token {
-    pub(super) bytes: [u8; TOKEN_BYTES],
-    pub(super) expires_ms: u64,
-}
-
-/// The placement of a winning offer.
-pub(super) fn placement(
-    request: &v1::ScoreRequest,
-    offer: &Offer,
-    campaign: String,
-    token: Vec<u8>,
-    expires_ms: u64,
-) -> v1::Placement {
-    let track_id = request.candidates[offer.candidate as usize].track_id.clone();
-    v1::Placement { track_id, campaign, score: offer.score, token, expires_ms }
 }

@@ -1,58 +1,64 @@
-//! Scores a request: look up the campaigns, read their cells, merge the offers. It needs no await and no message, and
-//! no lock except a cell's own for an instant. [`super::place`] takes tokens for the winners, and [`super::fanout`]
-//! asks other nodes for what is not here.
+//! Scores a request: look up the campaigns, read their cells, merge the bids. It needs no await and no message, and no
+//! lock except a cell's own for an instant. [`super::place`] picks the winners, [`super::fanout`] asks other nodes for
+//! what is not here, and [`super::reply`] makes the response.
 
 use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
 
-use super::{Router, place::Placing};
+use super::{Router, candidates::Candidates, coverage::ShardCoverage, place::Placing};
 use crate::{
-    cell::{Bid, Cell, ScoreQuery, track_key},
-    topology::{Entry, Route, ShardSet, TrackEntries},
+    cell::{Bid, Cell, ScoreQuery},
+    topology::{Entry, Route, TrackEntries},
 };
-use andante_api::v1::{self, MissingReason};
+use andante_api::v1::{self, DecisionReason, MissingReason};
 use andante_campaign::{
-    merge::{Offer, best_per_candidate, chance},
-    token::{listener_hash, surface_hash},
+    merge::{Offer, chance},
+    score::Intent,
+    token::listener_hash,
 };
 
 /// The cells of so many campaigns stay in the caches of a processor.
 const CACHED_CAMPAIGNS: usize = 500;
 
 /// The result of scoring on this node.
-pub(super) enum LocalScore {
+pub(super) enum LocalScore<'a> {
     /// The reply.
     Complete(v1::ScoreResponse),
     /// Other nodes must be asked.
-    Partial(Box<PartialScore>),
-}
-
-/// What this node knows of a reply, and what is needed to request the rest.
-pub(super) struct PartialScore {
-    pub(super) query: ScoreQuery,
-    pub(super) lookup: Lookup<TrackEntries>,
-    pub(super) coverage: ShardCoverage,
-    pub(super) found: Found,
+    Partial(Box<(Scoring<'a, TrackEntries>, Found)>),
 }
 
 /// How far a request is.
 pub(super) enum Found {
-    /// The offers of this node: others score some of the shards.
+    /// The bids of this node. Other nodes score some of the shards.
     Offers(Vec<Offer>),
-    /// All scores, and the winners so far. Some winners need a token from their leader.
-    Winners(Vec<v1::CandidateScore>, Placing),
+    /// The winners so far. Some of them need a token from their leader.
+    Winners(Placing),
 }
 
-/// The campaigns of a request's candidates: each track is hashed and looked up once.
-pub(super) struct Lookup<L> {
-    /// The hash of each candidate's track.
-    pub(super) tracks: Vec<u64>,
-    /// The campaigns of each candidate.
-    pub(super) lists: Vec<Option<L>>,
+/// A request's surface.
+#[derive(Clone, Copy)]
+pub(super) struct Surface {
+    pub(super) hash: u64,
+    /// The number that tokens record, or 0.
+    pub(super) number: u16,
 }
 
-impl<L: AsRef<[Entry]>> Lookup<L> {
+/// A request in progress. `L` borrows the catalog's lists, or owns them once other nodes must be asked.
+pub(super) struct Scoring<'a, L> {
+    pub(super) request: &'a v1::ScoreRequest,
+    pub(super) query: ScoreQuery,
+    pub(super) surface: Surface,
+    pub(super) candidates: Candidates<'a>,
+    /// The campaigns of each candidate. A repeat has none.
+    lists: Vec<Option<L>>,
+    pub(super) coverage: ShardCoverage,
+    /// With `explain`, the candidate, the campaign and the reason of each bid that a cell did not make.
+    pub(super) refusals: Vec<(u32, u64, DecisionReason)>,
+}
+
+impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     /// The campaigns of a candidate.
     pub(super) fn entries(&self, candidate: usize) -> &[Entry] {
         self.lists.get(candidate).and_then(Option::as_ref).map_or(&[], AsRef::as_ref)
@@ -63,107 +69,76 @@ impl<L: AsRef<[Entry]>> Lookup<L> {
         self.entries(offer.candidate as usize).iter().find(|entry| entry.key() == offer.campaign)
     }
 
-    /// The best score of each candidate.
-    pub(super) fn scores(&self, request: &v1::ScoreRequest, offers: &[Offer]) -> Vec<v1::CandidateScore> {
-        let best = best_per_candidate(request.candidates.len(), offers);
-        let score = |(candidate, best): (&v1::Candidate, Option<Offer>)| v1::CandidateScore {
-            track_id: candidate.track_id.clone(),
-            score: best.map_or(0.0, |offer| offer.score),
-            campaign: best.and_then(|offer| self.entry(&offer)).map(Entry::name).unwrap_or_default(),
-        };
-        request.candidates.iter().zip(best).map(score).collect()
-    }
-}
-
-/// The shards with campaigns for a request, each routed once.
-#[derive(Debug, Clone, Default)]
-pub(super) struct ShardCoverage {
-    /// All of them.
-    asked: ShardSet,
-    /// Scored on other nodes.
-    remote: ShardSet,
-    /// Not scored.
-    missing: ShardSet,
-    reasons: Vec<(ShardId, MissingReason)>,
-}
-
-impl ShardCoverage {
-    /// Whether a shard is scored on this node. Calls `route` only for the shard's first campaign.
-    #[inline]
-    fn is_local(&mut self, shard: ShardId, route: impl FnOnce() -> Result<Route, MissingReason>) -> bool {
-        if !self.asked.has(shard) {
-            self.asked.put(shard);
-            match route() {
-                Ok(Route::Local) => {}
-                Ok(Route::Remote(_)) => self.remote.put(shard),
-                Ok(Route::NoLeader) => self.set_missing(shard, MissingReason::NoLeader),
-                Err(reason) => self.set_missing(shard, reason),
+    /// Appends the bids of this node's cells in the shards that `is_local` accepts.
+    pub(super) fn collect_bids(
+        &mut self,
+        offers: &mut Vec<Offer>,
+        mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
+    ) {
+        for (i, list) in self.lists.iter().enumerate() {
+            let Some(list) = list else { continue };
+            for entry in list.as_ref().iter().filter(|entry| is_local(&mut self.coverage, entry.shard())) {
+                match entry.cell.bid(&self.query, self.candidates.tracks[i], self.candidates.relevances[i]) {
+                    Ok(bid) => offers.push(offer(&self.query, i, entry.key(), bid)),
+                    Err(reason) if self.request.explain => self.refusals.push((i as u32, entry.key(), reason)),
+                    Err(_) => {}
+                }
             }
         }
-        !self.missing.has(shard) && !self.remote.has(shard)
     }
+}
 
-    /// A shard is not scored, although its campaigns could compete.
-    pub(super) fn set_missing(&mut self, shard: ShardId, reason: MissingReason) {
-        self.asked.put(shard);
-        if !self.missing.has(shard) {
-            self.missing.put(shard);
-            self.reasons.push((shard, reason));
-        }
-    }
-
-    /// The shards that other nodes score.
-    pub(super) fn remote(&self) -> &ShardSet {
-        &self.remote
+impl<'a> Scoring<'a, &TrackEntries> {
+    /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
+    fn partial(self, found: Found) -> LocalScore<'a> {
+        let Self { request, query, surface, candidates, lists, coverage, refusals } = self;
+        let lists = lists.into_iter().map(|list| list.cloned()).collect();
+        LocalScore::Partial(Box::new((Scoring { request, query, surface, candidates, lists, coverage, refusals }, found)))
     }
 }
 
 impl Router {
     /// Scores the campaigns of this node; the reply, if these are all.
-    pub(super) fn score_locally(&self, request: &v1::ScoreRequest, deadline: Instant) -> LocalScore {
+    pub(super) fn score_locally<'a>(
+        &self,
+        request: &'a v1::ScoreRequest,
+        surface: Surface,
+        deadline: Instant,
+    ) -> LocalScore<'a> {
         let in_time = Instant::now() < deadline;
-        let (listener, surface) = (listener_hash(&request.listener_id), surface_hash(&request.surface));
-        let relevances = request.candidates.iter().map(|candidate| candidate.relevance);
+        let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(request));
         let query = ScoreQuery {
-            typical_relevance: self.sources.typical(surface, &request.model, relevances),
+            typical_relevance: self.sources.typical(surface.hash, &request.model, candidates.relevances.iter().copied()),
             seed: self.sources.seed(listener),
-            ..self.score_query(listener, surface, request.market.as_bytes(), request.slots > 0)
+            ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
         let catalog = self.topology.catalog.pin();
         let mut coverage = ShardCoverage::default();
         for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
             coverage.set_missing(shard, MissingReason::Catalog);
         }
-        let tracks: Vec<u64> = request.candidates.iter().map(|candidate| track_key(&candidate.track_id)).collect();
-        let lookup = Lookup { lists: tracks.iter().map(|track| catalog.entries(*track)).collect(), tracks };
+        let mut lists: Vec<_> = candidates.tracks.iter().map(|track| catalog.entries(*track)).collect();
+        candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
         if self.topology.catalog.campaigns() > CACHED_CAMPAIGNS {
-            let entries = lookup.lists.iter().flatten().flat_map(|list| list.as_ref());
+            let entries = lists.iter().flatten().flat_map(|list| list.as_ref());
             Cell::preload(&entries.map(|entry| &*entry.cell).collect::<Vec<_>>());
         }
-        let mut offers = Vec::with_capacity(request.candidates.len());
-        for (i, candidate) in request.candidates.iter().enumerate() {
-            for entry in lookup.entries(i) {
-                let shard = entry.shard();
-                let route =
-                    || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
-                if coverage.is_local(shard, route)
-                    && let Some(bid) = entry.cell.offer(&query, lookup.tracks[i], candidate.relevance)
-                {
-                    offers.push(offer(&query, i, entry.key(), bid));
-                }
-            }
+        let mut offers = Vec::with_capacity(lists.iter().flatten().count());
+        let mut scoring = Scoring { request, query, surface, candidates, lists, coverage, refusals: Vec::new() };
+        scoring.collect_bids(&mut offers, |coverage, shard| {
+            let route = || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
+            coverage.is_local(shard, route)
+        });
+        if !scoring.coverage.remote().is_empty() {
+            return scoring.partial(Found::Offers(offers));
         }
-        if !coverage.remote.is_empty() {
-            return partial(query, lookup, coverage, Found::Offers(offers));
-        }
-        let scores = lookup.scores(request, &offers);
-        let mut placing = Placing::new(self, request, if query.placing { offers } else { Vec::new() });
-        placing.take_here(self, request, &query, &lookup, |_| false);
+        let mut placing = Placing::new(self, &scoring, offers);
+        placing.take_here(self, &scoring, |_| false);
         if placing.waits_for_leaders() {
-            return partial(query, lookup, coverage, Found::Winners(scores, placing));
+            return scoring.partial(Found::Winners(placing));
         }
-        placing.report_losses(&lookup);
-        LocalScore::Complete(self.response(scores, placing.placements, &coverage))
+        placing.count_here(&scoring, |_| false);
+        LocalScore::Complete(self.response(&scoring, placing))
     }
 
     /// The node that scores a shard. Without a known leader this is the latest one, if it can be reached: its cells
@@ -179,44 +154,26 @@ impl Router {
     }
 
     /// The query of a request, with the time now. Its source is not known yet.
-    pub(super) fn score_query(&self, listener: u64, surface: u16, market: &[u8], placing: bool) -> ScoreQuery {
+    pub(super) fn score_query(&self, listener: u64, surface: u64, market: &[u8], intent: Intent) -> ScoreQuery {
         ScoreQuery {
             now_ms: self.topology.clock.now_ms(),
             monotonic_ms: self.topology.clock.monotonic_ms(),
             listener,
             surface,
             market: market.try_into().unwrap_or_default(),
-            placing,
+            intent,
             typical_relevance: 1.0,
             seed: 0,
         }
     }
+}
 
-    /// Makes the reply, and counts its content.
-    pub(super) fn response(
-        &self,
-        scores: Vec<v1::CandidateScore>,
-        mut placements: Vec<v1::Placement>,
-        coverage: &ShardCoverage,
-    ) -> v1::ScoreResponse {
-        // Placements of later rounds may have higher scores than those of earlier ones.
-        placements.sort_by(|a, b| b.score.total_cmp(&a.score));
-        self.topology.metrics.candidates.inc_by(scores.len() as u64);
-        self.topology.metrics.promotable.inc_by(scores.iter().filter(|score| score.score > 0.0).count() as u64);
-        self.topology.metrics.placements.inc_by(placements.len() as u64);
-        let mut missing: Vec<_> = coverage
-            .reasons
-            .iter()
-            .inspect(|(_, reason)| self.topology.metrics.missing_shard(*reason))
-            .map(|(shard, reason)| v1::MissingShard { shard: shard.0, reason: (*reason).into() })
-            .collect();
-        missing.sort_unstable_by_key(|missing| missing.shard);
-        if !missing.is_empty() && mutant!(CoverageSaysAll) {
-            missing.clear();
-        }
-        let asked = coverage.asked.len();
-        let coverage = v1::Coverage { shards_asked: asked, shards_answered: asked - missing.len() as u32, missing };
-        v1::ScoreResponse { scores, placements, coverage: Some(coverage) }
+/// What a valid request asks for.
+pub(super) fn intent(request: &v1::ScoreRequest) -> Intent {
+    match request.slots {
+        _ if request.offers => Intent::Offers,
+        0 => Intent::Preview,
+        _ => Intent::Slots,
     }
 }
 
@@ -224,11 +181,4 @@ impl Router {
 pub(super) fn offer(query: &ScoreQuery, candidate: usize, campaign: u64, bid: Bid) -> Offer {
     let Bid { score, price_micros } = bid;
     Offer { candidate: candidate as u32, campaign, score, price_micros, chance: chance(query.seed, campaign) }
-}
-
-/// The reply needs other nodes: from now on it owns what it has found in the catalog.
-fn partial(query: ScoreQuery, lookup: Lookup<&TrackEntries>, coverage: ShardCoverage, found: Found) -> LocalScore {
-    let lists = lookup.lists.into_iter().map(|list| list.cloned()).collect();
-    let lookup = Lookup { tracks: lookup.tracks, lists };
-    LocalScore::Partial(Box::new(PartialScore { query, lookup, coverage, found }))
 }

@@ -23,7 +23,7 @@ use tonic::Code;
 use super::Router;
 use crate::{
     peer::v1::{self, question, settle_response},
-    shard::{SettleResult, known_status},
+    shard::{SettleResult, Settled},
     telemetry::{CallSpan, continue_trace},
 };
 use andante_campaign::proto;
@@ -60,7 +60,7 @@ impl Router {
             _ = leadership.wait_for(|known| *known != now) => true,
         };
         match (proposer.settle(outcomes, deadline).await, in_doubt) {
-            (SettleResult::Applied { statuses, .. }, true) => SettleResult::Applied { statuses, retried: true },
+            (SettleResult::Applied { settled, .. }, true) => SettleResult::Applied { settled, retried: true },
             (SettleResult::NotApplied(_), true) => SettleResult::Unknown,
             (result, _) => result,
         }
@@ -110,10 +110,9 @@ fn finish(span: CallSpan, result: &SettleResult) {
 fn settle_result(answer: &[u8], count: usize) -> SettleResult {
     let response = v1::SettleResponse::decode(answer).ok();
     match response.and_then(|response| response.fate) {
-        Some(settle_response::Fate::Settled(settled)) if settled.statuses.len() == count => {
-            let statuses = settled.statuses.into_iter().map(known_status).collect::<Option<Vec<_>>>();
-            statuses
-                .map_or(SettleResult::Unknown, |statuses| SettleResult::Applied { statuses, retried: settled.retried })
+        Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros })) if statuses.len() == count => {
+            let settled = Settled::decode(statuses, billed_micros);
+            settled.map_or(SettleResult::Unknown, |settled| SettleResult::Applied { settled, retried })
         }
         Some(settle_response::Fate::Unavailable(why)) => SettleResult::NotApplied(why),
         Some(settle_response::Fate::Settled(_)) | None => SettleResult::Unknown,
@@ -138,9 +137,9 @@ impl Answerer for PeerAnswerer {
                 }
             };
             let fate = match result {
-                SettleResult::Applied { statuses, retried } => {
-                    let statuses = statuses.into_iter().map(i32::from).collect();
-                    Some(settle_response::Fate::Settled(v1::Settled { statuses, retried }))
+                SettleResult::Applied { settled, retried } => {
+                    let (statuses, billed_micros) = Settled::encode(&settled);
+                    Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }))
                 }
                 SettleResult::NotApplied(why) => Some(settle_response::Fate::Unavailable(why)),
                 SettleResult::Unknown => None,
@@ -184,11 +183,14 @@ mod tests {
     #[test]
     fn an_answer_that_can_not_be_understood_means_unknown() {
         let settled = |statuses: &[i32]| {
-            answer(settle_response::Fate::Settled(v1::Settled { statuses: statuses.to_vec(), retried: true }))
+            answer(settle_response::Fate::Settled(v1::Settled { statuses: statuses.to_vec(), retried: true, billed_micros: vec![7] }))
         };
         let billed = i32::from(OutcomeStatus::Billed);
-        match settle_result(&settled(&[billed, billed]), 2) {
-            SettleResult::Applied { statuses, retried: true } => assert_eq!(statuses, [OutcomeStatus::Billed; 2]),
+        let expected = [(OutcomeStatus::Recorded, 0), (OutcomeStatus::Billed, 7)];
+        match settle_result(&settled(&[OutcomeStatus::Recorded.into(), billed]), 2) {
+            SettleResult::Applied { settled, retried: true } => {
+                assert_eq!(settled, expected.map(|(status, billed_micros)| Settled { status, billed_micros }));
+            }
             result => panic!("{result:?}"),
         }
         let refused = answer(settle_response::Fate::Unavailable("why".into()));

@@ -25,8 +25,8 @@ pub(super) struct Sources {
 
 impl Sources {
     /// Learns from a request, and returns the typical relevance of its source.
-    pub(super) fn typical(&self, surface: u16, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
-        let source = (xxh3_64(model.as_bytes()) ^ (u64::from(surface) << 32)).max(OTHERS + 1);
+    pub(super) fn typical(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
+        let source = (xxh3_64(model.as_bytes()) ^ surface.rotate_left(32)).max(OTHERS + 1);
         let scales = self.scales.pin();
         let scale = scales.get(&source).cloned().unwrap_or_else(|| {
             let key = if scales.len() < SOURCES_MAX { source } else { OTHERS };

@@ -80,14 +80,19 @@ impl Machine for BookMachine {
                             if let Some(cell) = shard.cell(*key) {
                                 cell.frequency_cap().allowance_closed(*number);
                             }
+                            shard.ledger_changed(&book, *key);
                         }
                         Effect::ListenersForgotten { key, .. } => {
                             if let (Some(cell), Some(campaign)) = (shard.cell(*key), book.campaign(*key)) {
                                 cell.frequency_cap().follow_book(campaign);
                             }
                         }
-                        Effect::Granted { .. } | Effect::Shrunk { .. } => {}
+                        Effect::Granted { key, .. } | Effect::Shrunk { key, .. } => shard.ledger_changed(&book, *key),
                     }
+                }
+                // A billing frees nothing, and the last one closes its allowance.
+                for delta in book.last_effects().outcomes.iter().filter(|delta| delta.released_micros > 0) {
+                    shard.ledger_changed(&book, delta.key);
                 }
                 if let Some(observer) = &self.observer {
                     observer.applied(shard.id, index, &command, &reply, &book);

@@ -27,7 +27,7 @@ pub use self::{
     stranded::Stranded,
 };
 pub(crate) use self::{
-    proposer::{Proposer, SettleResult, known_status},
+    proposer::{Proposer, SettleResult, Settled},
     upcoming::Upcoming,
 };
 use crate::{
@@ -245,7 +245,7 @@ impl Shard {
         Role::from_u8(self.role.load(Ordering::Acquire))
     }
 
-    /// Candidates on target in requests for placements, counted by campaigns' actors since this node started.
+    /// Candidates on target in requests for offers or slots, counted by campaigns' actors since this node started.
     pub fn opportunities(&self) -> u64 {
         self.opportunities.load(Ordering::Relaxed)
     }
@@ -347,6 +347,17 @@ impl Shard {
             self.upcoming.add(start_ms, cell.key);
         }
         self.observer.published(cell);
+    }
+
+    /// Tells a campaign's cell that its ledger has changed.
+    fn ledger_changed(&self, book: &Book, key: u64) {
+        if let Some(cell) = self.cells.pin().get(&key)
+            && let Some(campaign) = book.campaign(key)
+            && cell.funds().follow_book(campaign)
+        {
+            // Nodes without a replica learn from the catalog that the budget is exhausted.
+            self.observer.published(cell);
+        }
     }
 
     /// Tells a cell's frequency cap that a token has its first outcome.

@@ -50,10 +50,10 @@ const REPLY_RESERVE: Duration = Duration::from_millis(1);
 /// The result of settling outcomes.
 #[derive(Debug, Clone)]
 pub(crate) enum SettleResult {
-    /// Applied; one status per outcome, in order.
+    /// The outcomes were applied.
     Applied {
-        /// The statuses.
-        statuses: Vec<OutcomeStatus>,
+        /// One result per outcome, in order.
+        settled: Vec<Settled>,
         /// The result of an earlier try is unknown: a DUPLICATE may come from that try.
         retried: bool,
     },
@@ -61,6 +61,33 @@ pub(crate) enum SettleResult {
     NotApplied(String),
     /// May or may not have been applied.
     Unknown,
+}
+
+/// The result of one applied outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Settled {
+    pub(crate) status: OutcomeStatus,
+    pub(crate) billed_micros: u64,
+}
+
+impl Settled {
+    /// Pairs the statuses of a reply with the amounts of its billed outcomes. Older builds send no amounts. Returns
+    /// `None` if this build does not know a status, so that the result is unknown.
+    pub(crate) fn decode(statuses: Vec<i32>, billed_micros: Vec<u64>) -> Option<Vec<Self>> {
+        let mut amounts = billed_micros.into_iter();
+        let decode = |status| match OutcomeStatus::try_from(status).ok()? {
+            OutcomeStatus::Unspecified => None,
+            status @ OutcomeStatus::Billed => Some(Self { status, billed_micros: amounts.next().unwrap_or(0) }),
+            status => Some(Self { status, billed_micros: 0 }),
+        };
+        statuses.into_iter().map(decode).collect()
+    }
+
+    /// The reverse of [`Settled::decode`].
+    pub(crate) fn encode(settled: &[Self]) -> (Vec<i32>, Vec<u64>) {
+        let billed = settled.iter().filter(|settled| settled.status == OutcomeStatus::Billed);
+        (settled.iter().map(|settled| settled.status.into()).collect(), billed.map(|billed| billed.billed_micros).collect())
+    }
 }
 
 struct Job {
@@ -86,6 +113,12 @@ impl Proposer {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
         let task = tokio::spawn(run(Target { host, shard, clock, metrics }, jobs));
         (Self { queue }, task)
+    }
+
+    /// Queues outcomes whose result nobody waits for. They are dropped if the queue is full.
+    pub(crate) fn post(&self, outcomes: Vec<proto::Outcome>, deadline: Instant) {
+        let (reply, _result) = oneshot::channel();
+        drop(self.queue.try_send(Job { outcomes, deadline, reply }));
     }
 
     /// Applies outcomes of authenticated tokens, in order. If an entry is still in flight at the deadline, its result
@@ -246,25 +279,18 @@ fn reply_all(jobs: Vec<Job>, result: &SettleResult) {
     }
 }
 
-/// The status, if this build knows it. If not, the outcome was applied by another build, with an unknown result.
-pub(crate) fn known_status(status: i32) -> Option<OutcomeStatus> {
-    OutcomeStatus::try_from(status).ok().filter(|status| *status != OutcomeStatus::Unspecified)
-}
-
 /// Sends each job its part of the book's reply.
 fn reply_each(shard: ShardId, jobs: Vec<Job>, reply: &Bytes, retried: bool) {
     let count: usize = jobs.iter().map(|job| job.outcomes.len()).sum();
-    let statuses = proto::Reply::decode(&reply[..])
-        .ok()
-        .and_then(|reply| reply.outcomes.into_iter().map(known_status).collect::<Option<Vec<_>>>());
-    let Some(mut statuses) = statuses.filter(|statuses| statuses.len() == count).map(Vec::into_iter) else {
+    let settled = proto::Reply::decode(&reply[..]).ok().and_then(|reply| Settled::decode(reply.outcomes, reply.billed_micros));
+    let Some(mut settled) = settled.filter(|settled| settled.len() == count).map(Vec::into_iter) else {
         // From a leader of another build: the batch was applied, with an unknown result.
         tracing::error!(%shard, "the leader's reply to a batch of outcomes cannot be decoded");
         return reply_all(jobs, &SettleResult::Unknown);
     };
     for job in jobs {
-        let statuses = statuses.by_ref().take(job.outcomes.len()).collect();
-        drop(job.reply.send(SettleResult::Applied { statuses, retried }));
+        let settled = settled.by_ref().take(job.outcomes.len()).collect();
+        drop(job.reply.send(SettleResult::Applied { settled, retried }));
     }
 }
 

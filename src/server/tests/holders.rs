@@ -79,7 +79,9 @@ async fn until_it_holds_some(trio: &Trio, node: Position) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_answers_by_itself_and_every_token_bills_once() {
     // With a short hold time, an allowance could expire before a slow machine has renewed it.
-    let (trio, leader) = with_campaign(Trio::start_alone(SHARDS).await, |spec| spec.hold_ms = 600_000).await;
+    // The leader's cell suspends itself when a tick is two ticks late, so a busy machine needs long ticks.
+    let trio = Trio::with(SHARDS, Settings { tick_ms: 1_000, ..Settings::default() }).await;
+    let (trio, leader) = with_campaign(trio, |spec| spec.hold_ms = 600_000).await;
     let other = (leader + 1) % NODES;
     for node in 0..NODES {
         until_it_holds_some(&trio, node).await;

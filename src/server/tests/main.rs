@@ -8,4 +8,5 @@ mod leadership;
 #[cfg(andante_mutants)]
 mod mutants;
 mod node;
+mod offers;
 mod partition;

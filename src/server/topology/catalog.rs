@@ -291,7 +291,7 @@ impl Catalog {
     }
 
     fn put_remote(&self, list: &mut List, local: &Arc<LocalShard>, campaign: ListedCampaign) {
-        let (key, incarnation) = (campaign.key, campaign.incarnation);
+        let (key, incarnation, exhausted) = (campaign.key, campaign.incarnation, campaign.exhausted);
         let view = listing::view(campaign);
         let cell = match list.campaigns.get(&key) {
             Some(Listed { is_local: true, .. }) => return,
@@ -301,6 +301,7 @@ impl Catalog {
             }
             _ => Arc::new(Cell::listed(local.clone(), (key, incarnation), view)),
         };
+        cell.funds().set_exhausted(exhausted);
         self.put(list, Entry { cell }, false);
     }
 

@@ -17,7 +17,7 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         name: settings.name.to_string(),
         tracks: settings.tracks.to_vec(),
         incarnation: cell.incarnation,
-        surfaces: settings.surfaces.iter().map(|surface| u32::from(*surface)).collect(),
+        surfaces: settings.surfaces.to_vec(),
         markets: settings.markets.concat(),
         start_ms: settings.start_ms,
         end_ms: settings.end_ms,
@@ -25,6 +25,9 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         frequency_cap: settings.frequency.cap,
         frequency_window_ms: settings.frequency.window_ms,
         active: settings.active,
+        owner: settings.owner.to_string(),
+        revision: settings.revision,
+        exhausted: cell.funds().is_exhausted(),
         weights: Some(to_wire(&cell.view().weights)),
     }
 }
@@ -32,15 +35,16 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
 /// Settings and weights of a listed campaign. One from a node of feature level 2 has no settings: it counts as paused
 /// here, and is scored on the node that leads its shard.
 pub(crate) fn view(campaign: ListedCampaign) -> View {
-    let ListedCampaign { mut tracks, surfaces, markets, .. } = campaign;
+    let ListedCampaign { mut tracks, mut surfaces, markets, .. } = campaign;
     tracks.truncate(LIST_MAX);
     tracks.sort_unstable();
-    let mut surfaces: Vec<u16> = surfaces.into_iter().take(LIST_MAX).map(|surface| surface as u16).collect();
-    surfaces.sort_unstable();
+    surfaces.truncate(LIST_MAX);
     let mut markets: Vec<[u8; 2]> = markets.as_chunks().0.iter().take(LIST_MAX).copied().collect();
     markets.sort_unstable();
     let settings = CellSettings {
         name: campaign.name.into(),
+        owner: campaign.owner.into(),
+        revision: campaign.revision,
         tracks: tracks.into(),
         surfaces: surfaces.into(),
         markets: markets.into(),
@@ -55,12 +59,14 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
 
 /// Weights, as nodes send them.
 pub(crate) fn to_wire(weights: &score::Weights) -> Weights {
-    let score::Weights { mu, value_scale, price_scale, boost_cap, relevance_floor } = *weights;
-    Weights { mu, value_scale, price_scale, boost_cap, relevance_floor }
+    let score::Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor } = *weights;
+    let [offer_mu, preview_mu] = [offer_mu, preview_mu].map(|other| (other != mu).then_some(other));
+    Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor }
 }
 
 /// Weights from another node.
 pub(crate) fn from_wire(weights: Weights) -> score::Weights {
-    let Weights { mu, value_scale, price_scale, boost_cap, relevance_floor } = weights;
-    score::Weights { mu, value_scale, price_scale, boost_cap, relevance_floor }
+    let Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor } = weights;
+    let [offer_mu, preview_mu] = [offer_mu, preview_mu].map(|other| other.unwrap_or(mu));
+    score::Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor }
 }

@@ -18,7 +18,7 @@ use std::{
 };
 
 use andante_campaign::{
-    book::Book,
+    book::{Book, Effect},
     controller::{Controller, GRANT_AHEAD_MS, StepTime, restore_pacer, schedule::Moment},
     explain::Losses,
     proto::{CloseExpired, Command, Create, Holder, Kind, Outcome, Settle, Tick, command},
@@ -27,7 +27,7 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use andante_server::{
     actor::{Executor, TimerQueue},
-    cell::{Cell, LocalShard, ScoreQuery, TakeRefused, Taken},
+    cell::{Cell, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
     settings::Settings,
 };
 
@@ -41,6 +41,8 @@ const COMMIT_MS: u64 = 10;
 
 /// The length of every reported stream. It is long enough to be billed.
 const STREAM_MS: u64 = 60_000;
+/// The length of every skipped play.
+const SKIP_MS: u64 = 10_000;
 
 /// A cluster with the market's campaigns. A campaign is named by its position in the order of creation.
 pub(super) struct Cluster {
@@ -79,6 +81,7 @@ struct PendingOutcome {
     number: u32,
     sequence: u32,
     kind: Kind,
+    last: bool,
 }
 
 impl Cluster {
@@ -96,6 +99,7 @@ impl Cluster {
                 // The leader never falls silent, so one answer that lasts forever stands for all later ones.
                 shard.leader_answered(u64::MAX / 2, 0);
                 shard.follow_log(0);
+                shard.set_knows_listeners(true);
             }
             let cell = |key: &u64| {
                 let campaign = book.campaign(*key).expect("it was just created");
@@ -140,10 +144,22 @@ impl Cluster {
         }
     }
 
-    /// Has a caller report an outcome of this token at `due_ms`.
-    pub(super) fn report_at(&mut self, due_ms: u64, campaign: usize, token: Taken, kind: Kind) {
+    /// Makes one attempt to claim an offer at this node. Like the router, it asks the leader if the node has no token.
+    pub(super) fn claim(&self, node: usize, campaign: usize, query: &ScoreQuery) -> Result<Taken, ClaimRefused> {
+        let state = self.book.campaign(self.cell(node, campaign).key).expect("campaigns stay");
+        let attempt = |cell: &Cell| {
+            cell.claim(query, state.revision as u32, || cell.awaits_allowance(state, holder(LEADER, 0).node_id))
+        };
+        match attempt(self.cell(node, campaign)) {
+            Err(ClaimRefused::NotYet) if node != LEADER => attempt(self.cell(LEADER, campaign)),
+            result => result,
+        }
+    }
+
+    /// Has a caller report an outcome of this token at `due_ms`. `last` marks the last report of the play.
+    pub(super) fn report_at(&mut self, due_ms: u64, campaign: usize, token: Taken, kind: Kind, last: bool) {
         let Taken { number, sequence, .. } = token;
-        self.outcomes.push(Reverse(PendingOutcome { due_ms, campaign, number, sequence, kind }));
+        self.outcomes.push(Reverse(PendingOutcome { due_ms, campaign, number, sequence, kind, last }));
     }
 
     /// Runs all events up to and including `until_ms`. Ticks with nothing to do are skipped.
@@ -151,7 +167,8 @@ impl Cluster {
         loop {
             let commit_ms = self.entry.as_ref().map_or(u64::MAX, |entry| entry.now_ms + COMMIT_MS);
             let leader_due_ms = self.nodes[LEADER].shard.due_ms().min(self.wakes.first_ms()).min(self.closing_due_ms());
-            let tick_ms = self.next_tick_ms(leader_due_ms, 0);
+            let outcome_due_ms = self.outcomes.peek().map_or(u64::MAX, |Reverse(outcome)| outcome.due_ms);
+            let tick_ms = self.next_tick_ms(leader_due_ms.min(outcome_due_ms), 0);
             let followers_due_ms = self.nodes[LEADER + 1..].iter().map(Node::report_due_ms).min().unwrap_or(u64::MAX);
             let exchange_ms = self.next_tick_ms(followers_due_ms, self.settings.tick_ms / 2);
             let next_ms = commit_ms.min(tick_ms).min(exchange_ms);
@@ -217,22 +234,22 @@ impl Cluster {
         }
     }
 
-    /// Applies the outcomes that have arrived. Only actors and closings depend on them, so they can wait for a tick.
+    /// Applies the outcomes that have arrived. They wait for a tick, which delays them by at most 100 ms.
     fn settle(&mut self) {
         let mut outcomes = Vec::new();
         while self.outcomes.peek().is_some_and(|Reverse(outcome)| outcome.due_ms <= self.now_ms)
-            && let Some(Reverse(PendingOutcome { campaign, number, sequence, kind, .. })) = self.outcomes.pop()
+            && let Some(Reverse(PendingOutcome { campaign, number, sequence, kind, last, .. })) = self.outcomes.pop()
         {
             let Cell { key, incarnation, .. } = *self.cell(LEADER, campaign);
-            let kind = kind.into();
             outcomes.push(Outcome {
                 campaign: key,
                 incarnation,
                 number,
                 sequence,
-                kind,
-                stream_ms: STREAM_MS,
-                listener: 0,
+                kind: kind.into(),
+                stream_ms: if kind == Kind::Skip { SKIP_MS } else { STREAM_MS },
+                last,
+                ..Outcome::default()
             });
         }
         if !outcomes.is_empty() {
@@ -308,12 +325,23 @@ impl Cluster {
             cell.inbox().queue_report(report, shrinks);
             let answer = cell.inbox().answer(&report, self.book.campaign(cell.key), at.monotonic_ms);
             follower.expiries.extend(answer.granted.iter().map(|granted| (granted.issue_until_ms + 1, position)));
-            follower.cells[position].follower().apply(&report, answer, at.monotonic_ms);
+            follower.cells[position].follower().apply(&report, answer);
         }
     }
 
     fn apply(&mut self, kind: command::Kind) {
         self.book.apply(&Command { kind: Some(kind) });
+        let effects = self.book.last_effects();
+        let changed = effects.events.iter().filter_map(|effect| match effect {
+            Effect::Granted { key, .. } | Effect::Shrunk { key, .. } | Effect::Closed { key, .. } => Some(*key),
+            _ => None,
+        });
+        for key in changed.chain(effects.outcomes.iter().map(|delta| delta.key)) {
+            let campaign = self.book.campaign(key).expect("campaigns stay");
+            for node in &self.nodes {
+                node.cells[self.positions[&key]].funds().follow_book(campaign);
+            }
+        }
     }
 }
 

@@ -1,8 +1,9 @@
 //! Simulates a market in which campaigns of all sizes compete for listeners. Some of them promote the same tracks.
 //!
 //! The campaigns run on a node's own book, cells and controller, with its tick and with the delays of reports and
-//! grants. Callers send a hundred candidates in each request and use up to ten promoted placements. Each surface has
-//! its own scale of relevance. Outcomes arrive late, and some never arrive.
+//! grants. Callers send a hundred candidates in each request. A caller either ranks them with the offers and claims
+//! those in its slate, or asks for ten slots. Each surface has its own scale of relevance. Outcomes arrive late, and
+//! some never arrive.
 
 mod cluster;
 mod report;
@@ -17,9 +18,10 @@ use andante_campaign::{
     merge::{Offer, Selection, chance},
     proto::Kind,
     relevance::SourceScale,
+    score::Intent,
     traffic::HOUR_MS,
 };
-use andante_server::cell::{Bid, ScoreQuery, track_key};
+use andante_server::cell::{Bid, ClaimRefused, ScoreQuery, Taken, track_key};
 
 use crate::{
     backtest::KnownWeek,
@@ -37,8 +39,13 @@ pub const START_MS: u64 = 1_704_067_200_000;
 /// The time after the flights in which the last outcomes arrive and the last allowances close.
 const AFTER_FLIGHT_MS: u64 = 4 * HOUR_MS;
 
-/// Promoted placements that a caller uses of a reply.
+/// The placements that a caller with slots asks for.
 const SLOTS: u32 = 10;
+/// The length of the slate that a caller with offers builds.
+const SLATE: usize = 30;
+/// A claim waits this long for an allowance, and is repeated at this interval.
+const CLAIM_DEADLINE_MS: u64 = 1_000;
+const CLAIM_RETRY_MS: u64 = 20;
 
 /// The shares of placements that the caller releases at once, never reports, and reports as billable streams. The rest
 /// are skipped.
@@ -66,6 +73,8 @@ pub struct Options {
     pub rescale: f64,
     /// The number of nodes. Each request goes to a random one, and the first one runs the campaigns' actors.
     pub nodes: usize,
+    /// Whether callers ask for slots instead of offers.
+    pub slots: bool,
     /// Seed of everything.
     pub seed: u64,
 }
@@ -79,6 +88,7 @@ impl Default for Options {
             known_week: KnownWeek::Learned,
             rescale: 1.0,
             nodes: 1,
+            slots: false,
             seed: 1,
         }
     }
@@ -101,6 +111,21 @@ struct Market<'a> {
     tallies: Vec<Tally>,
     /// The requests in each hour.
     hours: Vec<u64>,
+    /// The claims that wait for an allowance, and the time of their next attempt.
+    waiting: Vec<Winner>,
+    retry_ms: u64,
+}
+
+/// A candidate that a caller will play as a promoted track.
+#[derive(Clone, Copy)]
+struct Winner {
+    node: usize,
+    campaign: usize,
+    /// The number of the request.
+    request: u64,
+    query: ScoreQuery,
+    track: usize,
+    relevance: f64,
 }
 
 impl<'a> Market<'a> {
@@ -114,7 +139,7 @@ impl<'a> Market<'a> {
         let track_keys = (0..world.promoted.len()).map(|track| track_key(&track.to_string())).collect();
         let tallies = (0..world.campaigns.len()).map(|campaign| Tally::new(cluster.cell(0, campaign).key)).collect();
         let hours = vec![0; 24 * options.days as usize + 1];
-        Market { options, world, cluster, track_keys, sources: BTreeMap::new(), tallies, hours }
+        Market { options, world, cluster, track_keys, sources: BTreeMap::new(), tallies, hours, waiting: Vec::new(), retry_ms: 0 }
     }
 
     fn run(mut self) -> Report {
@@ -122,13 +147,23 @@ impl<'a> Market<'a> {
         let calendar = Calendar::new(week::real(), START_MS, end_ms);
         for i in 0..self.options.requests {
             let now_ms = calendar.at_ms((i as f64 + 0.5) / self.options.requests as f64);
-            self.cluster.advance(now_ms);
+            self.advance(now_ms);
             self.hours[((now_ms - START_MS) / HOUR_MS) as usize] += 1;
             let request = self.world.request(i, now_ms);
             self.serve(&request);
         }
-        self.cluster.advance(end_ms + AFTER_FLIGHT_MS);
+        self.advance(end_ms + AFTER_FLIGHT_MS);
         Report::new(&self.world, self.cluster.book(), &self.tallies, self.cluster.lost(), &self.hours)
+    }
+
+    /// Runs the cluster until this time, and repeats the waiting claims meanwhile.
+    fn advance(&mut self, until_ms: u64) {
+        while !self.waiting.is_empty() && self.retry_ms <= until_ms {
+            let now_ms = self.retry_ms;
+            self.cluster.advance(now_ms);
+            std::mem::take(&mut self.waiting).into_iter().for_each(|winner| self.claim(winner, now_ms));
+        }
+        self.cluster.advance(until_ms);
     }
 
     /// Scores a request on a random node, and places its winners.
@@ -143,35 +178,73 @@ impl<'a> Market<'a> {
             listener: 0,
             surface: 0,
             market: *b"GB",
-            placing: true,
+            intent: if self.options.slots { Intent::Slots } else { Intent::Offers },
             typical_relevance: self.sources.entry((node, request.surface)).or_default().learn(relevances),
             seed,
         };
         let offers = self.offers(node, request, &query);
-        let placements = max_placements(SLOTS, request.candidates.len(), 1.0);
-        let mut selection = Selection::new(request.candidates.len(), offers, placements);
-        loop {
-            let winners = selection.winners();
-            if winners.is_empty() {
-                break;
-            }
-            for offer in winners {
-                let (campaign, (track, relevance)) =
-                    (offer.campaign as usize, request.candidates[offer.candidate as usize]);
-                let Some(token) = self.cluster.take(node, campaign, &query) else {
-                    selection.refuse(&offer);
-                    continue;
-                };
-                self.tallies[campaign].taken.push((relevance / query.typical_relevance) as f32);
-                self.tallies[campaign].taken_ms.push(request.now_ms);
-                if let Some((kind, delay_ms)) = self.outcome(request, track) {
-                    self.cluster.report_at(request.now_ms + delay_ms, campaign, token, kind);
-                }
-            }
+        let wanted = if self.options.slots { SLOTS } else { u32::MAX };
+        let candidates = request.candidates.len();
+        let mut selection = Selection::new(candidates, offers, max_placements(wanted, candidates, 1.0));
+        let winner = |offer: &Offer| {
+            let (track, relevance) = request.candidates[offer.candidate as usize];
+            Winner { node, campaign: offer.campaign as usize, request: request.number, query, track, relevance }
+        };
+        if self.options.slots {
+            self.fill_slots(&mut selection, winner);
+        } else {
+            let offers = selection.winners();
+            offers.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
+            in_slate(request, offers).iter().for_each(|offer| self.claim(winner(offer), request.now_ms));
         }
         for offer in selection.losers() {
             let reason = if selection.is_shared(offer) { LostReason::SharedTrack } else { LostReason::NoSlot };
             self.cluster.cell(node, offer.campaign as usize).traffic().lost(reason);
+        }
+    }
+
+    /// Takes a token for each winner. If a winner has none, the next best offer wins.
+    fn fill_slots(&mut self, selection: &mut Selection, winner: impl Fn(&Offer) -> Winner) {
+        loop {
+            let offers = selection.winners();
+            if offers.is_empty() {
+                return;
+            }
+            for offer in offers {
+                let winner = winner(&offer);
+                match self.cluster.take(winner.node, winner.campaign, &winner.query) {
+                    Some(token) => self.play(&winner, token, winner.query.now_ms),
+                    None => selection.refuse(&offer),
+                }
+            }
+        }
+    }
+
+    /// Makes one attempt to claim an offer.
+    fn claim(&mut self, winner: Winner, now_ms: u64) {
+        let query = ScoreQuery { now_ms, monotonic_ms: now_ms, ..winner.query };
+        match self.cluster.claim(winner.node, winner.campaign, &query) {
+            Ok(token) => self.play(&winner, token, now_ms),
+            Err(ClaimRefused::Final(_)) => {}
+            Err(ClaimRefused::NotYet) if now_ms >= winner.query.now_ms + CLAIM_DEADLINE_MS => {
+                self.cluster.cell(winner.node, winner.campaign).claim_timed_out(now_ms);
+            }
+            Err(ClaimRefused::NotYet) => {
+                if self.waiting.is_empty() {
+                    self.retry_ms = now_ms + CLAIM_RETRY_MS;
+                }
+                self.waiting.push(winner);
+            }
+        }
+    }
+
+    /// Counts a placement and schedules its outcome. Only callers that use offers mark their last reports.
+    fn play(&mut self, winner: &Winner, token: Taken, now_ms: u64) {
+        let tally = &mut self.tallies[winner.campaign];
+        tally.taken.push((winner.relevance / winner.query.typical_relevance) as f32);
+        tally.taken_ms.push(winner.query.now_ms);
+        if let Some((kind, delay_ms)) = self.outcome(winner.request, winner.track) {
+            self.cluster.report_at(now_ms + delay_ms, winner.campaign, token, kind, !self.options.slots);
         }
     }
 
@@ -182,7 +255,7 @@ impl<'a> Market<'a> {
             for &campaign in &self.world.promoted[track] {
                 let (cell, track) = (self.cluster.cell(node, campaign), self.track_keys[track]);
                 self.tallies[campaign].seen.push(query.value(cell.key, track, relevance) as f32);
-                if let Some(Bid { score, price_micros }) = cell.offer(query, track, relevance) {
+                if let Ok(Bid { score, price_micros }) = cell.bid(query, track, relevance) {
                     let (campaign, chance) = (campaign as u64, chance(query.seed, cell.key));
                     offers.push(Offer { candidate, campaign, score, price_micros, chance });
                 }
@@ -192,8 +265,8 @@ impl<'a> Market<'a> {
     }
 
     /// The outcome of a placement and its delay. Returns `None` if the caller never reports one.
-    fn outcome(&self, request: &Request, track: usize) -> Option<(Kind, u64)> {
-        let row = request.number ^ (track as u64) << 40;
+    fn outcome(&self, request: u64, track: usize) -> Option<(Kind, u64)> {
+        let row = request ^ (track as u64) << 40;
         let fate = uniform(self.options.seed, row, FATE);
         let delay = uniform(self.options.seed, row, DELAY);
         if fate < NOT_USED {
@@ -207,4 +280,13 @@ impl<'a> Market<'a> {
             Some((Kind::Skip, 20_000))
         }
     }
+}
+
+/// The offers whose tracks are in the slate when the candidates are ranked by relevance × (1 + score).
+fn in_slate(request: &Request, mut offers: Vec<Offer>) -> Vec<Offer> {
+    let mut lifted: Vec<f64> = request.candidates.iter().map(|(_, relevance)| *relevance).collect();
+    offers.iter().for_each(|offer| lifted[offer.candidate as usize] *= 1.0 + offer.score);
+    let lowest = *lifted.clone().select_nth_unstable_by(SLATE.min(lifted.len()) - 1, |a, b| b.total_cmp(a)).1;
+    offers.retain(|offer| lifted[offer.candidate as usize] >= lowest);
+    offers
 }

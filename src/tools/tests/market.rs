@@ -28,6 +28,11 @@ fn budgets_of_all_sizes_last_the_day_and_equals_get_equal_shares() {
 }
 
 #[test]
+fn callers_that_ask_for_slots_get_the_same_delivery() {
+    holds(&market(Options { slots: true, nodes: 3, ..Options::default() }));
+}
+
+#[test]
 fn five_nodes_use_the_budgets_as_well_as_one() {
     let [one, five] = [1, 5].map(|nodes| market(Options { nodes, ..Options::default() }));
     holds(&five);

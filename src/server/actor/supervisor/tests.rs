@@ -20,6 +20,7 @@ use crate::{
     topology::Catalog,
 };
 use andante_campaign::{
+    score::Intent,
     controller::schedule::Moment,
     proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Shrink, Spec, command},
     token::campaign_key,
@@ -147,7 +148,7 @@ impl Stage {
             listener: 1,
             surface: 0,
             market: *b"DE",
-            placing: true,
+            intent: Intent::Slots,
             typical_relevance: 1.0,
             seed: 0,
         })
@@ -421,11 +422,11 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
             listener: 1,
             surface: 0,
             market: *b"DE",
-            placing: true,
+            intent: Intent::Slots,
             typical_relevance: 1.0,
             seed: 0,
         };
-        stage.cell(key).offer(&query, track_key("track"), 1.0);
+        let _ = stage.cell(key).bid(&query, track_key("track"), 1.0);
         stage.tick();
         for _ in 0..round {
             tokio::task::yield_now().await;

@@ -5,9 +5,9 @@ pub struct ScoreRequest {
     /// Hash of the listener.
     #[prost(fixed64, tag = "1")]
     pub listener: u64,
-    /// Hash of the surface.
-    #[prost(uint32, tag = "2")]
-    pub surface: u32,
+    /// Hash of the surface. Nodes before feature level 4 send and read only its low 16 bits.
+    #[prost(uint64, tag = "2")]
+    pub surface: u64,
     /// The market, two bytes.
     #[prost(bytes = "vec", tag = "3")]
     pub market: ::prost::alloc::vec::Vec<u8>,
@@ -42,6 +42,9 @@ pub struct ScoreRequest {
     /// The seed for the random choices in this request. It differs between requests.
     #[prost(fixed64, tag = "13")]
     pub seed: u64,
+    /// Whether the request asks for offers. `placing` is then true as well. Feature level 4.
+    #[prost(bool, tag = "14")]
+    pub offers: bool,
 }
 /// Offers, as lists of the same length.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -75,15 +78,15 @@ pub struct SilentShard {
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
-/// Winners of a request.
+/// The winners of a request with slots, or the quotes of a claim. A claim sets only `quotes`, `hold_out` and `hold_ms`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeRequest {
     /// Hash of the listener.
     #[prost(fixed64, tag = "1")]
     pub listener: u64,
-    /// Hash of the surface.
-    #[prost(uint32, tag = "2")]
-    pub surface: u32,
+    /// Hash of the surface. Nodes before feature level 4 send and read only its low 16 bits.
+    #[prost(uint64, tag = "2")]
+    pub surface: u64,
     /// The market, two bytes.
     #[prost(bytes = "vec", tag = "3")]
     pub market: ::prost::alloc::vec::Vec<u8>,
@@ -93,8 +96,23 @@ pub struct TakeRequest {
     /// Keys of the campaigns to take one token from each; a campaign that is listed twice gives two.
     #[prost(fixed64, repeated, tag = "5")]
     pub campaigns: ::prost::alloc::vec::Vec<u64>,
+    /// Hash of the track that each of those campaigns has won. Feature level 4.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub tracks: ::prost::alloc::vec::Vec<u64>,
+    /// The number that the directory has assigned to the surface, or 0. Feature level 4.
+    #[prost(uint32, tag = "7")]
+    pub surface_number: u32,
+    /// The arm of the caller's experiment. Feature level 4.
+    #[prost(uint32, tag = "8")]
+    pub arm: u32,
+    /// The quotes to claim. The called node does not wait for allowances. Feature level 4.
+    #[prost(bytes = "vec", repeated, tag = "9")]
+    pub quotes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Whether the quotes are claimed as hold-outs. Feature level 4.
+    #[prost(bool, tag = "10")]
+    pub hold_out: bool,
 }
-/// One answer per campaign of the request, in order.
+/// One answer per campaign or quote of the request, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TakeResponse {
     /// The answers.
@@ -110,6 +128,16 @@ pub struct Taken {
     /// The time until which the token is guaranteed to be billable, in UTC milliseconds.
     #[prost(uint64, tag = "2")]
     pub expires_ms: u64,
+    /// The token's price in micros. Nodes before feature level 4 leave it 0.
+    #[prost(uint64, tag = "3")]
+    pub price_micros: u64,
+    /// For a quote that got no token, the reason as a number of andante.v1.ClaimStatus. It is 0 if a later attempt may
+    /// succeed. Feature level 4.
+    #[prost(int32, tag = "4")]
+    pub claim_status: i32,
+    /// For a quote that got a token, the name of its campaign. Feature level 4.
+    #[prost(string, tag = "5")]
+    pub campaign: ::prost::alloc::string::String,
 }
 /// What to read.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -203,6 +231,9 @@ pub struct Pacing {
     /// Money in open allowances that is not expected to be billed.
     #[prost(uint64, tag = "5")]
     pub stranded_micros: u64,
+    /// Learned probability that an offer is claimed. Nodes before feature level 4 leave it unset.
+    #[prost(double, optional, tag = "6")]
+    pub claimed_share: ::core::option::Option<f64>,
 }
 /// Which shard to follow.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -251,9 +282,9 @@ pub struct ListedCampaign {
     /// Its incarnation, from 1.
     #[prost(uint32, tag = "4")]
     pub incarnation: u32,
-    /// Hashes of its surfaces; empty: all.
-    #[prost(uint32, repeated, tag = "5")]
-    pub surfaces: ::prost::alloc::vec::Vec<u32>,
+    /// Hashes of its surfaces; empty: all. Nodes before feature level 4 send and read only their low 16 bits.
+    #[prost(uint64, repeated, tag = "5")]
+    pub surfaces: ::prost::alloc::vec::Vec<u64>,
     /// Its markets, two bytes each; empty: all.
     #[prost(bytes = "vec", tag = "6")]
     pub markets: ::prost::alloc::vec::Vec<u8>,
@@ -278,6 +309,15 @@ pub struct ListedCampaign {
     /// The weights that the sending node uses for this campaign.
     #[prost(message, optional, tag = "13")]
     pub weights: ::core::option::Option<Weights>,
+    /// Its owner. Feature level 4.
+    #[prost(string, tag = "14")]
+    pub owner: ::prost::alloc::string::String,
+    /// The revision of its settings and state. Feature level 4.
+    #[prost(uint64, tag = "15")]
+    pub revision: u64,
+    /// Whether its whole budget is billed. A campaign is listed again when this changes. Feature level 4.
+    #[prost(bool, tag = "16")]
+    pub exhausted: bool,
 }
 /// The parameters for scoring a campaign's candidates.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -297,6 +337,12 @@ pub struct Weights {
     /// Candidates with a lower relevance are not promoted.
     #[prost(double, tag = "5")]
     pub relevance_floor: f64,
+    /// The multiplier for offers. If it is unset, `mu` applies. Feature level 4.
+    #[prost(double, optional, tag = "6")]
+    pub offer_mu: ::core::option::Option<f64>,
+    /// The multiplier for previews. If it is unset, `mu` applies. Feature level 4.
+    #[prost(double, optional, tag = "7")]
+    pub preview_mu: ::core::option::Option<f64>,
 }
 /// The reports of a node's cells to the leader of their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -376,7 +422,7 @@ pub struct CellReport {
 /// Traffic of a campaign on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Seen {
-    /// The number of candidates that matched the targeting and the relevance floor, in requests for placements.
+    /// The number of candidates that matched the targeting and the relevance floor, in requests for offers or slots.
     #[prost(uint64, tag = "1")]
     pub opportunities: u64,
     /// Sum of their values.
@@ -385,7 +431,7 @@ pub struct Seen {
     /// Sum of their prices.
     #[prost(double, tag = "3")]
     pub price_sum_micros: f64,
-    /// A sample of the candidates' values per micro of price.
+    /// A sample of the candidates' values per micro of price. It is a sample of the previews if `opportunities` is 0.
     #[prost(float, repeated, tag = "4")]
     pub ratios: ::prost::alloc::vec::Vec<f32>,
     /// Tokens taken.
@@ -412,6 +458,15 @@ pub struct Seen {
     /// Candidates whose relevance was below the floor.
     #[prost(uint64, tag = "12")]
     pub lost_relevances: u64,
+    /// Offers made. Feature level 4.
+    #[prost(uint64, tag = "13")]
+    pub offered: u64,
+    /// The tokens among `takes` that claims took. Feature level 4.
+    #[prost(uint64, tag = "14")]
+    pub claimed: u64,
+    /// The candidates of previews that would have been opportunities. Feature level 4.
+    #[prost(uint64, tag = "15")]
+    pub previews: u64,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -456,6 +511,9 @@ pub struct CellAnswer {
     /// Allowances of exactly this holder that are newer than its newest one.
     #[prost(message, repeated, tag = "4")]
     pub granted: ::prost::alloc::vec::Vec<GrantedAllowance>,
+    /// True if the campaign's free money does not pay for another token. Feature level 4.
+    #[prost(bool, tag = "5")]
+    pub nothing_free: bool,
 }
 /// An allowance that was applied for a holder.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -599,6 +657,17 @@ pub struct Settled {
     /// True if the result of an earlier attempt is unknown. A DUPLICATE may then stem from that attempt.
     #[prost(bool, tag = "2")]
     pub retried: bool,
+    /// The amount of each outcome whose status is BILLED, in order. Nodes before feature level 4 leave it empty.
+    #[prost(uint64, repeated, tag = "3")]
+    pub billed_micros: ::prost::alloc::vec::Vec<u64>,
+}
+/// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
+/// Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurfaceList {
+    /// The first name has the number 1. Names are only appended, so a number never changes its meaning.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The state of a campaign's actor. Despite its name, this has nothing to do with who pays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -740,7 +809,7 @@ pub mod router_service_client {
                 .insert(GrpcMethod::new("andante.peer.v1.RouterService", "Score"));
             self.inner.unary(req, path, codec).await
         }
-        /// Takes one token from each of some campaigns.
+        /// Takes one token from each of some campaigns, or for each of some quotes.
         pub async fn take(
             &mut self,
             request: impl tonic::IntoRequest<super::TakeRequest>,
@@ -911,7 +980,7 @@ pub mod router_service_server {
             &self,
             request: tonic::Request<super::ScoreRequest>,
         ) -> std::result::Result<tonic::Response<super::ScoreResponse>, tonic::Status>;
-        /// Takes one token from each of some campaigns.
+        /// Takes one token from each of some campaigns, or for each of some quotes.
         async fn take(
             &self,
             request: tonic::Request<super::TakeRequest>,

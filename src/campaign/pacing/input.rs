@@ -1,0 +1,108 @@
+//! What a pacer is told at each step.
+
+use super::SAMPLES;
+use crate::explain::Losses;
+
+/// What happened since the last step, and where the money is. Counts are since the last step, sums of money are totals.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct StepInput {
+    /// Now, UTC milliseconds.
+    pub now_ms: u64,
+    /// Candidates evaluated that the campaign was eligible for: in flight, on target, at or above the floor.
+    /// Previews do not count.
+    pub opportunities: u64,
+    /// Sum of their values.
+    pub value_sum: f64,
+    /// Sum of their prices in micros.
+    pub price_sum_micros: f64,
+    /// The candidates of previews that would have been opportunities.
+    pub previews: u64,
+    /// Value per micro of the latest opportunities: of all, if there are no more than [`SAMPLES`]. If there were none,
+    /// these are the values of the previews.
+    pub ratios: [f32; SAMPLES],
+    /// Offers made.
+    pub offered: u64,
+    /// The tokens among `takes` that claims took.
+    pub claimed: u64,
+    /// Tokens taken.
+    pub takes: u64,
+    /// Their price, at their allowances'.
+    pub taken_micros: u64,
+    /// Lost placements. Those below the relevance floor are no opportunities.
+    pub lost: Losses,
+    /// Tokens that were billed.
+    pub billed: u64,
+    /// Tokens that will never be billed: released, or handed out and unsettled when their allowance closed.
+    pub unbilled: u64,
+    /// Billed so far, in total.
+    pub settled_micros: u64,
+    /// Reserved in open allowances and neither settled nor released, as in the ledger.
+    pub open_micros: u64,
+    /// Tokens handed out, of the allowances that are still open.
+    pub holds: Holds,
+}
+
+impl StepInput {
+    /// The opportunities that the campaign won. Each is an offer, or a placement in a request with slots.
+    pub fn wins(&self) -> u64 {
+        self.takes.saturating_sub(self.claimed) + self.offered
+    }
+
+    /// Whether callers wanted the campaign's tokens. A claim may come to a node that has not made the offer.
+    pub fn has_demand(&self) -> bool {
+        self.opportunities > 0 || self.claimed > 0
+    }
+
+    /// The valid part of `ratios`.
+    pub fn samples(&self) -> &[f32] {
+        let sampled = if self.opportunities > 0 { self.opportunities } else { self.previews };
+        &self.ratios[..sampled.min(SAMPLES as u64) as usize]
+    }
+
+    /// Adds what another node saw in the same time. Sums of money, and what is known only in total, stay as they are.
+    pub fn add(&mut self, other: &StepInput) {
+        // Of the samples each keeps a part as large as its part of the opportunities.
+        let known = |opportunities: u64| opportunities.min(SAMPLES as u64) as usize;
+        let (mine, theirs) = match (self.opportunities, other.opportunities) {
+            (0, 0) => (self.previews, other.previews),
+            opportunities => opportunities,
+        };
+        let samples = known(mine + theirs);
+        let kept = (samples as u64 * mine).checked_div(mine + theirs).unwrap_or(0) as usize;
+        let kept = kept.max(samples - known(theirs)).min(known(mine));
+        self.ratios[kept..samples].copy_from_slice(&other.ratios[..samples - kept]);
+        self.opportunities += other.opportunities;
+        self.previews += other.previews;
+        self.offered += other.offered;
+        self.claimed += other.claimed;
+        self.value_sum += other.value_sum;
+        self.price_sum_micros += other.price_sum_micros;
+        self.takes += other.takes;
+        self.taken_micros += other.taken_micros;
+        self.lost.add(&other.lost);
+    }
+}
+
+/// Money of the tokens that were handed out from allowances that are still open.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Holds {
+    /// All of them.
+    pub issued_micros: u64,
+    /// Of these, settled.
+    pub settled_micros: u64,
+    /// Of these, released.
+    pub released_micros: u64,
+}
+
+impl Holds {
+    /// What is still expected to settle, if `share` of the tokens become billable. Tokens settle once, so this falls to
+    /// zero although unbilled tokens stay open until their allowance closes.
+    pub(super) fn expected_micros(&self, share: f64) -> f64 {
+        (self.issued_micros as f64 * share - self.settled_micros as f64).clamp(0.0, self.pending_micros())
+    }
+
+    /// Neither settled nor released.
+    pub(super) fn pending_micros(&self) -> f64 {
+        (self.issued_micros as f64 - self.settled_micros as f64 - self.released_micros as f64).max(0.0)
+    }
+}

@@ -1,0 +1,126 @@
+//! Issues a token for a quote. Unlike a request with slots, a claim can wait for the next allowance.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use andante_api::v1::ClaimStatus;
+use andante_campaign::{book::CampaignState, explain::LostReason};
+use andante_machine::mutant;
+
+use super::{Cell, HolderState, ScoreQuery, TakeRefused, Taken};
+
+/// After a claim has waited in vain, the cell makes no offers without a token for this long.
+const PAUSE_MS: u64 = 1_000;
+
+#[derive(Default)]
+pub(super) struct State {
+    /// A claim has found no token since the actor's previous step.
+    waits: AtomicBool,
+    /// Until this monotonic time, free money alone is no reason to make an offer.
+    paused_until_ms: AtomicU64,
+}
+
+/// Why a claim got no token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClaimRefused {
+    /// The claim has failed with this status.
+    Final(ClaimStatus),
+    /// The shard's leader may have a token, or a later attempt may find one.
+    NotYet,
+}
+
+impl Cell {
+    /// Issues a token for an offer that was made at this `revision` of the campaign.
+    ///
+    /// `awaits_allowance` is called only on the leader, and only if it has no token. It returns the result of
+    /// [`Cell::awaits_allowance`] for the leader's book.
+    pub fn claim(
+        &self,
+        query: &ScoreQuery,
+        revision: u32,
+        awaits_allowance: impl FnOnce() -> bool,
+    ) -> Result<Taken, ClaimRefused> {
+        self.check_quote(query.now_ms, revision)?;
+        let mut taken = self.try_take(query);
+        if self.shard.hosts_actors() && taken.is_err_and(|refused| refused != TakeRefused::FrequencyCap) {
+            // An allowance may be installed while the book is read, so the refusal needs a second attempt.
+            let is_awaited = awaits_allowance();
+            taken = self.try_take(query);
+            if taken.is_err_and(|refused| refused != TakeRefused::FrequencyCap) {
+                return Err(self.request_allowance(is_awaited));
+            }
+        }
+        match taken {
+            Ok(taken) => {
+                self.traffic().claimed();
+                self.schedule().wake();
+                Ok(taken)
+            }
+            Err(TakeRefused::FrequencyCap) => Err(ClaimRefused::Final(ClaimStatus::FrequencyCap)),
+            Err(_) => Err(ClaimRefused::NotYet),
+        }
+    }
+
+    fn check_quote(&self, now_ms: u64, revision: u32) -> Result<(), ClaimRefused> {
+        let view = self.view.load();
+        let settings = &*view.settings;
+        // A quote has only the low bits of the revision.
+        let edits = (settings.revision as u32).wrapping_sub(revision) as i32;
+        if edits < 0 {
+            // This node has not seen the change yet that the offer was based on.
+            Err(ClaimRefused::NotYet)
+        } else if !settings.active || now_ms >= settings.end_ms {
+            Err(ClaimRefused::Final(ClaimStatus::NotRunning))
+        } else if edits > 0 && !mutant!(EditIgnoredByClaim) {
+            Err(ClaimRefused::Final(ClaimStatus::CampaignChanged))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Has the actor request an allowance for a claim that found no token on the leader.
+    fn request_allowance(&self, is_awaited: bool) -> ClaimRefused {
+        if self.state() == HolderState::Quarantined {
+            return ClaimRefused::Final(ClaimStatus::Unavailable);
+        }
+        if !is_awaited {
+            self.traffic().lost(LostReason::NoAllowance);
+            return ClaimRefused::Final(ClaimStatus::NoBudget);
+        }
+        self.activity().claims.waits.store(true, Ordering::Relaxed);
+        self.schedule().wake_now();
+        ClaimRefused::NotYet
+    }
+
+    /// Whether the cell on the leader `node_id` can expect another allowance. It can if money is free, if it is about to
+    /// return money, or if it has not installed its latest grant yet.
+    pub fn awaits_allowance(&self, campaign: &CampaignState, node_id: u64) -> bool {
+        let (_, installed) = self.tokens().newest_installed();
+        campaign.ledger.free_micros() >= campaign.spec.price_micros
+            || self.tokens().has_shrinks()
+            || self.tokens().block().is_some_and(|block| block.has_left())
+            || campaign.open.range(installed + 1..).any(|(_, allowance)| allowance.holder.node_id == node_id)
+    }
+
+    /// Records that a claim has waited until its deadline.
+    pub fn claim_timed_out(&self, monotonic_ms: u64) {
+        self.traffic().lost(LostReason::NoAllowance);
+        self.activity().claims.paused_until_ms.store(monotonic_ms + PAUSE_MS, Ordering::Relaxed);
+    }
+
+    /// Whether a claim that arrives now would soon get a token from a new allowance.
+    pub(super) fn can_get_allowance(&self, monotonic_ms: u64) -> bool {
+        !self.funds.is_nothing_free()
+            && matches!(self.state(), HolderState::Dormant | HolderState::Running)
+            && monotonic_ms >= self.activity().claims.paused_until_ms.load(Ordering::Relaxed)
+    }
+
+    /// Whether a claim waits for an allowance.
+    pub(super) fn has_waiting_claim(&self) -> bool {
+        self.activity().claims.waits.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Cell::has_waiting_claim`], and resets it. A claim that still waits sets it again at its next attempt.
+    pub(crate) fn take_waiting_claim(&self) -> bool {
+        self.activity().claims.waits.swap(false, Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,216 @@
+//! Exchanges quotes for placements.
+//!
+//! A claim takes an ordinary token, so allowances and frequency caps work as they do for slots. The node first tries its
+//! own cell and then asks the shard's leader. While the leader expects an allowance, the node repeats both steps until
+//! the deadline. It never repeats a call whose answer was lost, because that call may have taken a token.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use andante_cluster::{NodeId, env::Backoff};
+use futures::future::join_all;
+use tokio::time::{Duration, Instant};
+
+use super::{Router, mint::Token};
+use crate::{
+    cell::{Cell, ClaimRefused, track_key},
+    peer::v1 as peer,
+};
+use andante_api::v1::{self, ClaimStatus};
+use andante_campaign::{
+    proto::{Kind, Outcome},
+    quote::{Quote, QuoteError, cluster_tag},
+    score::Intent,
+    token::Origin,
+};
+
+/// The pause between two attempts. An allowance takes about one tick to arrive.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(20));
+/// No further attempt starts this close to the deadline, because its token could be lost.
+const LAST_ATTEMPT: Duration = Duration::from_millis(30);
+/// How long the node tries to free the money of a hold-out. Otherwise its first outcome or its expiry frees it.
+const HOLD_OUT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What applies to all quotes of a claim.
+#[derive(Clone, Copy)]
+struct Terms {
+    hold_out: bool,
+    hold_ms: u64,
+}
+
+/// A token with the name of its campaign.
+type Claimed = (Token, String);
+
+/// A quote that is not decided yet, with its position in the request.
+type Open<'a> = (usize, Quote<'a>);
+
+impl Router {
+    /// Claims the quotes of a valid request before `deadline`. Returns one result for each, in order.
+    pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
+        let terms = Terms { hold_out: request.hold_out, hold_ms: request.hold_ms };
+        let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
+        let mut open = Vec::with_capacity(request.quotes.len());
+        for (position, quote) in request.quotes.iter().enumerate() {
+            match self.open_quote(quote) {
+                Ok(quote) => open.push((position, quote)),
+                Err(status) => results[position] = refused(status),
+            }
+        }
+        let mut backoff = RETRY;
+        loop {
+            let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
+            open.retain(|&(position, quote)| {
+                let Some(result) = decided(&quote, terms, self.claim_here(&quote, terms)) else {
+                    let leader = self.topology.remote_leader(self.topology.host.shard_of(quote.campaign));
+                    leader.inspect(|leader| at_leaders.entry(*leader).or_default().push((position, quote)));
+                    return leader.is_none();
+                };
+                results[position] = result;
+                false
+            });
+            if !at_leaders.is_empty() {
+                let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, request, quotes, deadline));
+                // Boxed, so that claims without a remote part have small futures.
+                for ((position, quote), attempt) in Box::pin(join_all(calls)).await.into_iter().flatten() {
+                    match decided(&quote, terms, attempt) {
+                        Some(result) => results[position] = result,
+                        None => open.push((position, quote)),
+                    }
+                }
+            }
+            if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
+                break;
+            }
+            backoff.sleep().await;
+        }
+        for (position, quote) in open {
+            self.cell_of(&quote).inspect(|cell| cell.claim_timed_out(self.topology.clock.monotonic_ms()));
+            results[position] = refused(ClaimStatus::Unavailable);
+        }
+        results.iter().for_each(|result| self.topology.metrics.claim(result.status()));
+        results
+    }
+
+    /// Makes one attempt for each quote that another node could not claim by itself.
+    pub(super) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
+        let terms = Terms { hold_out: request.hold_out, hold_ms: request.hold_ms };
+        let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, terms);
+        let answers = request.quotes.iter().map(|quote| match attempt(quote) {
+            Ok((token, campaign)) => peer::Taken { campaign, ..token.for_peer() },
+            Err(ClaimRefused::Final(status)) => peer::Taken { claim_status: status.into(), ..peer::Taken::default() },
+            Err(ClaimRefused::NotYet) => peer::Taken::default(),
+        });
+        answers.collect()
+    }
+
+    fn open_quote<'a>(&self, quote: &'a [u8]) -> Result<Quote<'a>, ClaimStatus> {
+        let keys = self.keys.load();
+        let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
+        Quote::open(quote, &keys, cluster, self.topology.clock.now_ms()).map_err(|error| match error {
+            QuoteError::Invalid => ClaimStatus::InvalidQuote,
+            QuoteError::OtherCluster => ClaimStatus::OtherCluster,
+            QuoteError::KeyAhead => ClaimStatus::Unavailable,
+            QuoteError::Expired => ClaimStatus::Expired,
+        })
+    }
+
+    /// This node's cell of the campaign with the quote's name. It may belong to another incarnation.
+    fn cell_of(&self, quote: &Quote) -> Option<Arc<Cell>> {
+        let shard = self.topology.shards.get(self.topology.host.shard_of(quote.campaign))?;
+        shard.cell(quote.campaign).or_else(|| self.topology.catalog.cell(shard.id, quote.campaign))
+    }
+
+    /// Makes one attempt with this node's cell.
+    fn claim_here(&self, quote: &Quote, terms: Terms) -> Result<Claimed, ClaimRefused> {
+        let shard = self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
+        // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
+        let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
+        let Some(cell) = self.cell_of(quote).filter(|cell| cell.incarnation == quote.incarnation) else {
+            // Only the leader knows that the campaign is gone. Any other node may just be behind.
+            let is_gone = self.topology.shards.scores(shard.id, query.monotonic_ms);
+            return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });
+        };
+        let awaits_allowance =
+            || shard.book().stored(cell.key).is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me));
+        let taken = cell.claim(&query, quote.revision, awaits_allowance)?;
+        if terms.hold_out
+            && let Some(proposer) = self.proposer(shard.id)
+        {
+            let release = Outcome {
+                campaign: cell.key,
+                incarnation: cell.incarnation,
+                number: taken.number,
+                sequence: taken.sequence,
+                kind: Kind::NotUsed.into(),
+                listener: quote.listener,
+                hold_out: true,
+                ..Outcome::default()
+            };
+            proposer.post(vec![release], Instant::now() + HOLD_OUT_TIMEOUT);
+        }
+        let (surface, arm, track) = (quote.surface, quote.arm, track_key(quote.track_id));
+        let origin = Origin { surface, arm, track, hold_out: terms.hold_out, ..Origin::default() };
+        Ok((self.mint(&query, &cell, taken, origin, terms.hold_ms), String::from(&*cell.view().settings.name)))
+    }
+
+    /// Has another node make one attempt for each of these quotes.
+    async fn claim_at<'a>(
+        &self,
+        node: NodeId,
+        request: &v1::ClaimRequest,
+        quotes: Vec<Open<'a>>,
+        deadline: Instant,
+    ) -> Vec<(Open<'a>, Result<Claimed, ClaimRefused>)> {
+        let call = peer::TakeRequest {
+            quotes: quotes.iter().map(|(position, _)| request.quotes[*position].clone()).collect(),
+            hold_out: request.hold_out,
+            hold_ms: request.hold_ms,
+            ..peer::TakeRequest::default()
+        };
+        let mut answers = self.topology.links.take(node, call, deadline).await.unwrap_or_default().taken.into_iter();
+        let attempt = |answer: Option<peer::Taken>| {
+            let mut answer = answer.ok_or(ClaimRefused::Final(ClaimStatus::Unavailable))?;
+            let refused = match ClaimStatus::try_from(answer.claim_status) {
+                Ok(ClaimStatus::Unspecified) => ClaimRefused::NotYet,
+                Ok(ClaimStatus::Placed) | Err(_) => ClaimRefused::Final(ClaimStatus::Unavailable),
+                Ok(status) => ClaimRefused::Final(status),
+            };
+            let campaign = std::mem::take(&mut answer.campaign);
+            Ok((Token::from_peer(answer).ok_or(refused)?, campaign))
+        };
+        quotes.into_iter().map(|quote| (quote, attempt(answers.next()))).collect()
+    }
+}
+
+/// The result of an attempt, or `None` if another attempt may succeed.
+fn decided(quote: &Quote, terms: Terms, attempt: Result<Claimed, ClaimRefused>) -> Option<v1::ClaimResult> {
+    let (token, campaign) = match attempt {
+        Ok(claimed) => claimed,
+        Err(ClaimRefused::Final(status)) => return Some(refused(status)),
+        Err(ClaimRefused::NotYet) => return None,
+    };
+    let placement = v1::Placement {
+        track_id: quote.track_id.into(),
+        campaign,
+        score: quote.score.into(),
+        token: token.bytes,
+        expires_ms: token.expires_ms,
+        price_micros: token.price_micros,
+        hold_out: terms.hold_out,
+    };
+    Some(v1::ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), detail: String::new() })
+}
+
+fn refused(status: ClaimStatus) -> v1::ClaimResult {
+    let detail = match status {
+        ClaimStatus::Unspecified | ClaimStatus::Placed => unreachable!("a refusal has a reason"),
+        ClaimStatus::Expired => "the quote is older than 30 seconds; score again",
+        ClaimStatus::InvalidQuote => "this is not the quote of an offer, or it is damaged",
+        ClaimStatus::OtherCluster => "another cluster issued the quote, or this cluster was restored from a backup since",
+        ClaimStatus::CampaignChanged => "the campaign was edited after the offer; score again",
+        ClaimStatus::NotRunning => "the campaign is paused, ended or deleted, or its flight is over",
+        ClaimStatus::FrequencyCap => "the listener has reached the campaign's frequency cap",
+        ClaimStatus::NoBudget => "the rest of the campaign's budget has been billed or reserved since the offer",
+        ClaimStatus::Unavailable => "no token could be issued before the deadline",
+    };
+    v1::ClaimResult { status: status.into(), placement: None, detail: detail.into() }
+}

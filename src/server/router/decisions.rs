@@ -1,0 +1,80 @@
+//! Explains what each campaign decided about each candidate of a score request.
+
+use std::collections::BTreeMap;
+
+use super::{place::Placing, score::Scoring};
+use crate::topology::Entry;
+use andante_api::v1::{self, DecisionReason};
+use andante_campaign::{merge::Offer, score::Intent};
+
+/// The decisions of all campaigns that contain a candidate, in the order of the candidates.
+pub(super) fn decisions<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) -> Vec<v1::CampaignDecision> {
+    let known = known_decisions(scoring, placing);
+    let mut decisions = Vec::new();
+    for position in 0..scoring.candidates.len() {
+        for Entry { cell } in scoring.entries(position) {
+            let candidate = position as u32;
+            let (reason, score) = known.get(&(candidate, cell.key)).copied().unwrap_or((DecisionReason::Unknown, 0.0));
+            // The catalog may still list a campaign for a track that it no longer contains.
+            if reason == DecisionReason::Unspecified {
+                continue;
+            }
+            let view = cell.view();
+            decisions.push(v1::CampaignDecision {
+                candidate,
+                track_id: scoring.candidates.track_id(position).into(),
+                campaign: String::from(&*view.settings.name),
+                reason: reason.into(),
+                detail: detail(reason).into(),
+                score,
+                price_micros: view.settings.price_micros,
+                relevance_needed: cell.relevance_needed(&scoring.query),
+            });
+        }
+    }
+    decisions
+}
+
+/// The reason and the score by candidate and campaign. Later entries replace earlier ones.
+fn known_decisions<L>(scoring: &Scoring<L>, placing: &Placing) -> BTreeMap<(u32, u64), (DecisionReason, f64)> {
+    let intent = scoring.query.intent;
+    let with_score = |offer: &Offer, reason| ((offer.candidate, offer.campaign), (reason, offer.score));
+    let winners: Vec<&Offer> = match intent {
+        Intent::Slots => placing.placed.iter().map(|(offer, _)| offer).collect(),
+        Intent::Preview | Intent::Offers => placing.shown.iter().collect(),
+    };
+    let mut known = BTreeMap::new();
+    known.extend(scoring.refusals.iter().map(|&(candidate, campaign, reason)| ((candidate, campaign), (reason, 0.0))));
+    known.extend(placing.bids.iter().map(|bid| match intent {
+        Intent::Preview => with_score(bid, DecisionReason::Outbid),
+        // A bid that neither wins nor loses got no token.
+        Intent::Slots | Intent::Offers => ((bid.candidate, bid.campaign), (DecisionReason::NoAllowance, 0.0)),
+    }));
+    known.extend(placing.selection.losers().iter().map(|loser| {
+        let is_outbid = placing.selection.is_shared(loser);
+        with_score(loser, if is_outbid { DecisionReason::Outbid } else { DecisionReason::NoSlot })
+    }));
+    known.extend(winners.into_iter().map(|winner| with_score(winner, DecisionReason::Promoted)));
+    known
+}
+
+fn detail(reason: DecisionReason) -> &'static str {
+    match reason {
+        DecisionReason::Unspecified => "",
+        DecisionReason::Promoted => "the campaign promotes the track",
+        DecisionReason::NotActive => "the campaign is paused or ended",
+        DecisionReason::OutsideFlight => "the campaign's flight has not started or is over",
+        DecisionReason::OtherMarket => "the campaign does not target this market",
+        DecisionReason::OtherSurface => "the campaign does not target this surface",
+        DecisionReason::BudgetExhausted => "the campaign's budget is exhausted",
+        DecisionReason::InvalidRelevance => "the relevance is not a number from 0 to 1,000,000",
+        DecisionReason::RelevanceFloor => "the relevance is below the campaign's floor",
+        DecisionReason::Pacing => "pacing saves the budget for more relevant candidates",
+        DecisionReason::FrequencyCap => "the listener has reached the campaign's frequency cap",
+        DecisionReason::BudgetReserved => "the remaining budget is reserved for placements that have no outcome yet",
+        DecisionReason::NoAllowance => "the campaign is waiting for its next allowance",
+        DecisionReason::Outbid => "another campaign got the track",
+        DecisionReason::NoSlot => "candidates with higher scores filled the slots or the promoted share",
+        DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",
+    }
+}

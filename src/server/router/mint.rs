@@ -1,0 +1,54 @@
+//! Turns a take into a signed token.
+
+use super::Router;
+use crate::{
+    cell::{Cell, ScoreQuery, Taken},
+    feature,
+    peer::v1 as peer,
+};
+use andante_campaign::token::{Origin, TokenDetails, TokenFields};
+
+/// A token with its terms.
+pub(super) struct Token {
+    pub(super) bytes: Vec<u8>,
+    /// The time until which it is billable for certain.
+    pub(super) expires_ms: u64,
+    pub(super) price_micros: u64,
+}
+
+impl Token {
+    /// The token in another node's answer, if it has one.
+    pub(super) fn from_peer(taken: peer::Taken) -> Option<Self> {
+        let peer::Taken { token, expires_ms, price_micros, .. } = taken;
+        (!token.is_empty()).then_some(Self { bytes: token, expires_ms, price_micros })
+    }
+
+    pub(super) fn for_peer(self) -> peer::Taken {
+        let Self { bytes, expires_ms, price_micros } = self;
+        peer::Taken { token: bytes, expires_ms, price_micros, ..peer::Taken::default() }
+    }
+}
+
+impl Router {
+    /// Mints the token of a take. `origin` has the surface, the arm, the track and the hold-out flag. `hold_ms` is the
+    /// request's own hold time, or 0.
+    pub(super) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
+        let expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
+        // Only a cluster of that level has hold-outs, even if this node has not seen the level yet.
+        let details = if origin.hold_out || self.feature_level() >= feature::OFFERS {
+            let issued_s = u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX);
+            TokenDetails::V2(Origin { market: query.market, issued_s, own_hold: hold_ms > 0, ..origin })
+        } else {
+            TokenDetails::V1 { surface: query.surface as u16, expiry_ms: expires_ms }
+        };
+        let bytes = self.keys.load().mint(&TokenFields {
+            campaign: cell.key,
+            incarnation: cell.incarnation,
+            number: taken.number,
+            sequence: taken.sequence,
+            listener: query.listener,
+            details,
+        });
+        Token { bytes, expires_ms, price_micros: if origin.hold_out { 0 } else { taken.price_micros } }
+    }
+}

@@ -1,0 +1,104 @@
+//! Makes the response of a score request from its winners.
+
+use super::{Router, decisions::decisions, mint::Token, place::Placing, score::Scoring};
+use crate::topology::Entry;
+use andante_api::v1;
+use andante_campaign::{
+    merge::Offer,
+    quote::{QUOTE_LIFE_MS, Quote, cluster_tag, expiry_s, quoted_score},
+    score::Intent,
+};
+
+impl Router {
+    /// Makes the reply, and counts its content.
+    pub(super) fn response<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, mut placing: Placing) -> v1::ScoreResponse {
+        let offers = if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
+        let decisions = if scoring.request.explain { decisions(scoring, &placing) } else { Vec::new() };
+        let placement = |(offer, token): (Offer, Token)| v1::Placement {
+            track_id: scoring.candidates.track_id(offer.candidate as usize).into(),
+            campaign: scoring.entry(&offer).map(Entry::name).unwrap_or_default(),
+            score: offer.score,
+            token: token.bytes,
+            expires_ms: token.expires_ms,
+            price_micros: token.price_micros,
+            hold_out: false,
+        };
+        let mut placements: Vec<_> = placing.placed.into_iter().map(placement).collect();
+        // Placements of later rounds may have higher scores than those of earlier ones.
+        placements.sort_by(|a, b| b.score.total_cmp(&a.score));
+        let metrics = &self.topology.metrics;
+        metrics.candidates.inc_by(scoring.candidates.distinct() as u64);
+        metrics.promotable.inc_by(placing.shown.len() as u64);
+        metrics.offers.inc_by(offers.len() as u64);
+        metrics.placements.inc_by(placements.len() as u64);
+        v1::ScoreResponse {
+            scores: scores(scoring, &placing.shown),
+            placements,
+            coverage: Some(scoring.coverage.report(metrics)),
+            offers_expire_ms: if offers.is_empty() { 0 } else { scoring.query.now_ms + QUOTE_LIFE_MS },
+            offers,
+            decisions,
+        }
+    }
+
+    /// Signs a quote for each winner, and gives the winner the score of its quote. A winner is dropped if its campaign's
+    /// price has changed since the bid.
+    fn offers<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, winners: &mut Vec<Offer>) -> Vec<v1::Offer> {
+        let (keys, query) = (self.keys.load(), &scoring.query);
+        let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
+        let mut offers = Vec::with_capacity(winners.len());
+        winners.retain_mut(|winner| {
+            let Some(Entry { cell }) = scoring.entry(winner) else { return false };
+            let view = cell.view();
+            let settings = &*view.settings;
+            if settings.price_micros != winner.price_micros {
+                return false;
+            }
+            let quote = Quote {
+                campaign: cell.key,
+                incarnation: cell.incarnation,
+                revision: settings.revision as u32,
+                listener: query.listener,
+                surface: scoring.surface.number,
+                market: query.market,
+                arm: scoring.request.arm as u16,
+                expires_s: expiry_s(query.now_ms),
+                score: quoted_score(winner.score),
+                track_id: scoring.candidates.track_id(winner.candidate as usize),
+            };
+            winner.score = quote.score.into();
+            offers.push(v1::Offer {
+                candidate: winner.candidate,
+                track_id: quote.track_id.into(),
+                score: winner.score,
+                campaign: String::from(&*settings.name),
+                owner: String::from(&*settings.owner),
+                price_micros: winner.price_micros,
+                quote: quote.sign(&keys, cluster),
+            });
+            true
+        });
+        offers
+    }
+}
+
+/// The field `scores` of the reply. `shown` is sorted by candidate.
+fn scores<L: AsRef<[Entry]>>(scoring: &Scoring<L>, shown: &[Offer]) -> Vec<v1::CandidateScore> {
+    let candidates = &scoring.candidates;
+    let score = |position: usize, offer: Option<&Offer>| v1::CandidateScore {
+        track_id: candidates.track_id(position).into(),
+        score: offer.map_or(0.0, |offer| offer.score),
+        campaign: offer.and_then(|offer| scoring.entry(offer)).map(Entry::name).unwrap_or_default(),
+    };
+    if candidates.is_packed() {
+        let listed = if scoring.query.intent == Intent::Offers { &[] } else { shown };
+        return listed.iter().map(|offer| score(offer.candidate as usize, Some(offer))).collect();
+    }
+    let mut shown = shown.iter().peekable();
+    let each = |position| score(position, shown.next_if(|offer| offer.candidate as usize == position));
+    let mut scores: Vec<_> = (0..candidates.len()).map(each).collect();
+    for &(repeat, first) in candidates.repeats() {
+        scores[repeat] = scores[first].clone();
+    }
+    scores
+}
