@@ -27,6 +27,9 @@ tests:
       - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="Score",code="OK"}', values: '0+6000x60' }
       - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="Score",code="UNAVAILABLE"}', values: '0x60' }
       - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="Score",code="CANCELLED"}', values: '0+60x60' }
+      - { series: 'andante_claim_quotes_total{job="andante",instance="node-1:7401",status="placed"}', values: '0+6000x60' }
+      - { series: 'andante_claim_quotes_total{job="andante",instance="node-1:7401",status="frequency_cap"}', values: '0+600x60' }
+      - { series: 'andante_claim_quotes_total{job="andante",instance="node-1:7401",status="unavailable"}', values: '0+60x60' }
       - { series: 'andante_score_missing_shards_total{job="andante",instance="node-1:7401",reason="deadline"}', values: '0+6x60' }
       - { series: 'andante_rpc_duration_seconds_bucket{job="andante",instance="node-1:7401",method="Score",le="0.005"}', values: '0+6000x60' }
       - { series: 'andante_rpc_duration_seconds_bucket{job="andante",instance="node-1:7401",method="Score",le="+Inf"}', values: '0+6000x60' }
@@ -84,6 +87,7 @@ tests:
       - { alertname: AndanteScoresTooLate, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteScoresIncomplete, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteScoresSlow, eval_time: 45m, exp_alerts: [] }
+      - { alertname: AndanteClaimsUnavailable, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteOverloaded, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteConnectionsRunOut, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteCertificateExpires, eval_time: 45m, exp_alerts: [] }
@@ -274,19 +278,25 @@ tests:
               summary: "50% of the Report requests fail"
               runbook: deploy/alerts.md#andanterequestsfail
 
-  - name: a tenth of the scores is too late for their callers
+  - name: a tenth of the scores and a fifth of the claims are too late for their callers
     interval: 1m
     input_series:
       - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="Score",code="OK"}', values: '0+90x20' }
       - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="Score",code="CANCELLED"}', values: '0+10x20' }
+      - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="Claim",code="OK"}', values: '0+8x20' }
+      - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="Claim",code="CANCELLED"}', values: '0+2x20' }
       - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="WatchCampaign",code="CANCELLED"}', values: '0+50x20' }
     alert_rule_test:
       - alertname: AndanteScoresTooLate
         eval_time: 12m
         exp_alerts:
-          - exp_labels: { job: andante, severity: critical }
+          - exp_labels: { job: andante, method: Claim, severity: critical }
             exp_annotations:
-              summary: "Callers cancelled 10% of score requests, probably on a timeout"
+              summary: "Callers cancelled 20% of the Claim requests, probably on a timeout"
+              runbook: deploy/alerts.md#andantescorestoolate
+          - exp_labels: { job: andante, method: Score, severity: critical }
+            exp_annotations:
+              summary: "Callers cancelled 10% of the Score requests, probably on a timeout"
               runbook: deploy/alerts.md#andantescorestoolate
 
   - name: every tenth reply lacks a shard
@@ -318,6 +328,20 @@ tests:
             exp_annotations:
               summary: "The slowest 1% of score requests take 180ms or longer"
               runbook: deploy/alerts.md#andantescoresslow
+
+  - name: a tenth of the quotes gets no token in time
+    interval: 1m
+    input_series:
+      - { series: 'andante_claim_quotes_total{job="andante",instance="node-1:7401",status="placed"}', values: '0+90x20' }
+      - { series: 'andante_claim_quotes_total{job="andante",instance="node-1:7401",status="unavailable"}', values: '0+10x20' }
+    alert_rule_test:
+      - alertname: AndanteClaimsUnavailable
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: andante, severity: warning }
+            exp_annotations:
+              summary: "10% of the claimed quotes get no token before the deadline"
+              runbook: deploy/alerts.md#andanteclaimsunavailable
 
   - name: every task waits 50 to 100 ms
     interval: 1m

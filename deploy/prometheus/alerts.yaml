@@ -180,12 +180,12 @@ groups:
       - alert: AndanteScoresTooLate
         # A caller cancels a call when its deadline passes. Some callers also cancel calls that they no longer need.
         expr: |
-          sum by (job) (rate(andante_rpc_requests_total{method="Score",code="CANCELLED"}[5m]))
-          / sum by (job) (rate(andante_rpc_requests_total{method="Score"}[5m])) > 0.05
+          sum by (job, method) (rate(andante_rpc_requests_total{method=~"Score|Claim",code="CANCELLED"}[5m]))
+          / sum by (job, method) (rate(andante_rpc_requests_total{method=~"Score|Claim"}[5m])) > 0.05
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Callers cancelled {{ $value | humanizePercentage }} of score requests, probably on a timeout"
+          summary: "Callers cancelled {{ $value | humanizePercentage }} of the {{ $labels.method }} requests, probably on a timeout"
           runbook: deploy/alerts.md#andantescorestoolate
 
       - alert: AndanteScoresIncomplete
@@ -199,12 +199,24 @@ groups:
           runbook: deploy/alerts.md#andantescoresincomplete
 
       - alert: AndanteScoresSlow
+        # Claim is left out, because it waits for the allowances of idle campaigns on purpose.
         expr: histogram_quantile(0.99, sum by (job, le) (rate(andante_rpc_duration_seconds_bucket{method="Score"}[5m]))) > 0.1
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The slowest 1% of score requests take {{ $value | humanizeDuration }} or longer"
           runbook: deploy/alerts.md#andantescoresslow
+
+      - alert: AndanteClaimsUnavailable
+        # The call itself succeeds, so AndanteRequestsFail does not see these quotes.
+        expr: |
+          sum by (job) (rate(andante_claim_quotes_total{status="unavailable"}[5m]))
+          / sum by (job) (rate(andante_claim_quotes_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the claimed quotes get no token before the deadline"
+          runbook: deploy/alerts.md#andanteclaimsunavailable
 
       - alert: AndanteOverloaded
         # A node refuses requests once tasks wait for half of the score deadline. By default that is 125 ms.

@@ -18,7 +18,7 @@ const CONTENTS: &str = "## Contents";
 
 /// The chapters in reading order, each with its `.proto` file.
 const CHAPTERS: [(&str, &str); 8] = [
-    ("Scores and placements", "score"),
+    ("Scores and claims", "score"),
     ("Outcomes", "outcome"),
     ("Campaigns", "campaign"),
     ("Node information", "server"),

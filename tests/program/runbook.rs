@@ -133,13 +133,6 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Runs all examples for a state, and repeats each until its output is as on the page.
-    fn repeat(&self, state: &str) {
-        for example in examples().iter().filter(|example| example.state == state) {
-            until(&example.at, || self.run_one(example).ok());
-        }
-    }
-
     /// Runs a block in one shell. A difference from the page is an error.
     fn run_one(&self, example: &Example) -> Result<(), String> {
         let mut script = "exec 2>&1\n".to_owned();
@@ -240,7 +233,7 @@ fn the_examples_come_true() {
     let _alone = alone();
     let states: BTreeSet<&str> = examples().iter().map(|example| example.state).collect();
     let of_one = ["damaged-log", "disk-nearly-full", "forming", "new-cluster", "three-nodes"];
-    let of_a_campaign = ["one-node", "campaign-awake", "placed"];
+    let of_a_campaign = ["one-node", "placed"];
     let of_some = ["", "node-3-is-down", "no-majority", "four-nodes", "node-4-hangs", "node-3-is-gone"];
     let known: BTreeSet<&str> = of_one.into_iter().chain(of_a_campaign).chain(of_some).collect();
     assert_eq!(states, known, "each state needs a test that sets it up");
@@ -314,16 +307,12 @@ fn the_examples_of_a_first_campaign_come_true() {
     let dir = cluster.dir().to_owned();
     let mut place = Place::at(&dir, &cluster.members[0]);
     place.run("one-node", || ());
-    // As the page says: again after a moment, while the campaign wakes.
-    place.repeat("campaign-awake");
-    let candidates = ["nl-01:0.9", "other-7:1.4", "nl-02:0.4"].map(|candidate| ["--candidate", candidate]);
-    let score = ["score", "--listener", "anna", "--market", "SE", "--slots", "1", "--json"];
-    let score = [&score[..], candidates.as_flattened()].concat();
-    let token = until("a placement", || {
-        let reply = serde_json::from_slice::<Value>(&cluster.try_command(0, &score).stdout).ok()?;
-        Some(reply["placements"][0]["token"].as_str()?.to_owned())
-    });
-    place.environment.push(("TOKEN", token));
+    let json = |args: &[&str]| serde_json::from_slice::<Value>(&cluster.command(0, args).stdout).expect("JSON");
+    let score =
+        json(&["score", "--listener", "anna", "--market", "SE", "--candidate", "nl-01:0.9", "--offers", "--json"]);
+    let claim = json(&["claim", score["offers"][0]["quote"].as_str().expect("an offer"), "--json"]);
+    let token = claim["results"][0]["placement"]["token"].as_str().expect("a placement");
+    place.environment.push(("TOKEN", token.to_owned()));
     place.run("placed", || ());
 
     assert!(cluster.terminate(0).success());

@@ -61,8 +61,10 @@ fn the_tour_bills_one_stream_once_and_prints_what_the_readme_shows() {
 
     let printed: Vec<&str> = stdout.lines().filter(|line| line.starts_with('{')).collect();
     let replies: Vec<Value> = printed.iter().map(|line| serde_json::from_str(line).expect("JSON")).collect();
-    let [score, first, second, read] = &replies[..] else { panic!("expected four replies:\n{transcript}") };
-    assert_eq!(score["placements"][0]["track_id"], "nl-01", "{transcript}");
+    let [score, claim, first, second, read] = &replies[..] else { panic!("expected five replies:\n{transcript}") };
+    let [offer] = &score["offers"].as_array().expect("a list")[..] else { panic!("expected one offer:\n{transcript}") };
+    assert!((0.4..0.6).contains(&offer["score"].as_f64().expect("a score")), "about 0.5:\n{transcript}");
+    assert_eq!(claim["results"][0]["placement"]["track_id"], "nl-01", "{transcript}");
     assert_eq!(first["results"][0]["status"], "BILLED", "{transcript}");
     assert_eq!(second["results"][0]["status"], "DUPLICATE", "{transcript}");
     assert_eq!(read["campaign"]["ledger"]["billed"], 1, "{transcript}");
