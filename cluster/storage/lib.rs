@@ -12,6 +12,7 @@
 
 mod disk;
 mod durable_files;
+mod file_lock;
 mod log_engine;
 mod log_op;
 pub mod memory;
@@ -26,6 +27,7 @@ use andante_machine::{GroupId, Record, RecordChange};
 use bytes::Bytes;
 
 pub use disk::DiskStores;
+pub use file_lock::lock_file;
 pub use log_engine::{EngineLogStore, LogEngineConfig};
 pub use snapshot_files::SnapshotFiles;
 pub use state_sled::SledState;

@@ -65,6 +65,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
         "threads",
         "waits for sled's own threads to release a file, on a blocking thread and never in the simulation",
     ),
+    ("cluster/storage/file_lock.rs", "threads", "waits at a node's start for a lock that was just released"),
     ("src/backup/", "threads", "a client"),
     ("src/cli/", "threads", "the command line is not a node"),
     ("src/tools/load/", "threads", "a client"),

@@ -94,7 +94,7 @@ fn witness_path(dir: &Path) -> PathBuf {
 
 fn lock(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
-    match file.try_lock() {
+    match crate::lock_file(&file) {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             Err(io::Error::new(io::ErrorKind::ResourceBusy, format!("{} is used by another process", path.display())))

@@ -33,7 +33,7 @@ pub(super) fn lock(dir: &Path) -> Result<Option<File>, OfflineError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(OfflineError::at(dir)(error)),
     };
-    match lock.try_lock() {
+    match andante_storage::lock_file(&lock) {
         Ok(()) => Ok(Some(lock)),
         Err(TryLockError::WouldBlock) => Err(OfflineError::Running(dir.to_owned())),
         Err(TryLockError::Error(error)) => Err(OfflineError::at(dir)(error)),

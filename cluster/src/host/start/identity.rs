@@ -47,7 +47,7 @@ impl DataDir {
         }
         let lock = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE));
         let lock = lock.map_err(failed)?;
-        match lock.try_lock() {
+        match andante_storage::lock_file(&lock) {
             Ok(()) => Ok(Self { path: path.to_owned(), _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(StartError::Locked { path: path.to_owned() }),
             Err(TryLockError::Error(e)) => Err(failed(e)),
