@@ -62,7 +62,17 @@ pub struct Selection {
 impl Selection {
     /// For a request with this number of candidates and at most `max_placements` winners
     /// (see [`super::guardrails::max_placements`]). Offers without a positive score are ignored.
-    pub fn new(candidates: usize, mut offers: Vec<Offer>, max_placements: usize) -> Self {
+    pub fn new(candidates: usize, offers: Vec<Offer>, max_placements: usize) -> Self {
+        Self::ranked(candidates, offers, max_placements, 0.0)
+    }
+
+    /// Like [`Selection::new`], for winners that a ranker sees with their own scores. A bid with less than half of its
+    /// candidate's highest score comes last. A high price with a useless lift would otherwise block the track.
+    pub fn for_ranker(candidates: usize, offers: Vec<Offer>, max_offers: usize) -> Self {
+        Self::ranked(candidates, offers, max_offers, 0.5)
+    }
+
+    fn ranked(candidates: usize, mut offers: Vec<Offer>, max_placements: usize, weak_share: f64) -> Self {
         offers.retain(|o| o.score > 0.0 && (o.candidate as usize) < candidates);
         let mut scores = vec![0.0f64; candidates];
         for offer in &offers {
@@ -70,9 +80,10 @@ impl Selection {
             *score = score.max(offer.score);
         }
         // Candidates by their highest score, and the offers of each by who gets it.
+        let is_weak = |offer: &Offer| offer.score < weak_share * scores[offer.candidate as usize];
         offers.sort_unstable_by(|a, b| {
             let by_score = scores[b.candidate as usize].total_cmp(&scores[a.candidate as usize]);
-            by_score.then(a.candidate.cmp(&b.candidate)).then_with(|| a.prevails(b))
+            by_score.then(a.candidate.cmp(&b.candidate)).then_with(|| is_weak(a).cmp(&is_weak(b)).then(a.prevails(b)))
         });
         let winners = vec![None; candidates];
         Selection { offers, next: 0, winners, free: max_placements.min(candidates) }
@@ -113,6 +124,11 @@ impl Selection {
     /// Whether a loser lost its candidate to a campaign that pays as much or more.
     pub fn is_shared(&self, loser: &Offer) -> bool {
         self.winners[loser.candidate as usize].is_some_and(|price_micros| price_micros >= loser.price_micros)
+    }
+
+    /// Whether another campaign has won a loser's candidate.
+    pub fn is_taken(&self, loser: &Offer) -> bool {
+        self.winners[loser.candidate as usize].is_some()
     }
 
     /// Offers that are not winners and were not refused: they lost to others or found no slot.
@@ -158,6 +174,16 @@ mod tests {
         assert_eq!(selection.winners(), vec![offer(0, 2, 0.2)]);
         let shared: Vec<bool> = selection.losers().iter().map(|loser| selection.is_shared(loser)).collect();
         assert_eq!(shared, [true, false], "the other one found no slot");
+    }
+
+    #[test]
+    fn a_high_price_gets_the_offer_only_with_at_least_half_of_the_highest_score() {
+        for (score, winner) in [(0.3, 1), (0.29, 2)] {
+            let offers = vec![Offer { price_micros: 6, ..offer(0, 1, score) }, offer(0, 2, 0.6)];
+            let mut selection = Selection::for_ranker(1, offers, 1);
+            assert_eq!(selection.winners()[0].campaign, winner);
+            assert!(selection.is_taken(&selection.losers()[0]));
+        }
     }
 
     #[test]

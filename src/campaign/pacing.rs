@@ -286,7 +286,8 @@ impl Pacer {
                 self.aim(rho_micros);
             }
         } else if input.previews > 0 && (self.last_seen_ms == 0 || now_ms >= self.last_seen_ms + NO_TRAFFIC_MS) {
-            let micros_per_ms = self.left_micros() / self.share.mean() / self.settings.flight_left_ms(now_ms).max(1) as f64;
+            let micros_per_ms =
+                self.left_micros() / self.share.mean() / self.settings.flight_left_ms(now_ms).max(1) as f64;
             self.previews.get_or_insert_default().step(input, self.settings.price_micros, micros_per_ms);
         }
         self.losses.observe(input, wanted);

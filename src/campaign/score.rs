@@ -105,7 +105,15 @@ mod tests {
     use super::*;
 
     fn weights(mu: f64) -> Weights {
-        Weights { mu, offer_mu: mu, preview_mu: mu, value_scale: 2.0, price_scale: 0.01, boost_cap: 1.5, relevance_floor: 0.1 }
+        Weights {
+            mu,
+            offer_mu: mu,
+            preview_mu: mu,
+            value_scale: 2.0,
+            price_scale: 0.01,
+            boost_cap: 1.5,
+            relevance_floor: 0.1,
+        }
     }
 
     #[test]

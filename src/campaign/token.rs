@@ -30,7 +30,11 @@ use std::{cmp::Ordering, fmt};
 use constant_time_eq::constant_time_eq;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{limits::ALLOWANCE_TOKENS_MAX, packed::{Reader, Writer}, quote::QUOTE_VERSION};
+use crate::{
+    limits::ALLOWANCE_TOKENS_MAX,
+    packed::{Reader, Writer},
+    quote::QUOTE_VERSION,
+};
 
 /// The length of a token of version 1.
 pub const TOKEN_V1_BYTES: usize = 58;
@@ -207,7 +211,8 @@ impl TokenKeys {
 
     /// Creates a token with the current key. Its version follows from `fields.details`.
     pub fn mint(&self, fields: &TokenFields) -> Vec<u8> {
-        let (version, sequence_bytes) = if matches!(fields.details, TokenDetails::V1 { .. }) { (1u8, 4) } else { (2, 2) };
+        let (version, sequence_bytes) =
+            if matches!(fields.details, TokenDetails::V1 { .. }) { (1u8, 4) } else { (2, 2) };
         let mut token = Writer::with_capacity(TOKEN_V2_BYTES);
         token.put(1, version).put(1, self.current_id()).put(4, self.cluster_incarnation);
         token.put(8, fields.campaign).put(4, fields.incarnation);

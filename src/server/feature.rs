@@ -42,8 +42,8 @@
 use andante_campaign::{
     pacing::Pacer,
     proto::{
-        Checkpoint, Content, Delete, Outcome, OwnerCommand, SetState, Settle, State, Update, command::Kind,
-        owner_command::Command,
+        Checkpoint, Content, Delete, Kind as OutcomeKind, Outcome, OwnerCommand, SetState, Settle, State, Update,
+        command::Kind, owner_command::Command,
     },
 };
 use andante_cluster::directory::Directory;
@@ -110,7 +110,13 @@ pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64) -> Kind {
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
     }
     if level < LAST_REPORTS {
-        outcomes.iter_mut().for_each(|outcome| outcome.last = false);
+        for outcome in outcomes.iter_mut().filter(|outcome| outcome.last) {
+            outcome.last = false;
+            // Older programs read a length only from a stream, and a long play must bill even if a skip has ended it.
+            if outcome.kind() == OutcomeKind::Skip && outcome.stream_ms > 0 {
+                outcome.set_kind(OutcomeKind::Stream);
+            }
+        }
     }
     let now_ms = if counts_listeners { now_ms } else { 0 };
     Kind::Settle(Settle { outcomes, one_play: level >= ONE_PLAY, now_ms })
@@ -220,6 +226,13 @@ mod tests {
             let expected = Settle { outcomes: vec![Outcome { last, ..outcome }], one_play: true, now_ms: 5 };
             assert_eq!(outcomes(level, vec![outcome], 5), Kind::Settle(expected));
         }
+    }
+
+    #[test]
+    fn before_level_4_a_last_skip_counts_by_its_length() {
+        let skip = Outcome { kind: OutcomeKind::Skip.into(), stream_ms: 187_000, last: true, ..Outcome::default() };
+        let stream = Outcome { kind: OutcomeKind::Stream.into(), last: false, ..skip };
+        assert_eq!(outcomes(3, vec![skip], 5), outcomes(3, vec![stream], 5));
     }
 
     #[test]

@@ -37,12 +37,13 @@ documented! {
         pub allowance_life_max_ms: u64,
         /// How long an ended campaign is kept before it is removed automatically. The default is 90 days.
         pub purge_after_ms: u64,
-        /// The largest share of a request's candidates that may become placements, above 0 and at most 1. With 0.1, a
-        /// request with 50 candidates gets at most 5 placements.
+        /// The largest share of a request's candidates that may get offers or slots, above 0 and at most 1. With 0.1, a
+        /// request with 50 candidates gets at most 5 of them.
         pub promoted_share: f64,
         /// The node refuses to create campaigns once the cluster has this many. The limit protects the node's memory.
         pub max_campaigns: u64,
-        /// The maximum number of score requests that the node handles at once. It refuses further ones.
+        /// The maximum number of score requests that the node handles at once. It refuses further ones. Claims have a
+        /// separate limit of the same size.
         pub max_scores_in_flight: u32,
         /// The maximum number of outcome events that the node handles at once. It refuses further ones. Each takes
         /// about 200 bytes of memory.

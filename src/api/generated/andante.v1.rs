@@ -140,7 +140,7 @@ pub enum Role {
     /// Not set. This value is invalid in a request.
     #[cfg_attr(feature = "clap", value(skip))]
     Unspecified = 0,
-    /// Allows requesting scores and placements.
+    /// Allows requesting scores, offers and placements, and claiming offers.
     Score = 1,
     /// Allows reporting outcomes.
     Outcome = 2,
@@ -5425,7 +5425,7 @@ pub struct OutcomeEvent {
     ///
     /// If the play does not bill, its money is freed at once and the status is RELEASED. Unlike NOT_USED, the play still
     /// counts for the frequency cap, and a later SKIP or SAVE is still recorded. With NOT_USED this field has no effect.
-    /// It is also ignored until the cluster uses feature level 4.
+    /// Until the cluster uses feature level 4, the report frees nothing, and a last SKIP counts as a STREAM of its length.
     #[prost(bool, tag = "4")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub last: bool,
@@ -6012,8 +6012,8 @@ pub struct Offer {
     /// therefore never has the lower score.
     #[prost(double, tag = "3")]
     pub score: f64,
-    /// The name of the campaign. If several campaigns want the track, the one with the highest price makes the offer, and
-    /// ties are broken at random.
+    /// The name of the campaign. If several campaigns want the track, those with at least half of the highest score
+    /// compete. The one with the highest price makes the offer, and ties are broken at random.
     #[prost(string, tag = "4")]
     pub campaign: ::prost::alloc::string::String,
     /// The campaign's owner, who pays.
@@ -6136,8 +6136,8 @@ pub struct Placement {
     /// The track's id.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// The name of the campaign that pays. If several campaigns promote the track, the one with the highest price wins,
-    /// and ties are broken at random.
+    /// The name of the campaign that pays. If several campaigns compete for a slot's track, the one with the highest
+    /// price wins, and ties are broken at random.
     #[prost(string, tag = "2")]
     pub campaign: ::prost::alloc::string::String,
     /// The promotion score that this campaign gave to the track.
@@ -6307,7 +6307,8 @@ pub enum ClaimStatus {
     CampaignChanged = 5,
     /// The campaign is paused, ended or deleted, or its flight is over.
     NotRunning = 6,
-    /// The listener has reached the campaign's frequency cap since the offer.
+    /// The listener has reached the campaign's frequency cap since the offer. A campaign may offer more of its tracks than
+    /// the cap has room for, so an earlier quote of the same claim can be the cause.
     FrequencyCap = 7,
     /// The rest of the budget has been billed or reserved since the offer.
     NoBudget = 8,
@@ -6486,17 +6487,19 @@ pub mod score_service_client {
         ///
         /// With `offers`, you make the final choice. The response has an offer for each candidate that a campaign wants to
         /// promote. Rank your candidates by relevance × (1 + score), and call Claim for the offers that you use. An offer
-        /// reserves nothing, so this call is safe to repeat.
+        /// reserves nothing.
         ///
         /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. Put these tracks into
-        /// what you play or show. This call is not safe to repeat, because every call issues new tokens. The tokens of a lost
-        /// response are never billed, but their money stays reserved until they expire. A campaign without recent traffic
-        /// needs about 100 ms to reserve money, and gets no slot until then.
+        /// what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
+        /// then.
         ///
         /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
         /// billed, and the pacing of offers and slots does not count the request.
         ///
         /// In all three cases a campaign scores 0 if it is paused, outside its flight or out of money.
+        ///
+        /// Not safe to repeat with `slots`, because every call issues new tokens. The tokens of a lost response are never
+        /// billed, but their money stays reserved until they expire. Requests for offers and previews are safe to repeat.
         pub async fn score(
             &mut self,
             request: impl tonic::IntoRequest<super::ScoreRequest>,
@@ -6525,15 +6528,15 @@ pub mod score_service_client {
         /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
         /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
-        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
-        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
-        ///
         /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
         /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
         ///
         /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
         /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
         /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
+        ///
+        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
+        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
         pub async fn claim(
             &mut self,
             request: impl tonic::IntoRequest<super::ClaimRequest>,
@@ -6574,17 +6577,19 @@ pub mod score_service_server {
         ///
         /// With `offers`, you make the final choice. The response has an offer for each candidate that a campaign wants to
         /// promote. Rank your candidates by relevance × (1 + score), and call Claim for the offers that you use. An offer
-        /// reserves nothing, so this call is safe to repeat.
+        /// reserves nothing.
         ///
         /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. Put these tracks into
-        /// what you play or show. This call is not safe to repeat, because every call issues new tokens. The tokens of a lost
-        /// response are never billed, but their money stays reserved until they expire. A campaign without recent traffic
-        /// needs about 100 ms to reserve money, and gets no slot until then.
+        /// what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
+        /// then.
         ///
         /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
         /// billed, and the pacing of offers and slots does not count the request.
         ///
         /// In all three cases a campaign scores 0 if it is paused, outside its flight or out of money.
+        ///
+        /// Not safe to repeat with `slots`, because every call issues new tokens. The tokens of a lost response are never
+        /// billed, but their money stays reserved until they expire. Requests for offers and previews are safe to repeat.
         async fn score(
             &self,
             request: tonic::Request<super::ScoreRequest>,
@@ -6596,15 +6601,15 @@ pub mod score_service_server {
         /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
         /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
-        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
-        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
-        ///
         /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
         /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
         ///
         /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
         /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
         /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
+        ///
+        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
+        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
         async fn claim(
             &self,
             request: tonic::Request<super::ClaimRequest>,

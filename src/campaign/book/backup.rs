@@ -88,7 +88,8 @@ impl CampaignState {
         }
         let mut counters = state.counters;
         let outcomes = Note::ALL.map(|note| *note.counter(&mut counters));
-        let counts = [state.revision, counters.granted, counters.refused_closed, counters.held_out, counters.held_out_streams];
+        let counts =
+            [state.revision, counters.granted, counters.refused_closed, counters.held_out, counters.held_out_streams];
         if outcomes.into_iter().chain(counts).any(|count| count >= COUNT_MAX) {
             return Err("one of its counts is too high".into());
         }

@@ -87,7 +87,11 @@ fn traffic(opportunities: u64) -> StepInput {
 /// A cell without an allowance that saw this many previews, with values from 0.5 to 1.5.
 fn previews(previews: u64) -> Observation {
     let ratios = std::array::from_fn(|i| (0.5 + i as f32 / 15.0) / PRICE_MICROS as f32);
-    Observation { traffic: StepInput { previews, ratios, ..StepInput::default() }, runs_out: true, ..Observation::default() }
+    Observation {
+        traffic: StepInput { previews, ratios, ..StepInput::default() },
+        runs_out: true,
+        ..Observation::default()
+    }
 }
 
 /// A cell without an allowance that saw this many opportunities.
@@ -321,7 +325,10 @@ fn previews_are_paced_by_the_budget_and_reserve_nothing() {
         let steps = [0, 1, 2].map(|second| stage.step(START_MS + second * 1_000, &previews(16)));
         for decision in &steps {
             assert!(decision.grants.is_empty() && decision.checkpoint.is_none() && !decision.idle);
-            assert_eq!(decision.status.as_ref().map(|status| status.explanation), Some(LostReason::OnlyPreviews.text()));
+            assert_eq!(
+                decision.status.as_ref().map(|status| status.explanation),
+                Some(LostReason::OnlyPreviews.text())
+            );
         }
         steps[2].weights.for_intent(Intent::Preview).value_needed(PRICE_MICROS)
     };
@@ -336,7 +343,10 @@ fn previews_do_not_change_the_pacing_of_other_traffic() {
     for second in 0..10 {
         let now_ms = START_MS + second * 1_000;
         assert_eq!(plain.step(now_ms, &empty_cell(20)).weights, previewed.step(now_ms, &empty_cell(20)).weights);
-        assert_eq!(plain.step(now_ms + 500, &empty_cell(0)).weights, previewed.step(now_ms + 500, &previews(900)).weights);
+        assert_eq!(
+            plain.step(now_ms + 500, &empty_cell(0)).weights,
+            previewed.step(now_ms + 500, &previews(900)).weights
+        );
     }
 }
 
@@ -355,7 +365,8 @@ fn a_preview_that_wakes_an_idle_campaign_gets_no_standby_allowance() {
 fn a_campaign_whose_offers_are_seldom_claimed_offers_for_more_candidates() {
     let mu = |claimed| {
         let mut stage = Stage::new(100_000, START_MS);
-        let traffic = StepInput { offered: 20, claimed, takes: claimed, ratios: previews(0).traffic.ratios, ..traffic(100) };
+        let traffic =
+            StepInput { offered: 20, claimed, takes: claimed, ratios: previews(0).traffic.ratios, ..traffic(100) };
         let seen = Observation { traffic, ..Observation::default() };
         let last = (0..60).map(|second| stage.step(START_MS + second * 1_000, &seen)).last().expect("it has stepped");
         let share = last.status.expect("a second has passed").claimed_share;

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::explain::Losses;
 use crate::traffic::HOUR_MS;
 
 const START_MS: u64 = 1_704_067_200_000;
@@ -288,6 +289,9 @@ fn step() -> impl Strategy<Value = StepInput> {
     let money = (0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53);
     let rest = (0..2_000u64, 0..2_000u64, 0..500u64, 0..500u64, 0..500u64);
     (counts, money, rest).prop_map(|(c, m, r)| StepInput {
+        previews: r.2,
+        offered: r.0,
+        claimed: r.3,
         now_ms: START_MS + c.0 * 100,
         opportunities: c.1,
         value_sum: c.2,

@@ -384,5 +384,14 @@ fn outcome(r: &Ref, kind: i32, stream_ms: u64, model: &Model) -> Outcome {
     let (number, _) = allowance(r, model);
     // Some of the listeners fall into the same group.
     let listener = (r.holder << 60) | u64::from(r.n);
-    Outcome { campaign: key, incarnation, number, sequence: r.sequence, kind, stream_ms, listener, ..Outcome::default() }
+    Outcome {
+        campaign: key,
+        incarnation,
+        number,
+        sequence: r.sequence,
+        kind,
+        stream_ms,
+        listener,
+        ..Outcome::default()
+    }
 }

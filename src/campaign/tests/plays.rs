@@ -6,8 +6,8 @@ use andante_campaign::{
     book::{Book, CampaignState},
     guardrails::FrequencyLimit,
     proto::{
-        CloseExpired, Command, Counters, Create, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus, Reply, Settle, Spec,
-        Tick, command,
+        CloseExpired, Command, Counters, Create, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus, Reply,
+        Settle, Spec, Tick, command,
     },
     token::campaign_key,
 };
@@ -245,7 +245,9 @@ fn a_book_of_level_2_is_readable_at_level_2_and_goes_on_at_level_3() {
 #[test]
 fn a_finished_play_stays_unbilled_but_records_what_not_used_would_ignore() {
     let (short, long, save) = ((Kind::Skip, 5_000), (Kind::Stream, 40_000), (Kind::Save, 0));
-    for (first, saved, heard) in [(last(short), OutcomeStatus::Recorded, 1), (last((Kind::NotUsed, 40_000)), OutcomeStatus::Released, 0)] {
+    for (first, saved, heard) in
+        [(last(short), OutcomeStatus::Recorded, 1), (last((Kind::NotUsed, 40_000)), OutcomeStatus::Released, 0)]
+    {
         let mut stage = Stage::new(4, Kind::Stream);
         let statuses = [first, outcome(long), last(long), outcome(save)].map(|report| stage.settle(report, START_MS).0);
         assert_eq!(statuses, [OutcomeStatus::Released, OutcomeStatus::Released, OutcomeStatus::Released, saved]);
@@ -257,16 +259,21 @@ fn a_finished_play_stays_unbilled_but_records_what_not_used_would_ignore() {
 fn a_track_that_was_only_shown_is_no_short_stream() {
     let mut stage = Stage::new(4, Kind::Stream);
     assert_eq!(stage.settle(last((Kind::Impression, 0)), START_MS).0, OutcomeStatus::Released);
-    assert_eq!(stage.campaign().counters, Counters { granted: 100, impressions: 1, released: 1, ..Counters::default() });
+    assert_eq!(
+        stage.campaign().counters,
+        Counters { granted: 100, impressions: 1, released: 1, ..Counters::default() }
+    );
 }
 
 #[test]
 fn a_last_report_after_the_closing_changes_no_money() {
     let mut stage = Stage::new(4, Kind::Stream);
     let now_ms = START_MS + 2 * 3_600_000;
-    let close = CloseExpired { now_ms, retry_window_ms: 86_400_000, purge_after_ms: u64::MAX, ..CloseExpired::default() };
+    let close =
+        CloseExpired { now_ms, retry_window_ms: 86_400_000, purge_after_ms: u64::MAX, ..CloseExpired::default() };
     assert_eq!(stage.apply(command::Kind::CloseExpired(close)).closed, 1);
-    let reports = [last((Kind::Skip, 5_000)), last((Kind::Skip, 5_000)), Outcome { sequence: 1, ..last((Kind::Skip, 40_000)) }];
+    let reports =
+        [last((Kind::Skip, 5_000)), last((Kind::Skip, 5_000)), Outcome { sequence: 1, ..last((Kind::Skip, 40_000)) }];
     let statuses = reports.map(|report| stage.settle(report, now_ms).0);
     assert_eq!(statuses, [OutcomeStatus::Recorded, OutcomeStatus::Duplicate, OutcomeStatus::RefusedClosed]);
     let counters = stage.campaign().counters;

@@ -159,7 +159,8 @@ impl Campaigns {
         let local = || self.pacing_here(name);
         let remote = |mut response: v1::ReadCampaignsResponse| {
             let view = response.campaigns.pop().and_then(view_from_wire)?;
-            let v1::Pacing { now_ms, planned_micros, mu, billable_share, stranded_micros, claimed_share } = response.pacing?;
+            let v1::Pacing { now_ms, planned_micros, mu, billable_share, stranded_micros, claimed_share } =
+                response.pacing?;
             let claimed_share = claimed_share.unwrap_or(1.0);
             Some(PacingView { view, now_ms, planned_micros, mu, billable_share, claimed_share, stranded_micros })
         };

@@ -6,7 +6,7 @@ use andante_api::v1::ClaimStatus;
 use andante_campaign::{book::CampaignState, explain::LostReason};
 use andante_machine::mutant;
 
-use super::{Cell, HolderState, ScoreQuery, TakeRefused, Taken};
+use super::{Cell, CellSettings, HolderState, ScoreQuery, TakeRefused, Taken};
 
 /// After a claim has waited in vain, the cell makes no offers without a token for this long.
 const PAUSE_MS: u64 = 1_000;
@@ -39,12 +39,15 @@ impl Cell {
         revision: u32,
         awaits_allowance: impl FnOnce() -> bool,
     ) -> Result<Taken, ClaimRefused> {
-        self.check_quote(query.now_ms, revision)?;
-        let mut taken = self.try_take(query);
+        // The checks and the take use the same settings, so that the token has the price of this revision.
+        let view = self.view.load();
+        let settings = &*view.settings;
+        check_quote(settings, query.now_ms, revision)?;
+        let mut taken = self.try_take(query, settings);
         if self.shard.hosts_actors() && taken.is_err_and(|refused| refused != TakeRefused::FrequencyCap) {
             // An allowance may be installed while the book is read, so the refusal needs a second attempt.
             let is_awaited = awaits_allowance();
-            taken = self.try_take(query);
+            taken = self.try_take(query, settings);
             if taken.is_err_and(|refused| refused != TakeRefused::FrequencyCap) {
                 return Err(self.request_allowance(is_awaited));
             }
@@ -57,23 +60,6 @@ impl Cell {
             }
             Err(TakeRefused::FrequencyCap) => Err(ClaimRefused::Final(ClaimStatus::FrequencyCap)),
             Err(_) => Err(ClaimRefused::NotYet),
-        }
-    }
-
-    fn check_quote(&self, now_ms: u64, revision: u32) -> Result<(), ClaimRefused> {
-        let view = self.view.load();
-        let settings = &*view.settings;
-        // A quote has only the low bits of the revision.
-        let edits = (settings.revision as u32).wrapping_sub(revision) as i32;
-        if edits < 0 {
-            // This node has not seen the change yet that the offer was based on.
-            Err(ClaimRefused::NotYet)
-        } else if !settings.active || now_ms >= settings.end_ms {
-            Err(ClaimRefused::Final(ClaimStatus::NotRunning))
-        } else if edits > 0 && !mutant!(EditIgnoredByClaim) {
-            Err(ClaimRefused::Final(ClaimStatus::CampaignChanged))
-        } else {
-            Ok(())
         }
     }
 
@@ -122,5 +108,20 @@ impl Cell {
     /// Like [`Cell::has_waiting_claim`], and resets it. A claim that still waits sets it again at its next attempt.
     pub(crate) fn take_waiting_claim(&self) -> bool {
         self.activity().claims.waits.swap(false, Ordering::Relaxed)
+    }
+}
+
+fn check_quote(settings: &CellSettings, now_ms: u64, revision: u32) -> Result<(), ClaimRefused> {
+    // A quote has only the low bits of the revision.
+    let edits = (settings.revision as u32).wrapping_sub(revision) as i32;
+    if edits < 0 {
+        // This node has not seen the change yet that the offer was based on.
+        Err(ClaimRefused::NotYet)
+    } else if !settings.active || now_ms >= settings.end_ms {
+        Err(ClaimRefused::Final(ClaimStatus::NotRunning))
+    } else if edits > 0 && !mutant!(EditIgnoredByClaim) {
+        Err(ClaimRefused::Final(ClaimStatus::CampaignChanged))
+    } else {
+        Ok(())
     }
 }

@@ -113,7 +113,8 @@ impl Cell {
         let value = query.value(self.key, track, relevance);
         let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros);
         if verdict == Verdict::BelowFloor {
-            let reason = if relevance.is_nan() { DecisionReason::InvalidRelevance } else { DecisionReason::RelevanceFloor };
+            let reason =
+                if relevance.is_nan() { DecisionReason::InvalidRelevance } else { DecisionReason::RelevanceFloor };
             return lost(LostReason::RelevanceFloor, reason);
         }
         if is_preview {
@@ -125,12 +126,16 @@ impl Cell {
         if settings.frequency.cap > 0 && !self.frequency_cap().allows(query) {
             return lost(LostReason::FrequencyCap, DecisionReason::FrequencyCap);
         }
-        let has_token = self.tokens().can_issue(query.monotonic_ms) || !is_leader && self.follower().leader_has_tokens();
+        let has_token =
+            self.tokens().can_issue(query.monotonic_ms) || !is_leader && self.follower().leader_has_tokens();
         if has_token || query.intent != Intent::Slots && self.can_get_allowance(query.monotonic_ms) {
             return Ok(Bid { score, price_micros });
         }
         let is_reserved = self.funds.is_nothing_free();
-        lost(LostReason::NoAllowance, if is_reserved { DecisionReason::BudgetReserved } else { DecisionReason::NoAllowance })
+        lost(
+            LostReason::NoAllowance,
+            if is_reserved { DecisionReason::BudgetReserved } else { DecisionReason::NoAllowance },
+        )
     }
 
     #[inline]
@@ -163,16 +168,14 @@ impl Cell {
     /// Issues one token for the query's listener. A refusal counts as a lost placement, unless the leader is to be
     /// asked.
     pub fn take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
-        let taken = self.try_take(query);
+        let taken = self.try_take(query, &self.view.load().settings);
         if taken.is_err_and(|refused| refused != TakeRefused::AtLeader) {
             self.traffic().lost(LostReason::NoAllowance);
         }
         taken
     }
 
-    pub(super) fn try_take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
-        let view = self.view.load();
-        let settings = &*view.settings;
+    pub(super) fn try_take(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
         if !settings.delivers(query.now_ms) {
             return Err(TakeRefused::NotServing);
         }

@@ -1,12 +1,12 @@
 use super::*;
 use andante_api::v1::{ClaimStatus, DecisionReason};
 use andante_campaign::{
-    score::Intent,
     book::Book,
     controller::schedule::{FIRST_STEP_THRESHOLD, LOOKAHEAD_TICKS, Moment},
     explain::LostReason,
     pacing::StepInput,
     proto::{self, Holder},
+    score::Intent,
     token,
 };
 use andante_cluster::ShardId;
@@ -21,7 +21,15 @@ fn cell(frequency_cap: u32) -> Cell {
 fn cell_of(targeting: Spec) -> Cell {
     let book = book_of(targeting);
     let campaign = book.campaigns().next().expect("it was created");
-    let weights = Weights { mu: 0.5, offer_mu: 0.5, preview_mu: 0.5, value_scale: 1.0, price_scale: 1.0, boost_cap: 1.0, relevance_floor: 0.25 };
+    let weights = Weights {
+        mu: 0.5,
+        offer_mu: 0.5,
+        preview_mu: 0.5,
+        value_scale: 1.0,
+        price_scale: 1.0,
+        boost_cap: 1.0,
+        relevance_floor: 0.25,
+    };
     let shard = LocalShard::new(ShardId(0), TICK_MS);
     shard.lead();
     Cell::new(shard, campaign, weights)
@@ -237,7 +245,10 @@ fn previews_are_counted_apart_from_opportunities() {
     let cell = served(0);
     let track = track_key("track");
     assert!(cell.bid(&ScoreQuery { intent: Intent::Preview, ..query(0) }, track, 1.0).is_ok());
-    assert_eq!(StepInput { ratios: [0.0; _], ..cell.traffic().drain() }, StepInput { previews: 1, ..StepInput::default() });
+    assert_eq!(
+        StepInput { ratios: [0.0; _], ..cell.traffic().drain() },
+        StepInput { previews: 1, ..StepInput::default() }
+    );
     assert!(cell.bid(&query(0), track, 1.0).is_ok());
     assert_eq!(cell.bid(&query(0), track, 0.2), Err(DecisionReason::RelevanceFloor));
     assert_eq!(cell.bid(&query(0), track_key("another"), 1.0), Err(DecisionReason::Unspecified));

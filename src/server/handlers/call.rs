@@ -36,6 +36,8 @@ pub(crate) struct Api {
     pub(crate) shedding: Arc<Shedding>,
     /// Score requests in flight.
     scores: Semaphore,
+    /// Claims in flight. They have their own limit, because waiting claims must not shut out score requests.
+    claims: Semaphore,
     /// Outcome events in flight.
     events: Semaphore,
     /// Pacing watches.
@@ -64,17 +66,26 @@ impl Api {
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
         let settings = node.settings();
         let scores = Semaphore::new(settings.max_scores_in_flight as usize);
+        let claims = Semaphore::new(settings.max_scores_in_flight as usize);
         let events = Semaphore::new(settings.max_events_in_flight as usize);
         let watches = Arc::new(Semaphore::new(WATCHES_MAX));
-        Self { node, clock, shedding: Arc::default(), scores, events, watches, draining }
+        Self { node, clock, shedding: Arc::default(), scores, claims, events, watches, draining }
     }
 
-    /// Admits a score request or a claim, or refuses it at once.
+    /// Admits a score request or refuses it at once.
     pub(crate) fn admit_score(&self) -> Result<SemaphorePermit<'_>, ApiError> {
         if self.shedding.on() {
             return Err(ApiError::Overloaded("score requests"));
         }
         self.scores.try_acquire().map_err(|_| ApiError::Overloaded("score requests"))
+    }
+
+    /// Admits a claim or refuses it at once.
+    pub(crate) fn admit_claim(&self) -> Result<SemaphorePermit<'_>, ApiError> {
+        if self.shedding.on() {
+            return Err(ApiError::Overloaded("claims"));
+        }
+        self.claims.try_acquire().map_err(|_| ApiError::Overloaded("claims"))
     }
 
     /// Admits `count` outcome events or refuses them at once.
@@ -253,6 +264,14 @@ mod tests {
         drop(taken);
         assert_eq!(api.node.metrics().outcomes_in_flight.get(), 0);
         assert!(api.admit_events(1).is_ok());
+    }
+
+    #[tokio::test]
+    async fn waiting_claims_leave_room_for_score_requests() {
+        let (api, _dir) = api().await;
+        let waiting: Vec<_> = std::iter::from_fn(|| api.admit_claim().ok()).collect();
+        assert_eq!(waiting.len(), api.node.settings().max_scores_in_flight as usize);
+        assert!(api.admit_score().is_ok());
     }
 
     #[test]

@@ -33,7 +33,7 @@ impl v1::score_service_server::ScoreService for ScoreHandler {
         let (metadata, _, request) = request.into_parts();
         let request = &request;
         api.answer(Method::Claim, &metadata, &request.request_id, |deadline| async move {
-            let _permit = api.admit_score()?;
+            let _permit = api.admit_claim()?;
             validate::claim(request).map_err(ApiError::Invalid)?;
             require_offers(api)?;
             Ok(v1::ClaimResponse { results: api.node.router().claim(request, deadline).await })

@@ -5,8 +5,8 @@ use tonic_types::FieldViolation;
 use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, QUOTES_MAX, v1};
 use andante_campaign::{
     limits::{
-        HOLD_MAX_MS, LABEL_BYTES_MAX, NAME_BYTES_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX,
-        SURFACE_BYTES_MAX, TRACK_BYTES_MAX,
+        HOLD_MAX_MS, LABEL_BYTES_MAX, NAME_BYTES_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX,
+        TRACK_BYTES_MAX,
     },
     spec::{is_market_code, is_name, is_surface},
     version::Version,
@@ -320,8 +320,12 @@ mod tests {
             ("candidates[0].track_id", |r| r.candidates[0].track_id = "x".repeat(65)),
             ("candidates", |r| (r.track_ids, r.relevances) = (vec!["a".into(); 2], vec![1.0; 2])),
             ("relevances", |r| (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(); 2], vec![1.0])),
-            ("track_ids", |r| (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(); 501], vec![1.0; 501])),
-            ("track_ids[1]", |r| (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(), String::new()], vec![1.0; 2])),
+            ("track_ids", |r| {
+                (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(); 501], vec![1.0; 501])
+            }),
+            ("track_ids[1]", |r| {
+                (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(), String::new()], vec![1.0; 2])
+            }),
             ("arm", |r| r.arm = 65_536),
             ("slots", |r| r.offers = true),
             ("hold_ms", |r| (r.offers, r.slots, r.hold_ms) = (true, 0, 1_000)),

@@ -85,7 +85,8 @@ mod tests {
     fn both_forms(candidates: &[(&str, f64)]) -> [v1::ScoreRequest; 2] {
         let (track_ids, relevances): (Vec<String>, Vec<f64>) =
             candidates.iter().map(|(track_id, relevance)| (String::from(*track_id), *relevance)).unzip();
-        let message = |(track_id, relevance): &(&str, f64)| v1::Candidate { track_id: (*track_id).into(), relevance: *relevance };
+        let message =
+            |(track_id, relevance): &(&str, f64)| v1::Candidate { track_id: (*track_id).into(), relevance: *relevance };
         [
             v1::ScoreRequest { candidates: candidates.iter().map(message).collect(), ..Default::default() },
             v1::ScoreRequest { track_ids, relevances, ..Default::default() },

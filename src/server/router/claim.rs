@@ -121,7 +121,8 @@ impl Router {
 
     /// Makes one attempt with this node's cell.
     fn claim_here(&self, quote: &Quote, terms: Terms) -> Result<Claimed, ClaimRefused> {
-        let shard = self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
+        let shard =
+            self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
         // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
         let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
         let Some(cell) = self.cell_of(quote).filter(|cell| cell.incarnation == quote.incarnation) else {
@@ -129,8 +130,9 @@ impl Router {
             let is_gone = self.topology.shards.scores(shard.id, query.monotonic_ms);
             return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });
         };
-        let awaits_allowance =
-            || shard.book().stored(cell.key).is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me));
+        let awaits_allowance = || {
+            shard.book().stored(cell.key).is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me))
+        };
         let taken = cell.claim(&query, quote.revision, awaits_allowance)?;
         if terms.hold_out
             && let Some(proposer) = self.proposer(shard.id)
@@ -205,7 +207,9 @@ fn refused(status: ClaimStatus) -> v1::ClaimResult {
         ClaimStatus::Unspecified | ClaimStatus::Placed => unreachable!("a refusal has a reason"),
         ClaimStatus::Expired => "the quote is older than 30 seconds; score again",
         ClaimStatus::InvalidQuote => "this is not the quote of an offer, or it is damaged",
-        ClaimStatus::OtherCluster => "another cluster issued the quote, or this cluster was restored from a backup since",
+        ClaimStatus::OtherCluster => {
+            "another cluster issued the quote, or this cluster was restored from a backup since"
+        }
         ClaimStatus::CampaignChanged => "the campaign was edited after the offer; score again",
         ClaimStatus::NotRunning => "the campaign is paused, ended or deleted, or its flight is over",
         ClaimStatus::FrequencyCap => "the listener has reached the campaign's frequency cap",

@@ -51,7 +51,7 @@ fn known_decisions<L>(scoring: &Scoring<L>, placing: &Placing) -> BTreeMap<(u32,
         Intent::Slots | Intent::Offers => ((bid.candidate, bid.campaign), (DecisionReason::NoAllowance, 0.0)),
     }));
     known.extend(placing.selection.losers().iter().map(|loser| {
-        let is_outbid = placing.selection.is_shared(loser);
+        let is_outbid = placing.selection.is_taken(loser);
         with_score(loser, if is_outbid { DecisionReason::Outbid } else { DecisionReason::NoSlot })
     }));
     known.extend(winners.into_iter().map(|winner| with_score(winner, DecisionReason::Promoted)));

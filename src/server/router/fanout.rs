@@ -85,7 +85,8 @@ impl Router {
         let mut placing = match found {
             Found::Winners(placing) => placing,
             Found::Offers(offers) => {
-                let for_takes = if has_slots { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
+                let for_takes =
+                    if has_slots { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
                 fan_out.offers = offers;
                 fan_out.collect_offers(until - for_takes).await;
                 Placing::new(self, &fan_out.scoring, std::mem::take(&mut fan_out.offers))

@@ -10,7 +10,10 @@ use tokio::time::Instant;
 
 use super::Router;
 use crate::shard::{SettleResult, Settled};
-use andante_api::{STREAM_MAX_MS, v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus}};
+use andante_api::{
+    STREAM_MAX_MS,
+    v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus},
+};
 use andante_campaign::{
     proto::{self, Kind},
     token::TokenError,
@@ -36,7 +39,8 @@ impl Router {
             };
             let has_length = kind == Kind::Stream || event.last && kind != Kind::NotUsed;
             if has_length && event.stream_ms > STREAM_MAX_MS {
-                let detail = format!("stream_ms: must be at most {STREAM_MAX_MS} (one day), but is {}", event.stream_ms);
+                let detail =
+                    format!("stream_ms: must be at most {STREAM_MAX_MS} (one day), but is {}", event.stream_ms);
                 results[i] = result(OutcomeStatus::InvalidEvent, detail);
                 continue;
             }

@@ -43,7 +43,7 @@ impl Placing {
             Intent::Preview => (highest(), Selection::new(0, Vec::new(), 0)),
             Intent::Slots => (highest(), Selection::new(candidates.len(), offers, winners_max)),
             Intent::Offers => {
-                let mut selection = Selection::new(candidates.len(), offers, winners_max);
+                let mut selection = Selection::for_ranker(candidates.len(), offers, winners_max);
                 let mut winners = selection.winners();
                 winners.sort_unstable_by_key(|offer| offer.candidate);
                 (winners, selection)

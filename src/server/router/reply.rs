@@ -12,7 +12,8 @@ use andante_campaign::{
 impl Router {
     /// Makes the reply, and counts its content.
     pub(super) fn response<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, mut placing: Placing) -> v1::ScoreResponse {
-        let offers = if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
+        let offers =
+            if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
         let decisions = if scoring.request.explain { decisions(scoring, &placing) } else { Vec::new() };
         let placement = |(offer, token): (Offer, Token)| v1::Placement {
             track_id: scoring.candidates.track_id(offer.candidate as usize).into(),

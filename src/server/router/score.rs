@@ -93,7 +93,10 @@ impl<'a> Scoring<'a, &TrackEntries> {
     fn partial(self, found: Found) -> LocalScore<'a> {
         let Self { request, query, surface, candidates, lists, coverage, refusals } = self;
         let lists = lists.into_iter().map(|list| list.cloned()).collect();
-        LocalScore::Partial(Box::new((Scoring { request, query, surface, candidates, lists, coverage, refusals }, found)))
+        LocalScore::Partial(Box::new((
+            Scoring { request, query, surface, candidates, lists, coverage, refusals },
+            found,
+        )))
     }
 }
 
@@ -108,7 +111,11 @@ impl Router {
         let in_time = Instant::now() < deadline;
         let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(request));
         let query = ScoreQuery {
-            typical_relevance: self.sources.typical(surface.hash, &request.model, candidates.relevances.iter().copied()),
+            typical_relevance: self.sources.typical(
+                surface.hash,
+                &request.model,
+                candidates.relevances.iter().copied(),
+            ),
             seed: self.sources.seed(listener),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
@@ -126,7 +133,8 @@ impl Router {
         let mut offers = Vec::with_capacity(lists.iter().flatten().count());
         let mut scoring = Scoring { request, query, surface, candidates, lists, coverage, refusals: Vec::new() };
         scoring.collect_bids(&mut offers, |coverage, shard| {
-            let route = || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
+            let route =
+                || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
             coverage.is_local(shard, route)
         });
         if !scoring.coverage.remote().is_empty() {

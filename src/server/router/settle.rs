@@ -110,7 +110,9 @@ fn finish(span: CallSpan, result: &SettleResult) {
 fn settle_result(answer: &[u8], count: usize) -> SettleResult {
     let response = v1::SettleResponse::decode(answer).ok();
     match response.and_then(|response| response.fate) {
-        Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros })) if statuses.len() == count => {
+        Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }))
+            if statuses.len() == count =>
+        {
             let settled = Settled::decode(statuses, billed_micros);
             settled.map_or(SettleResult::Unknown, |settled| SettleResult::Applied { settled, retried })
         }
@@ -183,7 +185,11 @@ mod tests {
     #[test]
     fn an_answer_that_can_not_be_understood_means_unknown() {
         let settled = |statuses: &[i32]| {
-            answer(settle_response::Fate::Settled(v1::Settled { statuses: statuses.to_vec(), retried: true, billed_micros: vec![7] }))
+            answer(settle_response::Fate::Settled(v1::Settled {
+                statuses: statuses.to_vec(),
+                retried: true,
+                billed_micros: vec![7],
+            }))
         };
         let billed = i32::from(OutcomeStatus::Billed);
         let expected = [(OutcomeStatus::Recorded, 0), (OutcomeStatus::Billed, 7)];

@@ -68,7 +68,10 @@ impl Surfaces {
         let (hash, now) = (surface_hash(name), Instant::now());
         let mut directory = self.host.directory();
         let is_full = self.load(&directory.borrow_and_update());
-        if self.known(hash).is_none() && !is_full && let Some(asked_at) = self.request(name, hash, now) {
+        if self.known(hash).is_none()
+            && !is_full
+            && let Some(asked_at) = self.request(name, hash, now)
+        {
             let until = (asked_at + WAIT).min(now + deadline.saturating_duration_since(now) / 2);
             while self.known(hash).is_none()
                 && Instant::now() < until

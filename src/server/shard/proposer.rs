@@ -86,7 +86,10 @@ impl Settled {
     /// The reverse of [`Settled::decode`].
     pub(crate) fn encode(settled: &[Self]) -> (Vec<i32>, Vec<u64>) {
         let billed = settled.iter().filter(|settled| settled.status == OutcomeStatus::Billed);
-        (settled.iter().map(|settled| settled.status.into()).collect(), billed.map(|billed| billed.billed_micros).collect())
+        (
+            settled.iter().map(|settled| settled.status.into()).collect(),
+            billed.map(|billed| billed.billed_micros).collect(),
+        )
     }
 }
 
@@ -282,7 +285,8 @@ fn reply_all(jobs: Vec<Job>, result: &SettleResult) {
 /// Sends each job its part of the book's reply.
 fn reply_each(shard: ShardId, jobs: Vec<Job>, reply: &Bytes, retried: bool) {
     let count: usize = jobs.iter().map(|job| job.outcomes.len()).sum();
-    let settled = proto::Reply::decode(&reply[..]).ok().and_then(|reply| Settled::decode(reply.outcomes, reply.billed_micros));
+    let settled =
+        proto::Reply::decode(&reply[..]).ok().and_then(|reply| Settled::decode(reply.outcomes, reply.billed_micros));
     let Some(mut settled) = settled.filter(|settled| settled.len() == count).map(Vec::into_iter) else {
         // From a leader of another build: the batch was applied, with an unknown result.
         tracing::error!(%shard, "the leader's reply to a batch of outcomes cannot be decoded");

@@ -24,6 +24,7 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
     let placement = served.place("track-c1").await;
     assert!(placement.token.len() <= 64 && placement.campaign == "c1");
     let event = |token: &[u8], kind: OutcomeKind, stream_ms| v1::OutcomeEvent {
+        last: false,
         token: token.to_vec(),
         kind: kind as i32,
         stream_ms,
@@ -37,7 +38,7 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
         event(&flipped, OutcomeKind::Stream, 45_000),
         event(&[], OutcomeKind::Stream, 45_000),
         event(&placement.token, OutcomeKind::Unspecified, 0),
-        v1::OutcomeEvent { token: placement.token.clone(), kind: 77, stream_ms: 0 },
+        v1::OutcomeEvent { last: false, token: placement.token.clone(), kind: 77, stream_ms: 0 },
     ];
     let answer = served.outcome().report(v1::ReportRequest { events }).await.unwrap().into_inner();
     let statuses: Vec<OutcomeStatus> = answer.results.iter().map(v1::OutcomeResult::status).collect();
@@ -65,8 +66,8 @@ async fn bad_input_is_refused_with_every_bad_field_and_changes_nothing() {
     let served = Served::start().await;
     let mut score = score_request("t", 5);
     score.listener_id.clear();
-    score.candidates[0].relevance = f64::NAN;
-    assert_eq!(fields(served.score().score(score).await), ["listener_id", "slots", "candidates[0].relevance"]);
+    score.candidates[0].track_id.clear();
+    assert_eq!(fields(served.score().score(score).await), ["listener_id", "candidates[0].track_id", "slots"]);
 
     assert_eq!(fields(served.outcome().report(v1::ReportRequest { events: vec![] }).await), ["events"]);
     let events = vec![v1::OutcomeEvent::default(); 1_001];
@@ -212,8 +213,12 @@ async fn an_outcome_that_is_repeated_after_its_campaign_went_learns_its_fate() {
     served.campaign().delete_campaign(delete).await.unwrap();
     let mut statuses = Vec::new();
     for _ in 0..2 {
-        let event =
-            v1::OutcomeEvent { token: placement.token.clone(), kind: OutcomeKind::Stream as i32, stream_ms: 45_000 };
+        let event = v1::OutcomeEvent {
+            last: false,
+            token: placement.token.clone(),
+            kind: OutcomeKind::Stream as i32,
+            stream_ms: 45_000,
+        };
         let answer = served.outcome().report(v1::ReportRequest { events: vec![event] }).await.unwrap().into_inner();
         statuses.push(answer.results[0].status());
         let get = v1::GetCampaignRequest { name: "c1".into(), ..Default::default() };

@@ -21,7 +21,8 @@ use tonic::{Code, Request};
 
 /// A request for offers with packed lists.
 fn for_offers(candidates: &[(&str, f64)]) -> v1::ScoreRequest {
-    let (track_ids, relevances) = candidates.iter().map(|(track, relevance)| (String::from(*track), *relevance)).unzip();
+    let (track_ids, relevances) =
+        candidates.iter().map(|(track, relevance)| (String::from(*track), *relevance)).unzip();
     v1::ScoreRequest { offers: true, track_ids, relevances, candidates: Vec::new(), ..score_request("", 0) }
 }
 
@@ -37,12 +38,17 @@ async fn score(served: &Served, request: v1::ScoreRequest) -> v1::ScoreResponse 
 
 /// The only offer of the campaign with this name.
 async fn offer(served: &Served, name: &str) -> v1::Offer {
-    let response = score(served, v1::ScoreRequest { explain: true, ..for_offers(&[(&format!("track-{name}"), 0.5)]) }).await;
+    let response =
+        score(served, v1::ScoreRequest { explain: true, ..for_offers(&[(&format!("track-{name}"), 0.5)]) }).await;
     response.offers.first().unwrap_or_else(|| panic!("{response:?}")).clone()
 }
 
 async fn claim_as(served: &Served, quotes: &[&[u8]], hold_out: bool) -> Vec<v1::ClaimResult> {
-    let request = v1::ClaimRequest { quotes: quotes.iter().map(|quote| quote.to_vec()).collect(), hold_out, ..Default::default() };
+    let request = v1::ClaimRequest {
+        quotes: quotes.iter().map(|quote| quote.to_vec()).collect(),
+        hold_out,
+        ..Default::default()
+    };
     served.score().claim(patient(request)).await.expect("claims").into_inner().results
 }
 
@@ -57,7 +63,14 @@ async fn place(served: &Served, quote: &[u8], hold_out: bool) -> v1::Placement {
 
 async fn finish(served: &Served, token: &[u8], kind: OutcomeKind, stream_ms: u64) -> (OutcomeStatus, u64) {
     let events = vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: true }];
-    let result = served.outcome().report(patient(v1::ReportRequest { events })).await.expect("reports").into_inner().results.remove(0);
+    let result = served
+        .outcome()
+        .report(patient(v1::ReportRequest { events }))
+        .await
+        .expect("reports")
+        .into_inner()
+        .results
+        .remove(0);
     (result.status(), result.billed_micros)
 }
 
@@ -133,14 +146,25 @@ async fn a_quote_that_cannot_be_claimed_says_why_and_takes_no_token() {
         ..Default::default()
     };
     served.campaign().update_campaign(update).await.expect("updates");
-    served.campaign().pause_campaign(v1::PauseCampaignRequest { name: "paused".into(), ..Default::default() }).await.expect("pauses");
-    served.campaign().delete_campaign(v1::DeleteCampaignRequest { name: "deleted".into(), ..Default::default() }).await.expect("deletes");
+    served
+        .campaign()
+        .pause_campaign(v1::PauseCampaignRequest { name: "paused".into(), ..Default::default() })
+        .await
+        .expect("pauses");
+    served
+        .campaign()
+        .delete_campaign(v1::DeleteCampaignRequest { name: "deleted".into(), ..Default::default() })
+        .await
+        .expect("deletes");
     let mut damaged = good.clone();
     damaged[20] ^= 1;
 
     let statuses = claim(&served, &[edited, paused, deleted, &damaged, &good[..30], &[], &foreign]).await;
     use ClaimStatus::{CampaignChanged, InvalidQuote, NotRunning, OtherCluster};
-    assert_eq!(statuses, [CampaignChanged, NotRunning, NotRunning, InvalidQuote, InvalidQuote, InvalidQuote, OtherCluster]);
+    assert_eq!(
+        statuses,
+        [CampaignChanged, NotRunning, NotRunning, InvalidQuote, InvalidQuote, InvalidQuote, OtherCluster]
+    );
     clock.1.store(31_001, Ordering::Relaxed);
     assert_eq!(claim(&served, &[good]).await, [ClaimStatus::Expired]);
     assert!(served.node.metrics().encode().contains("andante_score_handed_out_placements_total 0\n"));
@@ -222,7 +246,8 @@ async fn a_campaign_that_sees_only_previews_says_so_and_reserves_nothing() {
     let response = score(&served, preview.clone()).await;
     assert_eq!(response.scores.iter().map(|score| &*score.track_id).collect::<Vec<_>>(), ["track-a"]);
     assert!(response.offers.is_empty() && response.scores[0].score > 0.0);
-    until("it explains itself", async || campaign(&served, "a").await.explanation == LostReason::OnlyPreviews.text()).await;
+    until("it explains itself", async || campaign(&served, "a").await.explanation == LostReason::OnlyPreviews.text())
+        .await;
     assert_eq!(campaign(&served, "a").await.ledger.expect("a ledger").open_micros, 0);
     served.stop().await;
 }
@@ -251,10 +276,15 @@ fn origin(token: &[u8]) -> (u64, &[u8], u64, u64) {
 async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_surfaces() {
     let trio = Trio::start(1).await;
     let spec = andante_testkit::campaign::spec("a");
-    trio.node(0).campaigns().create("create", andante_campaign::proto::Spec { hold_ms: 600_000, ..spec }, trio.deadline()).await.expect("creates");
+    trio.node(0)
+        .campaigns()
+        .create("create", andante_campaign::proto::Spec { hold_ms: 600_000, ..spec }, trio.deadline())
+        .await
+        .expect("creates");
     let shard = trio.node(0).host().shard_of(campaign_key("a"));
     let knows = |node| trio.node(node).metrics().encode().contains("andante_catalog_campaigns 1\n");
-    trio.until("every node knows the campaign", |trio| trio.lasting_leader(shard).is_some() && (0..NODES).all(knows)).await;
+    trio.until("every node knows the campaign", |trio| trio.lasting_leader(shard).is_some() && (0..NODES).all(knows))
+        .await;
     for (number, surface) in [(1, "kids_search"), (2, "autoplay_feed")] {
         for node in 0..NODES {
             let request = v1::ScoreRequest { offers: true, arm: 513, surface: surface.into(), ..request("a", 0) };
@@ -270,7 +300,8 @@ async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_
             })
             .await;
             assert_eq!(origin(&token), (number, &b"DE"[..], 513, track_key("track-a") & TRACK_MASK));
-            let result = trio.node((node + 2) % NODES).router().report(&streamed(&token), trio.deadline()).await.remove(0);
+            let result =
+                trio.node((node + 2) % NODES).router().report(&streamed(&token), trio.deadline()).await.remove(0);
             assert_eq!((result.status(), result.billed_micros), (OutcomeStatus::Billed, 1_000));
         }
     }
@@ -280,7 +311,11 @@ async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_level_3_refuses_offers_and_mints_tokens_that_its_nodes_can_read() {
     let trio = Trio::of_level(3, 1, Settings::default()).await;
-    trio.node(0).campaigns().create("create", andante_testkit::campaign::spec("a"), trio.deadline()).await.expect("creates");
+    trio.node(0)
+        .campaigns()
+        .create("create", andante_testkit::campaign::spec("a"), trio.deadline())
+        .await
+        .expect("creates");
     assert_eq!(trio.place(0, "a").await.token.len(), TOKEN_V1_BYTES);
     let api = trio.serve(0).await;
     let mut client = v1::score_service_client::ScoreServiceClient::new(api.channel.clone());

@@ -139,7 +139,17 @@ impl<'a> Market<'a> {
         let track_keys = (0..world.promoted.len()).map(|track| track_key(&track.to_string())).collect();
         let tallies = (0..world.campaigns.len()).map(|campaign| Tally::new(cluster.cell(0, campaign).key)).collect();
         let hours = vec![0; 24 * options.days as usize + 1];
-        Market { options, world, cluster, track_keys, sources: BTreeMap::new(), tallies, hours, waiting: Vec::new(), retry_ms: 0 }
+        Market {
+            options,
+            world,
+            cluster,
+            track_keys,
+            sources: BTreeMap::new(),
+            tallies,
+            hours,
+            waiting: Vec::new(),
+            retry_ms: 0,
+        }
     }
 
     fn run(mut self) -> Report {
@@ -183,9 +193,12 @@ impl<'a> Market<'a> {
             seed,
         };
         let offers = self.offers(node, request, &query);
-        let wanted = if self.options.slots { SLOTS } else { u32::MAX };
         let candidates = request.candidates.len();
-        let mut selection = Selection::new(candidates, offers, max_placements(wanted, candidates, 1.0));
+        let mut selection = if self.options.slots {
+            Selection::new(candidates, offers, max_placements(SLOTS, candidates, 1.0))
+        } else {
+            Selection::for_ranker(candidates, offers, candidates)
+        };
         let winner = |offer: &Offer| {
             let (track, relevance) = request.candidates[offer.candidate as usize];
             Winner { node, campaign: offer.campaign as usize, request: request.number, query, track, relevance }

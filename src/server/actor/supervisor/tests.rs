@@ -20,9 +20,9 @@ use crate::{
     topology::Catalog,
 };
 use andante_campaign::{
-    score::Intent,
     controller::schedule::Moment,
     proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Shrink, Spec, command},
+    score::Intent,
     token::campaign_key,
 };
 

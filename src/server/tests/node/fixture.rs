@@ -233,6 +233,7 @@ pub(crate) fn request(track: &str, slots: u32) -> v1::ScoreRequest {
 
 pub(crate) fn events(events: &[(&[u8], OutcomeKind, u64)]) -> v1::ReportRequest {
     let event = |(token, kind, stream_ms): &(&[u8], OutcomeKind, u64)| v1::OutcomeEvent {
+        last: false,
         token: token.to_vec(),
         kind: (*kind).into(),
         stream_ms: *stream_ms,
