@@ -107,6 +107,7 @@ async fn work(client: Client, acknowledged: Acknowledged, worker: usize) {
             continue;
         }
         let event = |placement: &v1::Placement| v1::OutcomeEvent {
+            last: false,
             token: placement.token.clone(),
             kind: v1::OutcomeKind::Stream.into(),
             stream_ms: 60_000,
