@@ -3,7 +3,11 @@
 //!
 //! Without Python or a package index these tests print that they were skipped, and with `CI=true` they fail.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use andante_api::v1;
 use prost::Message as _;
@@ -23,24 +27,36 @@ fn install() -> Result<PathBuf, String> {
     python_environment("python", &["--constraint".as_ref(), versions.as_ref(), client.as_ref()], &inputs)
 }
 
+/// The command that runs the tests in these modules of `tests/python`.
+fn unittest(python: &Path, modules: &[&str]) -> Command {
+    let mut command = Command::new(python);
+    command.args(["-B", "-m", "unittest"]).args(modules).current_dir(repository("tests/python"));
+    // gRPC logs every connection to a mock node, which would bury a failure.
+    command.env("GRPC_VERBOSITY", "NONE");
+    command
+}
+
 #[test]
-fn the_python_client_repeats_what_is_safe() {
-    let Some(python) = or_skip("the_python_client_repeats_what_is_safe", install()) else { return };
-    let ran = succeed(Command::new(python).arg(repository("tests/python/retries.py")));
+fn the_python_clients_work_against_mock_nodes() {
+    let Some(python) = or_skip("the_python_clients_work_against_mock_nodes", install()) else { return };
+    let ran = succeed(&mut unittest(&python, &["batches", "campaigns", "retries", "slates"]));
     ran.unwrap_or_else(|problems| panic!("{problems}"));
 }
 
 #[test]
-fn no_call_from_python_fails_while_a_node_dies_and_comes_back() {
-    let test = "no_call_from_python_fails_while_a_node_dies_and_comes_back";
+fn python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back() {
+    let test = "python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back";
     let Some(python) = or_skip(test, install()) else { return };
     let mut nodes = Nodes::start();
     // On a busy machine, a new process needs more than the default deadline to connect.
-    let patient = nodes.example("python").replace(".score(request)", ".score(request, 60)");
+    let patient = nodes.example("python").replace("choose=", "score_deadline_s=60, claim_deadline_s=60, choose=");
     nodes.run_until_it_prints(Command::new(&python).args(["-c", &patient]));
     let mut plain = Command::new(&python);
     plain.arg(repository("tests/python/plain.py")).arg(repository(SERVICE_CONFIG));
     assert_eq!(nodes.run_until_it_prints(&mut plain), "spring-ep 1\nspring-ep 1");
+    // These tests must pass at the first attempt. They find the nodes through the same variables as `plain`.
+    let variables = plain.get_envs().filter_map(|(name, value)| Some((name, value?)));
+    succeed(unittest(&python, &["live"]).envs(variables)).unwrap_or_else(|problems| panic!("{problems}"));
     nodes.fail_over(Command::new(&python).arg(repository("tests/python/load.py")));
 }
 
@@ -71,6 +87,6 @@ fn the_service_configuration_repeats_all_calls_but_those_that_count_each_time() 
         }
     }
     once.sort();
-    assert_eq!(once, ["CreateJoinToken", "CreateToken", "RotateTokenKeys", "Score"]);
+    assert_eq!(once, ["Claim", "CreateJoinToken", "CreateToken", "RotateTokenKeys", "Score"]);
     assert_eq!(endless, ["WatchPacing"]);
 }

@@ -1,78 +1,135 @@
-"""What the client repeats, and what it makes of the answers: against a server with prepared ones."""
+"""What the clients repeat, and what they make of the answers of mock nodes."""
 
-import unittest
-from concurrent.futures import ThreadPoolExecutor
+import pickle
+import socket
 
 import grpc
+from mocks import DEADLINE_S, DRAINING, LOST, Asyncio, Blocking, Prepared, Refusal, results, until_cancelled
 
-from andante import Client
-from andante.v1 import outcome_pb2, outcome_pb2_grpc, score_pb2, score_pb2_grpc
+import andante
+from andante import status_name
+from andante.v1 import outcome_pb2, score_pb2
+from andante.v1.score_pb2_grpc import ScoreServiceStub
 
-# Only a bug takes longer.
-DEADLINE_S = 30
-
-
-class Prepared(score_pb2_grpc.ScoreServiceServicer, outcome_pb2_grpc.OutcomeServiceServicer):
-    """Gives one answer after the other; the last one again and again."""
-
-    def __init__(self, answers, cluster=None):
-        self.answers = answers
-        self.cluster = cluster
-        self.requests = []
-
-    def answer(self, request, context):
-        if self.cluster:
-            name = [("andante-cluster", self.cluster)]
-            if dict(context.invocation_metadata()).get("andante-cluster", self.cluster) != self.cluster:
-                context.set_trailing_metadata(name)
-                context.abort(grpc.StatusCode.UNAVAILABLE, "this node belongs to another cluster")
-            context.send_initial_metadata(name)
-        self.requests.append(request)
-        answer = self.answers[min(len(self.requests), len(self.answers)) - 1]
-        if isinstance(answer, grpc.StatusCode):
-            context.abort(answer, "as prepared")
-        return answer
-
-    Score = Report = answer
+WHO = {"listener_id": "anna", "surface": "radio", "market": "SE"}
+PLACED = score_pb2.ClaimResponse(results=[{"status": "CLAIM_STATUS_PLACED"}])
+LIFTED = score_pb2.ScoreResponse(
+    scores=[{"track_id": "a", "score": 0.5, "campaign": "spring"}],
+    decisions=[{"track_id": "a", "score": 0.5}],
+    coverage={"shards_asked": 1},
+)
 
 
-def results(*names):
-    statuses = [outcome_pb2.OutcomeStatus.Value(f"OUTCOME_STATUS_{name}") for name in names]
-    return outcome_pb2.ReportResponse(results=[outcome_pb2.OutcomeResult(status=status) for status in statuses])
+class Retries(Blocking):
+    def closed_port(self):
+        """Returns an address that refuses connections until the test is over."""
+        reserved = socket.socket()
+        self.addCleanup(reserved.close)
+        reserved.bind(("127.0.0.1", 0))
+        return f"127.0.0.1:{reserved.getsockname()[1]}"
 
+    def test_a_score_whose_answer_is_lost_gets_no_placements_and_no_lifts(self):
+        table = [
+            ({"candidates": [{"track_id": "a", "relevance": 1}]}, [{"track_id": "a"}]),
+            ({"track_ids": ["a"], "relevances": [1]}, []),
+        ]
+        for candidates, scores in table:
+            with self.subTest(candidates=candidates):
+                client, requests = self.serve(LOST, LIFTED)
+                request = score_pb2.ScoreRequest(listener_id="anna", slots=2, **candidates)
+                reply = client.score(request, DEADLINE_S)
+                self.assertEqual([(sent.listener_id, sent.slots) for sent in requests], [("anna", 2), ("anna", 0)])
+                self.assertEqual(reply, score_pb2.ScoreResponse(scores=scores, coverage=LIFTED.coverage))
+                self.assertEqual(request.slots, 2, "the caller's request is unchanged")
 
-class Retries(unittest.TestCase):
-    def serve(self, *answers):
-        address, prepared = self.node(Prepared(answers))
-        return self.client(address), prepared.requests
+    def test_a_score_keeps_its_slots_if_no_node_has_worked_on_it(self):
+        client, requests = self.serve(DRAINING, LIFTED)
+        self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
+        self.assertEqual([request.slots for request in requests], [2, 2])
 
-    def client(self, *addresses):
-        client = Client(addresses)
-        self.addCleanup(client.close)
-        return client
+    def test_a_preview_keeps_its_scores_after_a_lost_answer(self):
+        client, _ = self.serve(LOST, LIFTED)
+        self.assertEqual(client.score(score_pb2.ScoreRequest(), DEADLINE_S), LIFTED)
 
-    def node(self, prepared, port=0):
-        server = grpc.server(ThreadPoolExecutor(2))
-        score_pb2_grpc.add_ScoreServiceServicer_to_server(prepared, server)
-        outcome_pb2_grpc.add_OutcomeServiceServicer_to_server(prepared, server)
-        port = server.add_insecure_port(f"127.0.0.1:{port}")
-        server.start()
-        self.addCleanup(server.stop, None)
-        return f"127.0.0.1:{port}", prepared
+    def test_offers_travel_as_packed_lists_and_are_repeated(self):
+        reply = score_pb2.ScoreResponse(offers=[{"track_id": "b", "score": 0.5}])
+        client, requests = self.serve(LOST, reply)
+        self.assertEqual(client.offers({"a": 2, "b": 1.5}, arm=3, explain=True, deadline_s=DEADLINE_S, **WHO), reply)
+        lists = {"track_ids": ["a", "b"], "relevances": [2, 1.5]}
+        self.assertEqual(requests, [score_pb2.ScoreRequest(offers=True, arm=3, explain=True, **lists, **WHO)] * 2)
 
-    def test_a_score_whose_answer_is_lost_gets_no_more_placements(self):
-        client, requests = self.serve(grpc.StatusCode.UNAVAILABLE, score_pb2.ScoreResponse())
-        client.score(score_pb2.ScoreRequest(listener_id="anna", slots=2), DEADLINE_S)
-        self.assertEqual([(request.listener_id, request.slots) for request in requests], [("anna", 2), ("anna", 0)])
+    def test_a_claim_is_not_repeated_after_it_may_have_reached_a_node(self):
+        for failure in [LOST, grpc.StatusCode.INTERNAL, Refusal(grpc.StatusCode.DEADLINE_EXCEEDED, "DEADLINE")]:
+            with self.subTest(failure=failure):
+                client, requests = self.serve(failure, failure, PLACED)
+                with self.assertRaises(andante.UnknownFateError):
+                    client.claim([b"quote"], deadline_s=DEADLINE_S)
+                with self.assertRaises(andante.UnknownFateError):
+                    client.call(lambda node: ScoreServiceStub(node).Claim, score_pb2.ClaimRequest(), DEADLINE_S)
+                self.assertEqual(len(requests), 2)
+
+    def test_a_claim_is_repeated_if_the_node_did_nothing(self):
+        client, requests = self.serve(DRAINING, Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"), PLACED)
+        [result] = client.claim([score_pb2.Offer(quote=b"quote")], hold_out=True, deadline_s=DEADLINE_S)
+        self.assertEqual(status_name(result), "PLACED")
+        self.assertEqual(requests, [score_pb2.ClaimRequest(quotes=[b"quote"], hold_out=True)] * 3)
+
+    def test_a_claim_gets_its_whole_deadline_in_one_attempt(self):
+        left_s = []
+        client, _ = self.serve(lambda request, context: left_s.append(context.time_remaining()) or PLACED)
+        client.claim([b"quote"], deadline_s=1_000)
+        self.assertGreater(left_s[0], 900)
+
+    def test_a_claim_without_an_answer_ends_at_its_deadline(self):
+        client, _ = self.serve(PLACED, until_cancelled)
+        client.claim([b"quote"], deadline_s=DEADLINE_S)
+        with self.assertRaises(andante.UnknownFateError) as raised:
+            client.claim([b"quote"], deadline_s=0.05)
+        self.assertIn(raised.exception.code(), (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED))
 
     def test_what_is_refused_is_not_repeated(self):
         client, requests = self.serve(grpc.StatusCode.INVALID_ARGUMENT)
-        event = outcome_pb2.OutcomeEvent()
-        calls = [lambda: client.score(score_pb2.ScoreRequest(), DEADLINE_S), lambda: client.report([event], DEADLINE_S)]
+        calls = [
+            lambda: client.score(score_pb2.ScoreRequest(), DEADLINE_S),
+            lambda: client.report([outcome_pb2.OutcomeEvent()], DEADLINE_S),
+            lambda: client.claim([b"quote"], deadline_s=DEADLINE_S),
+            lambda: client.promote({"a": 1}, 1, score_deadline_s=DEADLINE_S, **WHO),
+        ]
         for number, call in enumerate(calls, start=1):
             with self.assertRaises(grpc.RpcError) as refused:
                 call()
             self.assertEqual((refused.exception.code(), len(requests)), (grpc.StatusCode.INVALID_ARGUMENT, number))
+
+    def test_errors_have_types_and_still_work_like_those_of_grpc(self):
+        table = [
+            ("INVALID_ARGUMENT", "INVALID_REQUEST", andante.InvalidRequestError),
+            ("RESOURCE_EXHAUSTED", "MESSAGE_TOO_LARGE", andante.InvalidRequestError),
+            ("NOT_FOUND", "GONE", andante.NotFoundError),
+            ("ALREADY_EXISTS", "ALREADY_EXISTS", andante.AlreadyExistsError),
+            ("ABORTED", "STALE_ETAG", andante.StaleEtagError),
+            ("UNAUTHENTICATED", "UNAUTHENTICATED", andante.AccessDeniedError),
+            ("PERMISSION_DENIED", "ROLE_NEEDED", andante.AccessDeniedError),
+            ("FAILED_PRECONDITION", "UNSUPPORTED", andante.UnsupportedError),
+            ("UNIMPLEMENTED", "NO_SUCH_METHOD", andante.UnsupportedError),
+            ("FAILED_PRECONDITION", "A_FUTURE_REASON", andante.RefusedError),
+            ("UNKNOWN", "UNKNOWN_FATE", andante.UnknownFateError),
+        ]
+        client, _ = self.serve(*(Refusal(grpc.StatusCode[code], reason) for code, reason, _ in table))
+        for code, reason, kind in table:
+            with self.subTest(reason=reason):
+                with self.assertRaises(grpc.RpcError) as raised:
+                    client.claim([b"quote"], deadline_s=DEADLINE_S)
+                # Errors are pickled on their way out of a worker process.
+                error = pickle.loads(pickle.dumps(raised.exception))
+                self.assertIsInstance(error, grpc.Call)
+                self.assertEqual((type(error), error.code().name, error.reason), (kind, code, reason))
+                self.assertEqual((error.details(), str(error)), ("as prepared", f"{reason}: as prepared"))
+                self.assertIn("grpc-status-details-bin", [entry.key for entry in error.trailing_metadata()])
+
+    def test_damaged_details_leave_the_code_and_the_message(self):
+        for damaged in (b"\xff", b"\x18\x01", b"\x1a\x03\x0a\x01\xff"):
+            error = andante.AndanteError(LOST, "text", trailers=[("grpc-status-details-bin", damaged)])
+            self.assertEqual((str(error), error.reason), ("UNAVAILABLE: text", ""))
 
     def test_events_are_reported_until_their_fate_is_known(self):
         # Answers, results after them, and whether an earlier try may have counted the event.
@@ -80,13 +137,14 @@ class Retries(unittest.TestCase):
             ([results("BILLED", "RECORDED")], ["BILLED", "RECORDED"], [False, False]),
             ([results("BILLED", "UNAVAILABLE"), results("BILLED")], ["BILLED", "BILLED"], [False, False]),
             ([results("UNKNOWN", "BILLED"), results("DUPLICATE")], ["DUPLICATE", "BILLED"], [True, False]),
-            ([grpc.StatusCode.UNAVAILABLE, results("DUPLICATE", "BILLED")], ["DUPLICATE", "BILLED"], [True, True]),
+            ([LOST, results("DUPLICATE", "BILLED")], ["DUPLICATE", "BILLED"], [True, True]),
+            ([DRAINING, results("DUPLICATE", "BILLED")], ["DUPLICATE", "BILLED"], [False, False]),
         ]
         for answers, names, retried in table:
             with self.subTest(names=names):
                 client, requests = self.serve(*answers)
                 told = client.report([outcome_pb2.OutcomeEvent(), outcome_pb2.OutcomeEvent()], DEADLINE_S)
-                self.assertEqual([result.status for result in told], [r.status for r in results(*names).results])
+                self.assertEqual([status_name(result) for result in told], names)
                 self.assertEqual([result.retried for result in told], retried)
                 self.assertEqual(len(requests), len(answers))
 
@@ -99,7 +157,7 @@ class Retries(unittest.TestCase):
         ours, other = "a" * 32, "b" * 32
         # In turns: the wrong node is met first, as by a client that was started after it had lost its volume.
         nodes = [self.node(Prepared([score_pb2.ScoreResponse()], cluster)) for cluster in (other, ours, ours)]
-        client = self.client(*(address for address, _ in nodes))
+        client = self.client([address for address, _ in nodes])
         for _ in range(12):
             client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
         done = [[request.slots for request in prepared.requests] for _, prepared in nodes]
@@ -108,15 +166,26 @@ class Retries(unittest.TestCase):
         self.assertEqual(every, [1] * 12, "nothing was done twice, and no placement was given up")
         # It has found its data; the client learns that when it connects again.
         nodes[0][1].cluster = ours
-        client._home.forget(client._channels[0])
+        client._nodes.home.forget(client._nodes.channels[0])
         before = len(done[0])
         for _ in range(12):
             client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
         self.assertGreaterEqual(len(nodes[0][1].requests), before + 3)
 
-    def test_without_a_node_the_error_says_why(self):
-        with Client(["127.0.0.1:1"]) as client, self.assertRaisesRegex(grpc.RpcError, "refused"):
-            client.score(score_pb2.ScoreRequest(), 2)
+    def test_without_a_node_the_error_says_why_and_that_nothing_was_done(self):
+        with self.assertRaisesRegex(andante.UnavailableError, "refused"):
+            self.client([self.closed_port()]).claim([b"quote"], deadline_s=2)
+
+    def test_without_a_node_the_slate_has_no_promotion(self):
+        slate = self.client([self.closed_port()]).promote({"a": 1, "b": 2}, 1, score_deadline_s=0.05, **WHO)
+        self.assertEqual((slate.tracks, slate.placements), (["b"], {}))
+        self.assertIsInstance(slate.error, andante.UnavailableError)
+
+    def test_a_closed_client_says_so(self):
+        client, _ = self.serve(PLACED)
+        client.close()
+        with self.assertRaisesRegex(ValueError, "the client is closed"):
+            client.claim([b"quote"], deadline_s=DEADLINE_S)
 
     def test_wrong_addresses_and_tokens_in_clear_are_told(self):
         for arguments, problem in [
@@ -130,14 +199,16 @@ class Retries(unittest.TestCase):
             ({"addresses": ["a:1"], "token": "two words", "ca_pem": b"x"}, "without spaces"),
         ]:
             with self.subTest(arguments=arguments), self.assertRaisesRegex(ValueError, problem):
-                Client(**arguments)
+                self.client(**arguments)
 
     def test_addresses_may_be_one_text_and_a_token_may_end_with_its_line(self):
-        for addresses in ("a:1, [::1]:2", ["a:1", "[::1]:2"]):
-            with Client(addresses, token="secret\n", ca_pem=b"x") as client:
-                self.assertEqual(client._metadata, (("authorization", "Bearer secret"),))
-                self.assertEqual(len(client._channels), 2)
+        first = self.closed_port()
+        second = f"[::ffff:127.0.0.1]:{self.closed_port().partition(':')[2]}"
+        for addresses in (f"{first}, {second}", [first, second]):
+            nodes = self.client(addresses, token="secret\n", ca_pem=b"x")._nodes
+            self.assertEqual(nodes.metadata, (("authorization", "Bearer secret"),))
+            self.assertEqual(len(nodes.channels), 2)
 
 
-if __name__ == "__main__":
-    unittest.main()
+class AsyncRetries(Asyncio, Retries):
+    pass

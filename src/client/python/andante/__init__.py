@@ -1,5 +1,58 @@
-"""The Python client for Andante. The generated messages and stubs are in `andante.v1`."""
+"""The Python client for Andante. The generated messages and stubs are in `andante.v1`.
 
-from andante.client import Client
+A ranking service calls `Client.promote` for each slate. When a promoted track has played, the service sends
+`last_report` through an `OutcomeBatcher`. `AsyncClient` and `AsyncOutcomeBatcher` do the same with asyncio.
+"""
 
-__all__ = ["Client"]
+from andante.batcher import AsyncOutcomeBatcher, BatcherConfig, BatcherFullError, OutcomeBatcher
+from andante.campaign import Campaign, CampaignSettings, Ledger, Pacing
+from andante.client import AsyncClient, Client
+from andante.errors import (
+    AccessDeniedError,
+    AlreadyExistsError,
+    AndanteError,
+    InvalidRequestError,
+    NotFoundError,
+    RefusedError,
+    StaleEtagError,
+    TransientError,
+    UnavailableError,
+    UnknownFateError,
+    UnsupportedError,
+)
+from andante.outcomes import impression, last_report, not_used, saved, status_name
+from andante.ranking import Ranking, Slate, apply_offers
+from andante.units import from_micros
+
+__all__ = [
+    "AccessDeniedError",
+    "AlreadyExistsError",
+    "AndanteError",
+    "AsyncClient",
+    "AsyncOutcomeBatcher",
+    "BatcherConfig",
+    "BatcherFullError",
+    "Campaign",
+    "CampaignSettings",
+    "Client",
+    "InvalidRequestError",
+    "Ledger",
+    "NotFoundError",
+    "OutcomeBatcher",
+    "Pacing",
+    "Ranking",
+    "RefusedError",
+    "Slate",
+    "StaleEtagError",
+    "TransientError",
+    "UnavailableError",
+    "UnknownFateError",
+    "UnsupportedError",
+    "apply_offers",
+    "from_micros",
+    "impression",
+    "last_report",
+    "not_used",
+    "saved",
+    "status_name",
+]

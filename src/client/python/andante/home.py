@@ -9,9 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Iterable
-
-import grpc
+from collections.abc import Hashable, Iterable
 
 CLUSTER = "andante-cluster"
 
@@ -25,21 +23,21 @@ class Home:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._first: dict[grpc.Channel, str] = {}
-        self._latest: dict[grpc.Channel, str] = {}
+        self._first: dict[Hashable, str] = {}
+        self._latest: dict[Hashable, str] = {}
         # The cluster that calls are meant for. It is None until a node has replied.
         self.cluster: str | None = None
 
-    def lacks(self, node: grpc.Channel) -> bool:
+    def lacks(self, node: Hashable) -> bool:
         """Returns whether the node's latest reply named another cluster."""
         return self._latest.get(node, self.cluster) != self.cluster
 
-    def forget(self, node: grpc.Channel) -> None:
+    def forget(self, node: Hashable) -> None:
         """Forgets the node's latest reply. A node that reconnects may have its data again."""
         with self._lock:
             self._latest.pop(node, None)
 
-    def learn(self, node: grpc.Channel, head: Iterable[tuple[str, str | bytes]] | None) -> str | None:
+    def learn(self, node: Hashable, head: Iterable[tuple[str, str | bytes]] | None) -> str | None:
         """Records and returns the cluster that a reply names. Broken connections and older nodes name none."""
         cluster = next((str(value) for key, value in head or () if key == CLUSTER), None)
         if cluster:

@@ -1,0 +1,273 @@
+"""Reports outcomes in the background, with few calls and bounded memory."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import threading
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple
+
+from andante.client import AsyncClient, Client
+from andante.outcomes import EVENTS_MAX, OPEN_STATUSES
+from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult
+from andante.waiting import LoopMonitor, Monitor, ThreadMonitor, finish
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+LOG = logging.getLogger("andante")
+# No token is longer. The limit bounds the memory of an event, and keeps one event from making its batch too large.
+TOKEN_BYTES_MAX = 64
+# A batch gets this much time even if its events have used up their deadline while they waited.
+SHORTEST_REPORT_S = 1.0
+
+
+class BatcherFullError(Exception):
+    """Too many events are pending, and the event was not accepted. Keep it and send it again later."""
+
+
+@dataclass(frozen=True)
+class BatcherConfig:
+    """The limits of a batcher.
+
+    Attributes:
+        batch_events: The most events in one call, up to 1,000.
+        max_age_s: How long an event waits for its batch to fill.
+        batches_in_flight: The most calls at the same time, up to 64. The blocking batcher has a thread for each.
+        pending_events: The most events without a result. At this limit `send` waits.
+        deadline_s: How long an event is retried. It should be longer than the restart of a node takes.
+    """
+
+    batch_events: int = 500
+    max_age_s: float = 0.01
+    batches_in_flight: int = 4
+    pending_events: int = 10_000
+    deadline_s: float = 60.0
+
+    def __post_init__(self) -> None:
+        limits = {
+            "batch_events": (1, EVENTS_MAX),
+            "max_age_s": (0, 3_600),
+            "batches_in_flight": (1, 64),
+            "pending_events": (1, 10_000_000),
+            "deadline_s": (0.001, 86_400),
+        }
+        for name, (lowest, highest) in limits.items():
+            if not lowest <= getattr(self, name) <= highest:
+                raise ValueError(f"{name} must be from {lowest} to {highest}, but is {getattr(self, name)}")
+
+
+class _Item(NamedTuple):
+    number: int
+    accepted_s: float
+    event: OutcomeEvent
+    receipt: Future[OutcomeResult] | asyncio.Future[OutcomeResult]
+
+
+class _Batches:
+    """The queue and the work of both batchers."""
+
+    def __init__(
+        self,
+        report: Callable[[Sequence[OutcomeEvent], float], Awaitable[list[OutcomeResult]]],
+        monitor: Monitor,
+        config: BatcherConfig,
+    ) -> None:
+        self._report, self._monitor, self._config = report, monitor, config
+        self._waiting: deque[_Item] = deque()
+        # Events are numbered as they are accepted. A batch in flight is known by the number of its first event.
+        self._accepted = 0
+        self._in_flight: set[int] = set()
+        self._flush_below = 0
+        self._closed = False
+        self.pending = 0
+
+    async def add(
+        self,
+        event: OutcomeEvent,
+        receipt: Future[OutcomeResult] | asyncio.Future[OutcomeResult],
+        timeout_s: float | None,
+    ) -> None:
+        if len(event.token) > TOKEN_BYTES_MAX:
+            raise ValueError(f"token must have at most {TOKEN_BYTES_MAX} bytes, but has {len(event.token)}")
+        # The caller may reuse its message.
+        copy = OutcomeEvent()
+        copy.CopyFrom(event)
+        limit = self._config.pending_events
+        with self._monitor.lock:
+            if not await self._monitor.wait_for(lambda: self._closed or self.pending < limit, timeout_s):
+                raise BatcherFullError(f"{limit} events are pending, which is the limit pending_events")
+            if self._closed:
+                raise ValueError("the batcher is closed")
+            self._waiting.append(_Item(self._accepted, time.monotonic(), copy, receipt))
+            self._accepted += 1
+            self.pending += 1
+            if len(self._waiting) == 1 or self._is_urgent():
+                self._monitor.notify()
+
+    async def flush(self, *, close: bool = False) -> None:
+        with self._monitor.lock:
+            self._closed |= close
+            below = self._flush_below = self._accepted
+            self._monitor.notify()
+            await self._monitor.wait_for(lambda: self._oldest_pending() >= below)
+
+    async def work(self) -> None:
+        """Reports one batch after the other until the batcher is closed."""
+        while batch := await self._take():
+            try:
+                await self._resolve(batch)
+            finally:
+                with self._monitor.lock:
+                    self._in_flight.remove(batch[0].number)
+                    self.pending -= len(batch)
+                    self._monitor.notify()
+
+    async def _take(self) -> list[_Item]:
+        with self._monitor.lock:
+            while True:
+                await self._monitor.wait_for(lambda: self._waiting or self._closed)
+                if not self._waiting:
+                    return []
+                due_in_s = self._waiting[0].accepted_s + self._config.max_age_s - time.monotonic()
+                if due_in_s <= 0 or self._is_urgent():
+                    break
+                await self._monitor.wait_for(lambda: not self._waiting or self._is_urgent(), due_in_s)
+            batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), self._config.batch_events))]
+            self._in_flight.add(batch[0].number)
+            return batch
+
+    async def _resolve(self, batch: list[_Item]) -> None:
+        deadline_s = self._config.deadline_s
+        left_s = max(batch[-1].accepted_s + deadline_s - time.monotonic(), min(deadline_s, SHORTEST_REPORT_S))
+        try:
+            results = await self._report([item.event for item in batch], left_s)
+        except Exception as error:
+            # Callers may ignore their receipts, so the log must show that events were not counted.
+            LOG.error("%d outcomes could not be reported: %s", len(batch), error)
+            for item in batch:
+                if not item.receipt.done():
+                    item.receipt.set_exception(error)
+                    # This marks the error as seen. Otherwise asyncio would log it again for each ignored receipt.
+                    item.receipt.exception()
+            return
+        if unanswered := [result for result in results if result.status in OPEN_STATUSES]:
+            LOG.error("%d outcomes got no final status in %g s: %s", len(unanswered), deadline_s, unanswered[0].detail)
+        for item, result in zip(batch, results, strict=True):
+            if not item.receipt.done():
+                item.receipt.set_result(result)
+
+    def _is_urgent(self) -> bool:
+        """Returns whether the waiting events should be sent without waiting for more."""
+        is_full = len(self._waiting) >= self._config.batch_events or self.pending >= self._config.pending_events
+        return is_full or self._waiting[0].number < self._flush_below
+
+    def _oldest_pending(self) -> float:
+        return min(self._in_flight, default=self._waiting[0].number if self._waiting else math.inf)
+
+
+class OutcomeBatcher:
+    """Collects events and reports them in batches. Share one batcher between threads, and close it before the client.
+
+    An accepted event is retried until it has a final status or its deadline has passed. Events may arrive in any order.
+    They are kept only in memory, so close the batcher before your program exits.
+    """
+
+    def __init__(self, client: Client, config: BatcherConfig | None = None) -> None:
+        async def report(events: Sequence[OutcomeEvent], deadline_s: float) -> list[OutcomeResult]:
+            return client.report(events, deadline_s)
+
+        if isinstance(client, AsyncClient):
+            raise TypeError("OutcomeBatcher needs a Client. Use AsyncOutcomeBatcher with an AsyncClient")
+        config = config or BatcherConfig()
+        self._batches = _Batches(report, ThreadMonitor(), config)
+        self._workers = [
+            threading.Thread(target=finish, args=[self._batches.work()], name="andante-outcomes", daemon=True)
+            for _ in range(config.batches_in_flight)
+        ]
+        for worker in self._workers:
+            worker.start()
+
+    def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> Future[OutcomeResult]:
+        """Accepts an event and returns a receipt for its result. The event is reported even if you drop the receipt.
+
+        If the result's status is UNAVAILABLE or UNKNOWN, the deadline has passed, and you should send the event again
+        later. If a node refuses the whole batch, the receipt raises the error. Both cases are also logged. A callback
+        on the receipt runs in the batcher's thread, so it must not wait for the batcher.
+
+        Args:
+            event: The event to report.
+            timeout_s: How long to wait while too many events are pending. None waits until a batch is done.
+
+        Raises:
+            BatcherFullError: The timeout has passed.
+        """
+        receipt: Future[OutcomeResult] = Future()
+        # A running future cannot be cancelled.
+        receipt.set_running_or_notify_cancel()
+        finish(self._batches.add(event, receipt, timeout_s))
+        return receipt
+
+    @property
+    def pending_events(self) -> int:
+        """The number of accepted events that have no result yet."""
+        return self._batches.pending
+
+    def flush(self) -> None:
+        """Sends the waiting events at once, and returns when all events accepted so far have results."""
+        finish(self._batches.flush())
+
+    def close(self) -> None:
+        """Accepts no more events, and returns when all events have results."""
+        finish(self._batches.flush(close=True))
+        for worker in self._workers:
+            worker.join()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+
+class AsyncOutcomeBatcher:
+    """The `OutcomeBatcher` for asyncio. Create and use it in the event loop of its client."""
+
+    def __init__(self, client: AsyncClient, config: BatcherConfig | None = None) -> None:
+        if isinstance(client, Client):
+            raise TypeError("AsyncOutcomeBatcher needs an AsyncClient. Use OutcomeBatcher with a Client")
+        config = config or BatcherConfig()
+        self._batches = _Batches(client.report, LoopMonitor(), config)
+        self._workers = [asyncio.create_task(self._batches.work()) for _ in range(config.batches_in_flight)]
+
+    async def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> asyncio.Future[OutcomeResult]:
+        """Accepts an event like `OutcomeBatcher.send`. Await the returned receipt if you need the result."""
+        receipt: asyncio.Future[OutcomeResult] = asyncio.get_running_loop().create_future()
+        await self._batches.add(event, receipt, timeout_s)
+        return receipt
+
+    @property
+    def pending_events(self) -> int:
+        """The number of accepted events that have no result yet."""
+        return self._batches.pending
+
+    async def flush(self) -> None:
+        """Sends the waiting events at once, and returns when all events accepted so far have results."""
+        await self._batches.flush()
+
+    async def close(self) -> None:
+        """Accepts no more events, and returns when all events have results."""
+        await self._batches.flush(close=True)
+        await asyncio.wait(self._workers)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.close()

@@ -1,0 +1,258 @@
+"""Campaigns in ordinary Python types. The API reference describes each field's limits and default."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from decimal import Decimal
+from typing import Any, Literal, TypedDict
+
+from andante.units import MILLISECOND, Money, duration_to_ms, from_micros, money_to_micros, time_from_ms, time_to_ms
+from andante.v1 import campaign_pb2
+from andante.v1.campaign_pb2 import BillableKind, CampaignPhase, CampaignSpec, CampaignState, WatchPacingResponse
+
+State = Literal["active", "paused", "ended", "deleting"]
+
+
+class CampaignSettings(TypedDict, total=False):
+    """The settings of a campaign. A new campaign needs `owner`, `track_ids`, `end`, `budget` and `price`.
+
+    `start` and `end` are times with a time zone, or distances from now.
+    """
+
+    owner: str
+    labels: Mapping[str, str]
+    track_ids: Iterable[str]
+    surfaces: Iterable[str]
+    markets: Iterable[str]
+    start: datetime | timedelta
+    end: datetime | timedelta
+    budget: Money
+    price: Money
+    billable: Literal["stream", "impression"]
+    min_stream: timedelta
+    hold: timedelta
+    relevance_floor: float
+    boost_cap: float
+    frequency_cap: int
+    frequency_window: timedelta
+    expected_billable_share: float
+
+
+@dataclass(frozen=True)
+class Ledger:
+    """A campaign's money and outcome counts. `settled` is the money that was billed, and `open` is reserved."""
+
+    settled: Decimal
+    open: Decimal
+    billed: int
+    impressions: int
+    streams: int
+    short_streams: int
+    skips: int
+    saves: int
+    released: int
+    expired: int
+    refused_closed: int
+    open_allowances: int
+    held_out: int
+    held_out_streams: int
+
+
+@dataclass(frozen=True)
+class Campaign:
+    """A campaign's settings, state and ledger. Times are in UTC.
+
+    Attributes:
+        state: `active`, `paused`, `ended` or `deleting`.
+        phase: `scheduled`, `running`, `paused`, `exhausted`, `finished`, `ended` or `deleting`.
+        explanation: Why the campaign is not delivering as planned. It is empty if the campaign is on plan.
+        etag: Pass it to a change, which then fails if somebody else has changed the campaign in the meantime.
+        warnings: After a creation or update, the settings that are valid but probably a mistake.
+    """
+
+    name: str
+    owner: str
+    labels: dict[str, str]
+    track_ids: list[str]
+    surfaces: list[str]
+    markets: list[str]
+    start: datetime
+    end: datetime
+    budget: Decimal
+    price: Decimal
+    billable: str
+    min_stream: timedelta
+    hold: timedelta
+    relevance_floor: float
+    boost_cap: float
+    frequency_cap: int
+    frequency_window: timedelta
+    expected_billable_share: float
+    state: str
+    phase: str
+    explanation: str
+    ledger: Ledger
+    etag: str
+    incarnation: int
+    created: datetime
+    updated: datetime
+    deleted: datetime | None
+    warnings: list[str]
+
+
+@dataclass(frozen=True)
+class Pacing:
+    """A campaign's actual and planned spend at one moment. `mu` is the pacing threshold."""
+
+    now: datetime
+    settled: Decimal
+    open: Decimal
+    planned: Decimal
+    budget: Decimal
+    stranded: Decimal
+    mu: float
+    billable_share: float
+    claimed_share: float
+    state: str
+    phase: str
+    explanation: str
+
+
+def _unchanged(field: str, value: object) -> object:
+    return value
+
+
+def _strings(field: str, values: Iterable[str]) -> list[str]:
+    if isinstance(values, str):
+        raise TypeError(f"{field} must be a list of strings, such as [{values!r}], but is one string")
+    return list(values)
+
+
+def _billable(field: str, kind: str) -> int:
+    if kind not in ("stream", "impression"):
+        raise ValueError(f'{field} must be "stream" or "impression", but is {kind!r}')
+    return BillableKind.Value(f"BILLABLE_KIND_{kind.upper()}")
+
+
+# The field of CampaignSpec for each setting, and the function that converts its value.
+FIELDS: dict[str, tuple[str, Callable[[str, Any], object]]] = {
+    "owner": ("owner", _unchanged),
+    "labels": ("labels", _unchanged),
+    "track_ids": ("track_ids", _strings),
+    "surfaces": ("surfaces", _strings),
+    "markets": ("markets", _strings),
+    "start": ("start_ms", time_to_ms),
+    "end": ("end_ms", time_to_ms),
+    "budget": ("budget_micros", money_to_micros),
+    "price": ("price_micros", money_to_micros),
+    "billable": ("billable", _billable),
+    "min_stream": ("min_stream_ms", duration_to_ms),
+    "hold": ("hold_ms", duration_to_ms),
+    "relevance_floor": ("relevance_floor", _unchanged),
+    "boost_cap": ("boost_cap", _unchanged),
+    "frequency_cap": ("frequency_cap", _unchanged),
+    "frequency_window": ("frequency_window_ms", duration_to_ms),
+    "expected_billable_share": ("expected_billable_share", _unchanged),
+}
+
+
+def to_spec(name: str, settings: CampaignSettings) -> tuple[CampaignSpec, list[str]]:
+    """Returns the message for these settings, and the names of the fields that they set."""
+    spec, paths = CampaignSpec(name=name), []
+    for setting, value in settings.items():
+        if setting not in FIELDS:
+            raise TypeError(f"{setting!r} is not a setting of a campaign. The settings are {', '.join(FIELDS)}")
+        # Protobuf treats None as an empty value, which would silently clear the setting in an update.
+        if value is None:
+            raise TypeError(f"{setting} must not be None. Leave it out instead")
+        field, convert = FIELDS[setting]
+        converted: dict[str, Any] = {field: convert(setting, value)}
+        try:
+            spec.MergeFrom(CampaignSpec(**converted))
+        except (AttributeError, TypeError, ValueError) as error:
+            raise ValueError(f"{setting} cannot be {value!r}: {error}") from None
+        paths.append(field)
+    return spec, paths
+
+
+def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) -> Campaign:
+    """Converts a campaign that a node has sent."""
+    spec, ledger = campaign.spec, campaign.ledger
+    return Campaign(
+        name=spec.name,
+        owner=spec.owner,
+        labels=dict(spec.labels),
+        track_ids=list(spec.track_ids),
+        surfaces=list(spec.surfaces),
+        markets=list(spec.markets),
+        start=time_from_ms(spec.start_ms),
+        end=time_from_ms(spec.end_ms),
+        budget=from_micros(spec.budget_micros),
+        price=from_micros(spec.price_micros),
+        billable=_word(BillableKind, spec.billable),
+        min_stream=spec.min_stream_ms * MILLISECOND,
+        hold=spec.hold_ms * MILLISECOND,
+        relevance_floor=spec.relevance_floor,
+        boost_cap=spec.boost_cap,
+        frequency_cap=spec.frequency_cap,
+        frequency_window=spec.frequency_window_ms * MILLISECOND,
+        expected_billable_share=spec.expected_billable_share,
+        state=_word(CampaignState, campaign.state),
+        phase=_word(CampaignPhase, campaign.phase),
+        explanation=campaign.explanation,
+        ledger=Ledger(
+            settled=from_micros(ledger.settled_micros),
+            open=from_micros(ledger.open_micros),
+            billed=ledger.billed,
+            impressions=ledger.impressions,
+            streams=ledger.streams,
+            short_streams=ledger.short_streams,
+            skips=ledger.skips,
+            saves=ledger.saves,
+            released=ledger.released,
+            expired=ledger.expired,
+            refused_closed=ledger.refused_closed,
+            open_allowances=ledger.open_allowances,
+            held_out=ledger.held_out,
+            held_out_streams=ledger.held_out_streams,
+        ),
+        etag=campaign.etag,
+        incarnation=campaign.incarnation,
+        created=time_from_ms(campaign.created_ms),
+        updated=time_from_ms(campaign.updated_ms),
+        deleted=time_from_ms(campaign.deleted_ms) if campaign.deleted_ms else None,
+        warnings=list(warnings),
+    )
+
+
+def pacing_from_message(pacing: WatchPacingResponse) -> Pacing:
+    """Converts one message of WatchPacing."""
+    return Pacing(
+        now=time_from_ms(pacing.now_ms),
+        settled=from_micros(pacing.settled_micros),
+        open=from_micros(pacing.open_micros),
+        planned=from_micros(pacing.planned_micros),
+        budget=from_micros(pacing.budget_micros),
+        stranded=from_micros(pacing.stranded_micros),
+        mu=pacing.mu,
+        billable_share=pacing.billable_share,
+        claimed_share=pacing.claimed_share,
+        state=_word(CampaignState, pacing.state),
+        phase=_word(CampaignPhase, pacing.phase),
+        explanation=pacing.explanation,
+    )
+
+
+def state_to_message(state: State) -> CampaignState.ValueType:
+    """Converts a state for the filter of a list."""
+    if state not in ("active", "paused", "ended", "deleting"):
+        raise ValueError(f'state must be "active", "paused", "ended" or "deleting", but is {state!r}')
+    return CampaignState.Value(f"CAMPAIGN_STATE_{state.upper()}")
+
+
+def _word(enum: Any, number: int) -> str:
+    """Returns `running` for CAMPAIGN_PHASE_RUNNING. A value that only a newer node knows stays a number."""
+    value = enum.DESCRIPTOR.values_by_number.get(number)
+    return str(value.name.split("_", 2)[2].lower() if value else number)

@@ -1,0 +1,158 @@
+"""Connects to the nodes, with gRPC's blocking API or with its asyncio API."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any
+
+import grpc
+
+from andante.errors import UnknownFateError, classify
+from andante.nodes import Headers, Metadata, Nodes
+from andante.waiting import LoopMonitor, ThreadMonitor
+
+# How long `close` waits for gRPC to stop watching the channels.
+LAST_LOOK_S = 0.02
+
+OPTIONS: list[tuple[str, str | int]] = [
+    (
+        "grpc.service_config",
+        # One name may resolve to several nodes. The health check avoids those that are starting or stopping.
+        json.dumps({"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}),
+    ),
+    # Reconnect to a restarted node within about a second. gRPC also uses the minimum backoff as its connect timeout.
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.min_reconnect_backoff_ms", 2_000),
+    ("grpc.max_reconnect_backoff_ms", 1_000),
+    # Keepalive pings detect a machine that has disappeared without closing its connections.
+    ("grpc.keepalive_time_ms", 5_000),
+    ("grpc.keepalive_timeout_ms", 3_000),
+    ("grpc.http2.max_pings_without_data", 0),
+    # Never let a channel go idle, because it would stop tracking whether its node is ready.
+    ("grpc.client_idle_timeout_ms", 2**31 - 1),
+]
+
+
+class BlockingNodes(Nodes):
+    """Nodes whose coroutines block the calling thread and never suspend."""
+
+    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: str | None, tls_name: str | None) -> None:
+        super().__init__(ThreadMonitor(), addresses, ca_pem, token, tls_name)
+        self._watches = [(channel, partial(self._set_state, channel)) for channel in self.channels]
+        for channel, changed in self._watches:
+            channel.subscribe(changed, try_to_connect=True)
+
+    def close(self) -> None:
+        self._stop_calls()
+        for channel, changed in self._watches:
+            channel.unsubscribe(changed)
+        # gRPC's watcher thread prints a traceback if its channel is closed just before it polls the state again.
+        time.sleep(LAST_LOOK_S)
+        for channel in self.channels:
+            channel.close()
+
+    async def sleep(self, pause_s: float) -> None:
+        time.sleep(pause_s)
+
+    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
+        return _open(grpc, address, ca_pem, tls_name)
+
+    async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
+        if not isinstance(rpc, grpc.UnaryStreamMultiCallable):
+            sent = iter(request) if isinstance(rpc, grpc.StreamUnaryMultiCallable) else request
+            answer, call = rpc.with_call(sent, timeout=timeout_s, metadata=metadata)
+            return answer, call.initial_metadata()
+
+        stream = rpc(request, metadata=metadata)
+
+        async def read() -> Any:
+            return next(stream, None)
+
+        # A gRPC deadline would end the whole stream, so a timer limits the wait for the first reply.
+        timer = threading.Timer(timeout_s, stream.cancel)
+        timer.start()
+        try:
+            first = await read()
+        except grpc.RpcError as failure:
+            if failure.code() is grpc.StatusCode.CANCELLED:
+                raise _no_first_reply() from None
+            raise
+        finally:
+            timer.cancel()
+        return _replies(first, read, stream.cancel), stream.initial_metadata()
+
+
+class AsyncNodes(Nodes):
+    """Nodes that belong to the running event loop."""
+
+    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: str | None, tls_name: str | None) -> None:
+        super().__init__(LoopMonitor(), addresses, ca_pem, token, tls_name)
+        self._watches = [asyncio.create_task(self._watch(channel)) for channel in self.channels]
+
+    async def close(self) -> None:
+        self._stop_calls()
+        for watch in self._watches:
+            watch.cancel()
+        await asyncio.wait(self._watches)
+        for channel in self.channels:
+            await channel.close()
+
+    async def sleep(self, pause_s: float) -> None:
+        await asyncio.sleep(pause_s)
+
+    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
+        return _open(grpc.aio, address, ca_pem, tls_name)
+
+    async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
+        if not isinstance(rpc, grpc.aio.UnaryStreamMultiCallable):
+            call = rpc(request, timeout=timeout_s, metadata=metadata)
+            return await call, await call.initial_metadata()
+
+        stream: Any = rpc(request, metadata=metadata)
+
+        async def read() -> Any:
+            # The end of a stream is the only reply that is false.
+            return await stream.read() or None
+
+        try:
+            first = await asyncio.wait_for(read(), timeout_s)
+        except asyncio.TimeoutError:
+            stream.cancel()
+            raise _no_first_reply() from None
+        return _replies(first, read, stream.cancel), await stream.initial_metadata()
+
+    async def _watch(self, channel: grpc.aio.Channel) -> None:
+        while True:
+            state = channel.get_state(try_to_connect=True)
+            self._set_state(channel, state)
+            await channel.wait_for_state_change(state)
+
+
+def _open(api: Any, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
+    if not ca_pem:
+        return api.insecure_channel(address, OPTIONS)
+    name = [("grpc.ssl_target_name_override", tls_name)] if tls_name else []
+    return api.secure_channel(address, grpc.ssl_channel_credentials(ca_pem), [*OPTIONS, *name])
+
+
+async def _replies(
+    reply: Any, read: Callable[[], Awaitable[Any]], cancel: Callable[[], object]
+) -> AsyncGenerator[Any, None]:
+    """Yields the first reply of a stream and all that follow. Closing the generator cancels the call."""
+    try:
+        while reply is not None:
+            yield reply
+            reply = await read()
+    except grpc.RpcError as failure:
+        raise classify(failure) from None
+    finally:
+        cancel()
+
+
+def _no_first_reply() -> UnknownFateError:
+    return UnknownFateError(grpc.StatusCode.DEADLINE_EXCEEDED, "the stream's first reply did not arrive in time")

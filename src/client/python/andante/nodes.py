@@ -1,0 +1,133 @@
+"""Chooses the node for each attempt of a call."""
+
+from __future__ import annotations
+
+import re
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
+from itertools import cycle, islice
+from typing import Any
+
+import grpc
+
+from andante.errors import classify
+from andante.home import CLUSTER, Home
+from andante.waiting import Monitor
+
+# Picks a method from a channel, for example `lambda node: ScoreServiceStub(node).Score`.
+Method = Callable[[Any], Any]
+Metadata = tuple[tuple[str, str], ...]
+Headers = Iterable[tuple[str, str | bytes]] | None
+
+# No retry starts in this last share of the deadline. If no node is ready by then, the client calls one anyway, so
+# that the error says why the connection fails.
+LAST_SHARE = 0.1
+
+
+class Nodes(ABC):
+    """The nodes of one cluster. A subclass connects to them with gRPC's blocking or asyncio API.
+
+    Any node answers any call, so the client uses the nodes in turn. Each address has its own gRPC channel, which
+    resolves the address again when a connection fails. A single channel could only take one name or fixed IP addresses.
+    """
+
+    def __init__(
+        self, monitor: Monitor, addresses: Sequence[str], ca_pem: bytes | None, token: str | None, tls_name: str | None
+    ) -> None:
+        addresses = _checked_addresses(addresses)
+        self.metadata = _authorization(token, ca_pem)
+        self.home = Home()
+        self.channels = [self._open(address, ca_pem, tls_name) for address in addresses]
+        self._monitor = monitor
+        self._ready: set[Any] = set()
+        self._turns = cycle(self.channels)
+        self._closed = False
+
+    async def attempt(self, method: Method, request: Any, timeout_s: float) -> Any:
+        """Makes one attempt on the next node that is ready. Skips nodes that belong to another cluster.
+
+        If the method streams its replies, the result is an asynchronous generator, and the timeout applies only to the
+        first reply. If the method takes a stream, the request is a list.
+
+        Raises:
+            AndanteError: The attempt failed.
+        """
+        until = time.monotonic() + timeout_s
+        while True:
+            node = await self._next((1 - LAST_SHARE) * (until - time.monotonic()))
+            meant = self.home.cluster
+            metadata = (*self.metadata, (CLUSTER, meant)) if meant else self.metadata
+            try:
+                answer, headers = await self._send(method(node), request, until - time.monotonic(), metadata)
+            except grpc.RpcError as failure:
+                error = classify(failure)
+                # An error reply has no separate headers, so the cluster's id is in the trailers.
+                named = self.home.learn(node, error.trailing_metadata())
+                # A node of another cluster refuses the call without doing anything, so try the next node at once.
+                with self._monitor.lock:
+                    if not meant or named in (None, meant) or not self._usable():
+                        raise error from None
+            else:
+                if self.home.learn(node, headers) in (None, self.home.cluster):
+                    return answer
+
+    @abstractmethod
+    async def sleep(self, pause_s: float) -> None:
+        """Waits between two attempts."""
+
+    @abstractmethod
+    def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
+        """Creates the channel to one address."""
+
+    @abstractmethod
+    async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
+        """Sends a request and returns the answer with its headers."""
+
+    def _set_state(self, channel: Any, state: grpc.ChannelConnectivity) -> None:
+        with self._monitor.lock:
+            if state is grpc.ChannelConnectivity.READY:
+                self.home.forget(channel)
+                self._ready.add(channel)
+            else:
+                self._ready.discard(channel)
+            self._monitor.notify()
+
+    def _stop_calls(self) -> None:
+        with self._monitor.lock:
+            self._closed = True
+            self._monitor.notify()
+
+    async def _next(self, timeout_s: float) -> Any:
+        with self._monitor.lock:
+            await self._monitor.wait_for(lambda: self._closed or self._usable(), timeout_s)
+            if self._closed:
+                raise ValueError("the client is closed")
+            ready = self._usable() or self._ready
+            round_of_all = islice(self._turns, len(self.channels))
+            return next((channel for channel in round_of_all if channel in ready), self.channels[0])
+
+    def _usable(self) -> set[Any]:
+        return {channel for channel in self._ready if not self.home.lacks(channel)}
+
+
+def _checked_addresses(addresses: Sequence[str]) -> Sequence[str]:
+    if isinstance(addresses, str):
+        addresses = [address.strip() for address in addresses.split(",") if address.strip()]
+    if not addresses:
+        raise ValueError("no address is given")
+    for address in addresses:
+        port = re.fullmatch(r"(?:\[[\w:.%]+\]|[^:/\s,]+):(\d{1,5})", address)
+        if not port or int(port[1]) > 65_535:
+            raise ValueError(f"invalid address {address!r}: write host:port, for example node-1.example:7400")
+    return addresses
+
+
+def _authorization(token: str | None, ca_pem: bytes | None) -> Metadata:
+    if token and not ca_pem:
+        raise ValueError("an access token needs TLS: give ca_pem, the certificate of the cluster's authority")
+    # A token that was read from a file usually ends with a newline.
+    token = token.strip() if token else None
+    if token and not re.fullmatch(r"[!-~]+", token):
+        raise ValueError("the access token is invalid: it must be printable ASCII without spaces")
+    return (("authorization", f"Bearer {token}"),) if token else ()

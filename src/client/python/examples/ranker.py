@@ -1,0 +1,118 @@
+"""A small radio ranker that uses Andante's offers, and two campaigns that promote its tracks.
+
+Start a node with `andante node`, then run `python ranker.py`. For another cluster, set ANDANTE_ADDR, ANDANTE_CA and
+ANDANTE_TOKEN. The access token needs the roles score, outcome and campaign.
+"""
+
+import argparse
+import logging
+import os
+import random
+import uuid
+from collections import Counter
+from concurrent.futures import Future
+from datetime import timedelta
+from decimal import Decimal
+from pathlib import Path
+
+from andante import Client, OutcomeBatcher, Slate, from_micros, last_report, not_used, status_name
+from andante.v1.outcome_pb2 import OutcomeResult
+from andante.v1.score_pb2 import Placement
+
+SLATE_LENGTH = 10
+ARTIST_OF = {f"artist-{artist}-track-{track}": artist for artist in range(25) for track in range(4)}
+PROMOTED_ARTISTS = {"northlight": range(3), "lowtide": range(3, 6)}
+
+
+def predict(listener: str) -> dict[str, float]:
+    """Stands in for your model. It returns how well each candidate suits the listener."""
+    taste = random.Random(listener)
+    return {track: taste.betavariate(2, 4) for track in ARTIST_OF}
+
+
+def diverse(ranked: dict[str, float]) -> list[str]:
+    """Builds the slate from the candidates, which come best first. It takes only one track of each artist."""
+    best_of_artist: dict[int, str] = {}
+    for track in ranked:
+        best_of_artist.setdefault(ARTIST_OF[track], track)
+    return list(best_of_artist.values())[:SLATE_LENGTH]
+
+
+def play(listener: str, slate: Slate, outcomes: OutcomeBatcher) -> list[tuple[Placement, Future[OutcomeResult]]]:
+    """Stands in for your player. It sends one event for each placement and returns the receipts."""
+    mood = random.Random(f"mood of {listener}")
+    reached = slate.tracks[: mood.randint(5, SLATE_LENGTH)]
+    receipts = []
+    for track, placement in slate.placements.items():
+        if track not in reached:
+            event = not_used(placement)
+        elif mood.random() < 0.3:
+            event = last_report(placement, stream_ms=4_000, skipped=True)
+        else:
+            event = last_report(placement, stream_ms=187_000)
+        receipts.append((placement, outcomes.send(event)))
+    return receipts
+
+
+def create_campaign(client: Client, owner: str) -> str:
+    """Does what a campaign manager would do, and returns the campaign's name."""
+    campaign = client.create_campaign(
+        f"example-{owner}-{uuid.uuid4().hex[:6]}",
+        owner=owner,
+        track_ids=[track for track, artist in ARTIST_OF.items() if artist in PROMOTED_ARTISTS[owner]],
+        budget=Decimal("5000"),
+        price=Decimal("0.02"),
+        end=timedelta(hours=2),
+    )
+    return campaign.name
+
+
+def serve(client: Client, listeners: int, deadline_s: float) -> Counter[str]:
+    """Plays one slate to each listener. Returns the micros that were billed to each campaign."""
+    receipts = []
+    with OutcomeBatcher(client) as outcomes:
+        for listener in (f"listener-{number}" for number in range(listeners)):
+            # This requests offers, applies the diversity rule, and claims the tracks that a lift moved into the slate.
+            slate = client.promote(
+                predict(listener),
+                choose=diverse,
+                listener_id=listener,
+                surface="radio",
+                market="SE",
+                score_deadline_s=deadline_s,
+                claim_deadline_s=max(deadline_s, 1.0),
+            )
+            if slate.error:
+                logging.warning("%s gets a slate without promotion: %s", listener, slate.error)
+            receipts += play(listener, slate, outcomes)
+
+    billed: Counter[str] = Counter()
+    for placement, receipt in receipts:
+        result = receipt.result()
+        # If the reply to an event that billed was lost, its retry is a duplicate.
+        billed_before = result.retried and status_name(result) == "DUPLICATE"
+        billed[placement.campaign] += placement.price_micros if billed_before else result.billed_micros
+    return billed
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--listeners", type=int, default=50, help="the number of slates to build (default: 50)")
+    parser.add_argument("--deadline-s", type=float, default=0.25, help="the deadline for offers (default: 0.25)")
+    args = parser.parse_args()
+
+    ca_file = os.environ.get("ANDANTE_CA")
+    with Client(
+        os.environ.get("ANDANTE_ADDR", "127.0.0.1:7400"),
+        ca_pem=Path(ca_file).read_bytes() if ca_file else None,
+        token=os.environ.get("ANDANTE_TOKEN"),
+    ) as client:
+        names = [create_campaign(client, owner) for owner in PROMOTED_ARTISTS]
+        billed = serve(client, args.listeners, args.deadline_s)
+        for name in names:
+            ledger = client.end_campaign(name).ledger
+            print(f"{name}: the ranker billed {from_micros(billed[name])}, and the ledger has {ledger.settled}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,110 @@
+"""The outcome batchers, against mock nodes."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+from mocks import DEADLINE_S, LOST, Asyncio, Blocking, results
+
+from andante import AccessDeniedError, BatcherConfig, BatcherFullError, last_report, status_name
+from andante.v1.outcome_pb2 import ReportResponse
+
+# With this age, only a full batch or a flush is sent during a test.
+NEVER_S = 3_600
+
+
+def event(number):
+    return last_report(b"token", number)
+
+
+def echo(request, context):
+    """Bills each event with its length, so that a test can tell whose result it got."""
+    billed = [{"status": "OUTCOME_STATUS_BILLED", "billed_micros": sent.stream_ms} for sent in request.events]
+    return ReportResponse(results=billed)
+
+
+class Batches(Blocking):
+    def test_full_batches_are_sent_at_once_and_the_rest_on_close(self):
+        client, requests = self.serve(echo)
+        batcher = self.batcher(client, BatcherConfig(batch_events=3, max_age_s=NEVER_S))
+        receipts = [batcher.send(event(number)) for number in range(7)]
+        self.assertEqual([receipt.result(DEADLINE_S).billed_micros for receipt in receipts[:6]], list(range(6)))
+        self.assertFalse(receipts[6].done())
+        batcher.close()
+        self.assertTrue(receipts[6].done())
+        self.assertEqual([len(request.events) for request in requests], [3, 3, 1])
+        with self.assertRaisesRegex(ValueError, "the batcher is closed"):
+            batcher.send(event(7))
+
+    def test_a_single_event_is_sent_when_it_is_old_enough(self):
+        batcher = self.batcher(self.serve(echo)[0])
+        for number in range(3):
+            self.assertEqual(batcher.send(event(number)).result(DEADLINE_S).billed_micros, number)
+
+    def test_flush_returns_when_the_retries_have_a_final_status(self):
+        client, requests = self.serve(LOST, results("UNKNOWN", "UNAVAILABLE"), results("DUPLICATE", "BILLED"))
+        batcher = self.batcher(client, BatcherConfig(max_age_s=NEVER_S))
+        receipts = [batcher.send(event(number)) for number in range(2)]
+        batcher.flush()
+        self.assertEqual((len(requests), batcher.pending_events), (3, 0))
+        self.assertEqual([status_name(receipt.result(0)) for receipt in receipts], ["DUPLICATE", "BILLED"])
+
+    def test_a_full_batcher_accepts_events_again_when_a_batch_is_done(self):
+        may_answer = threading.Event()
+        client, _ = self.serve(lambda request, context: may_answer.wait(DEADLINE_S) and echo(request, context))
+        batcher = self.batcher(client, BatcherConfig(pending_events=2, max_age_s=NEVER_S))
+        for number in range(2):
+            batcher.send(event(number))
+        with self.assertRaisesRegex(BatcherFullError, "2 events are pending"):
+            batcher.send(event(2), timeout_s=0.01)
+        self.assertEqual(batcher.pending_events, 2)
+        may_answer.set()
+        receipt = batcher.send(event(3))
+        batcher.flush()
+        self.assertEqual(receipt.result(0).billed_micros, 3)
+
+    def test_every_event_of_many_senders_is_reported_once(self):
+        client, requests = self.serve(echo)
+        batcher = self.batcher(client, BatcherConfig(batch_events=7, pending_events=20))
+        with ThreadPoolExecutor(4) as senders:
+            receipts = list(senders.map(lambda number: batcher.send(event(number)), range(200)))
+        batcher.close()
+        self.assertEqual([receipt.result(0).billed_micros for receipt in receipts], list(range(200)))
+        self.assertEqual(sorted(sent.stream_ms for request in requests for sent in request.events), list(range(200)))
+        self.assertLessEqual(max(len(request.events) for request in requests), 7)
+
+    def test_an_event_is_reported_even_if_its_receipt_is_cancelled_or_its_message_reused(self):
+        client, requests = self.serve(echo)
+        batcher = self.batcher(client, BatcherConfig(max_age_s=NEVER_S))
+        reused = event(1)
+        batcher.send(reused).cancel()
+        reused.stream_ms = 2
+        receipt = batcher.send(reused)
+        batcher.flush()
+        self.assertEqual([sent.stream_ms for sent in requests[0].events], [1, 2])
+        self.assertEqual(receipt.result(0).billed_micros, 2)
+
+    def test_a_refused_batch_is_logged_and_raised_and_the_next_one_is_sent(self):
+        client, _ = self.serve(grpc.StatusCode.PERMISSION_DENIED, echo)
+        batcher = self.batcher(client, BatcherConfig(batches_in_flight=1))
+        with self.assertLogs("andante") as logs, self.assertRaises(AccessDeniedError):
+            batcher.send(event(1)).result(DEADLINE_S)
+        self.assertIn("1 outcomes could not be reported: PERMISSION_DENIED", logs.output[0])
+        self.assertEqual(batcher.send(event(2)).result(DEADLINE_S).billed_micros, 2)
+
+    def test_an_event_without_a_final_status_is_logged_at_its_deadline(self):
+        batcher = self.batcher(self.serve(results("UNKNOWN"))[0], BatcherConfig(deadline_s=0.05))
+        with self.assertLogs("andante") as logs:
+            result = batcher.send(event(1)).result(DEADLINE_S)
+        self.assertIn(status_name(result), ("UNKNOWN", "UNAVAILABLE"))
+        self.assertIn("1 outcomes got no final status", logs.output[0])
+
+    def test_values_out_of_range_are_named(self):
+        with self.assertRaisesRegex(ValueError, "batch_events must be from 1 to 1000, but is 1001"):
+            BatcherConfig(batch_events=1_001)
+        with self.assertRaisesRegex(ValueError, "token must have at most 64 bytes, but has 65"):
+            self.batcher(self.serve(echo)[0]).send(last_report(bytes(65), 1))
+
+
+class AsyncBatches(Asyncio, Batches):
+    pass

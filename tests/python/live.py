@@ -1,0 +1,156 @@
+"""Both clients, the example and the README against the real nodes in ANDANTE_ADDR, ANDANTE_CA and ANDANTE_TOKEN."""
+
+import os
+import re
+import subprocess
+import sys
+import unittest
+import uuid
+from datetime import datetime, timedelta, timezone
+from decimal import Decimal
+from pathlib import Path
+
+from mocks import DEADLINE_S, Asyncio, Blocking
+
+import andante
+from andante import Client, impression, last_report, not_used, saved, status_name
+from andante.v1.campaign_pb2 import WatchPacingRequest
+from andante.v1.campaign_pb2_grpc import CampaignServiceStub
+from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
+from andante.v1.cluster_pb2_grpc import ClusterServiceStub
+
+PACKAGE = Path(__file__).resolve().parents[2] / "src/client/python"
+ADDRESSES = os.environ["ANDANTE_ADDR"]
+ACCESS = {"ca_pem": Path(os.environ["ANDANTE_CA"]).read_bytes(), "token": os.environ["ANDANTE_TOKEN"]}
+WHO = {"listener_id": "anna", "surface": "radio", "market": "SE"}
+PATIENT = {"deadline_s": DEADLINE_S}
+# The budget is so large that pacing never holds an offer back.
+MONEY = {"budget": Decimal(1_000_000), "price": Decimal("0.02")}
+
+
+def run(*arguments):
+    ran = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, check=False)
+    if ran.returncode:
+        raise AssertionError(ran.stderr)
+    return ran.stdout
+
+
+class Live(Blocking):
+    def setUp(self):
+        self.andante = self.client(ADDRESSES, **ACCESS)
+        self.name = f"live-{uuid.uuid4().hex[:8]}"
+        self.settings = {"owner": self.name, "track_ids": [self.name], "end": timedelta(hours=2), **MONEY}
+
+    def promote(self, **options):
+        """Returns the first slate with a claim. A node may learn about a new campaign a moment after its creation."""
+        options |= {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
+        for _ in range(10_000):
+            slate = self.andante.promote({"organic": 1.0, self.name: 0.99}, 1, **options)
+            if slate.placements or slate.held_out:
+                return slate
+        raise AssertionError(f"no offer was claimed: {slate}")
+
+    def test_last_reports_bill_or_free_their_money_and_hold_outs_never_bill(self):
+        self.andante.create_campaign(self.name, **self.settings, **PATIENT)
+        streamed, skipped, unused = (self.promote().placements[self.name] for _ in range(3))
+        control = self.promote(hold_out=True, arm=2)
+        self.assertEqual((control.tracks, control.placements), (["organic"], {}))
+        table = [
+            (impression(streamed), "RECORDED"),
+            (last_report(streamed, 187_000), "BILLED"),
+            (saved(streamed.token), "RECORDED"),
+            (last_report(skipped, 4_000, skipped=True), "RELEASED"),
+            (not_used(unused), "RELEASED"),
+            (last_report(control.held_out[self.name], 187_000), "RECORDED"),
+        ]
+        batcher = self.batcher(self.andante)
+        for event, status in table:
+            result = batcher.send(event).result(2 * DEADLINE_S)
+            # The first attempt may have been counted if the shard's leader changed during it.
+            self.assertIn(status_name(result), [status, "DUPLICATE"] if result.retried else [status])
+        ledger = self.andante.get_campaign(self.name, **PATIENT).ledger
+        counts = (ledger.settled, ledger.billed, ledger.skips, ledger.saves, ledger.held_out_streams)
+        self.assertEqual(counts, (Decimal("0.02"), 1, 1, 1, 1))
+        [result] = self.andante.claim([streamed.token], **PATIENT)
+        self.assertEqual(status_name(result), "INVALID_QUOTE")
+
+    def test_a_campaign_keeps_its_settings_from_creation_to_deletion(self):
+        start = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
+        settings = self.settings | {
+            "labels": {"genre": "folk"},
+            "surfaces": ["radio"],
+            "markets": ["SE"],
+            "start": start,
+            "end": start + timedelta(days=7),
+            "billable": "impression",
+            "min_stream": timedelta(seconds=20),
+            "hold": timedelta(minutes=10),
+            "relevance_floor": 0.25,
+            "boost_cap": 2.0,
+            "frequency_cap": 3,
+            "frequency_window": timedelta(hours=6),
+            "expected_billable_share": 0.75,
+        }
+        created = self.andante.create_campaign(self.name, **settings, **PATIENT)
+        self.assertEqual({name: getattr(created, name) for name in settings}, settings)
+        self.assertEqual((created.state, created.phase, created.deleted), ("active", "scheduled", None))
+        updated = self.andante.update_campaign(self.name, budget="7.5", etag=created.etag, **PATIENT)
+        self.assertEqual((updated.budget, updated.markets), (Decimal("7.5"), ["SE"]))
+        with self.assertRaises(andante.StaleEtagError) as stale:
+            self.andante.pause_campaign(self.name, etag=created.etag, **PATIENT)
+        self.assertEqual(stale.exception.metadata["etag"], updated.etag)
+
+        request = WatchPacingRequest(name=self.name)
+        replies = self.andante.call(lambda node: CampaignServiceStub(node).WatchPacing, request, DEADLINE_S)
+        self.assertEqual(next(replies).budget_micros, 7_500_000)
+        replies.close()
+        watch = self.andante.watch_pacing(self.name, interval=timedelta(milliseconds=100), **PATIENT)
+        self.assertEqual(next(watch).budget, Decimal("7.5"))
+        changes = [self.andante.pause_campaign, self.andante.resume_campaign, self.andante.end_campaign]
+        self.assertEqual([change(self.name, **PATIENT).state for change in changes], ["paused", "active", "ended"])
+        self.assertEqual(list(watch)[-1].phase, "ended")
+        self.assertIsNone(self.andante.delete_campaign(self.name, **PATIENT))
+        self.assertIsNotNone(self.andante.get_campaign(self.name, deleted=True, **PATIENT).deleted)
+
+    def test_an_import_creates_and_updates_campaigns(self):
+        names = [f"{self.name}-{number}" for number in range(2)]
+        imported = self.andante.import_campaigns(dict.fromkeys(names, self.settings))
+        self.assertEqual((imported.created + imported.unchanged, imported.failed), (2, 0))
+        self.assertEqual(self.andante.import_campaigns({names[1]: {"budget": 9}}).failed, 1)
+        self.assertEqual(self.andante.import_campaigns({names[1]: {"budget": 9}}, update=True).failed, 0)
+        listed = [(c.name, c.budget) for c in self.andante.list_campaigns(owner=self.name, **PATIENT)]
+        self.assertEqual(listed, [(names[0], MONEY["budget"]), (names[1], 9)])
+
+    def test_the_errors_of_a_node_have_types_and_details(self):
+        with self.assertRaises(andante.InvalidRequestError) as invalid:
+            self.andante.create_campaign(self.name, end=timedelta(hours=1), **MONEY, **PATIENT)
+        self.assertEqual(set(invalid.exception.violations), {"spec.owner", "spec.track_ids"})
+        self.assertRegex(str(invalid.exception), r"(?s)^INVALID_REQUEST: .*spec\.owner.*spec\.track_ids")
+        with self.assertRaises(andante.NotFoundError):
+            next(self.andante.watch_pacing(self.name, **PATIENT))
+        with self.assertRaises(andante.AccessDeniedError) as denied:
+            request = UpdateClusterSettingsRequest()
+            self.andante.call(lambda node: ClusterServiceStub(node).UpdateClusterSettings, request, DEADLINE_S)
+        self.assertEqual((denied.exception.reason, denied.exception.metadata["role"]), ("ROLE_NEEDED", "operator"))
+
+
+class AsyncLive(Asyncio, Live):
+    pass
+
+
+class Documents(unittest.TestCase):
+    def test_the_ledger_equals_what_the_example_ranker_billed(self):
+        printed = run(PACKAGE / "examples/ranker.py", f"--deadline-s={DEADLINE_S}")
+        billed = {name: Decimal(amount) for name, amount in re.findall(r"(\S+): the ranker billed ([\d.]+),", printed)}
+        self.assertEqual(len(billed), 2, printed)
+        self.assertGreater(sum(billed.values()), 0)
+        with Client(ADDRESSES, **ACCESS) as client:
+            self.assertEqual({name: client.get_campaign(name, **PATIENT).ledger.settled for name in billed}, billed)
+
+    def test_the_programs_in_the_readme_run(self):
+        programs = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(encoding="utf-8"), re.DOTALL)
+        text = "\n".join(programs).replace('"127.0.0.1:7400"', f"{ADDRESSES!r}, **{ACCESS!r}")
+        # A busy machine may need more than the default deadlines.
+        text = re.sub(r"(\.promote\(.*)\)", r"\1, score_deadline_s=60, claim_deadline_s=60)", text)
+        text = re.sub(r"(\.(?:offers|claim)\([^)]*)\)", r"\1, deadline_s=60)", text)
+        self.assertRegex(run("-c", text), r"autumn-ep running \d")

@@ -1,0 +1,138 @@
+"""How offers change a slate, and which of them are claimed."""
+
+import math
+import random
+import unittest
+
+from mocks import DEADLINE_S, LOST, Asyncio, Blocking, results
+
+import andante
+from andante import Ranking, apply_offers
+from andante.v1.outcome_pb2 import OUTCOME_KIND_NOT_USED, OutcomeEvent
+from andante.v1.score_pb2 import ClaimResponse, ClaimResult, Offer, ScoreResponse
+
+RELEVANCES = {"a": 1.0, "b": 0.9, "c": 0.8, "d": 0.7, "e": 0.1}
+OPTIONS = {"listener_id": "anna", "surface": "radio", "market": "SE"}
+OPTIONS |= {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S}
+REFUSED = ClaimResult(status="CLAIM_STATUS_NO_BUDGET")
+
+
+def offers(**scores):
+    return [Offer(track_id=track, score=score, quote=track.encode()) for track, score in scores.items()]
+
+
+def placed(track, hold_out=False):
+    placement = {"track_id": track, "token": track.encode(), "hold_out": hold_out}
+    return ClaimResult(status="CLAIM_STATUS_PLACED", placement=placement)
+
+
+def tracks(chosen):
+    return [offer.track_id for offer in chosen]
+
+
+def one_of_each_artist(artists, length):
+    def choose(ranked):
+        best = {}
+        for track in ranked:
+            best.setdefault(artists[track], track)
+        return list(best.values())[:length]
+
+    return choose
+
+
+class Rankings(unittest.TestCase):
+    def test_a_score_multiplies_the_relevance(self):
+        ranked = apply_offers({"nan": math.nan, "x": 1, "y": 2, "z": 2, "negative": -1}, offers(x=1.5))
+        self.assertEqual(list(ranked), ["x", "y", "z", "negative", "nan"])
+        self.assertEqual(ranked["x"], 2.5)
+
+    def test_only_offers_that_move_a_track_into_the_slate_are_claimed(self):
+        # `b` is in the slate anyway, `c` moves in, and the lift of `e` is too small.
+        ranking = Ranking(RELEVANCES, offers(b=1, c=0.5, e=1), 2)
+        self.assertEqual(tracks(ranking.to_claim()), ["c"])
+        self.assertEqual(ranking.slate().tracks, ["a", "b"], "nothing has been claimed yet")
+        ranking.record(ranking.to_claim(), [placed("c")])
+        self.assertEqual((ranking.slate().tracks, list(ranking.slate().placements)), (["c", "a"], ["c"]))
+        self.assertEqual(ranking.to_claim(), [])
+
+    def test_on_request_a_better_position_is_claimed_too(self):
+        ranking = Ranking(RELEVANCES, offers(b=1, c=0.5, e=1), 2, only_moved=False)
+        self.assertEqual(tracks(ranking.to_claim()), ["b", "c"])
+
+    def test_a_refused_claim_loses_its_lift_and_makes_room_for_the_next_offer(self):
+        ranking = Ranking(RELEVANCES, offers(c=1, d=0.5), 1)
+        ranking.record(ranking.to_claim(), [REFUSED])
+        self.assertEqual(ranking.slate(), andante.Slate(["a"], refused={"c": REFUSED}))
+        ranking.record(ranking.to_claim(), [placed("d")])
+        self.assertEqual(ranking.slate().tracks, ["d"])
+
+    def test_a_hold_out_takes_its_place_among_the_claims_but_lifts_nothing(self):
+        ranking = Ranking(RELEVANCES, offers(c=1, d=0.5), 1)
+        result = placed("c", hold_out=True)
+        ranking.record(ranking.to_claim(), [result])
+        self.assertEqual(ranking.slate(), andante.Slate(["a"], held_out={"c": result.placement}))
+        self.assertEqual(ranking.to_claim(), [])
+
+    def test_with_a_diversity_rule_the_slate_has_exactly_the_lifts_that_are_paid_for(self):
+        chance, claimed = random.Random(1), 0
+        for _ in range(300):
+            relevances = {f"t{number}": chance.random() for number in range(20)}
+            choose = one_of_each_artist({track: chance.randrange(8) for track in relevances}, 5)
+            made = offers(**{track: chance.random() for track in chance.sample(list(relevances), 8)})
+            ranking = Ranking(relevances, made, choose)
+            wanted = ranking.to_claim()
+            self.assertFalse(set(tracks(wanted)) & set(choose(apply_offers(relevances, []))))
+            paid = [offer for offer in wanted if chance.random() < 0.7]
+            ranking.record(wanted, [placed(offer.track_id) if offer in paid else REFUSED for offer in wanted])
+            slate = ranking.slate()
+            self.assertEqual(slate.tracks, choose(apply_offers(relevances, paid)))
+            self.assertEqual((list(slate.placements), slate.unused), (tracks(paid), []))
+            claimed += len(paid)
+        self.assertGreater(claimed, 100)
+
+    def test_wrong_arguments_are_named(self):
+        for call, problem in [
+            (lambda: apply_offers(RELEVANCES, offers(x=1)), "the track 'x'"),
+            (lambda: Ranking(RELEVANCES, [], -1), "choose must be"),
+            (lambda: Ranking(RELEVANCES, [], 1).record(offers(a=1), []), "1 offers but 0 results"),
+            (lambda: andante.last_report(b"token", -1), "stream_ms must be at least 0"),
+            (lambda: andante.not_used(Offer()), "a placement or its token"),
+        ]:
+            with self.subTest(problem=problem), self.assertRaisesRegex((TypeError, ValueError), problem):
+                call()
+
+
+class Promote(Blocking):
+    def test_the_moved_tracks_are_claimed_and_the_refused_ones_lose_their_lift(self):
+        claims = ClaimResponse(results=[REFUSED, placed("d")])
+        client, requests = self.serve(ScoreResponse(offers=offers(a=1, c=1, d=1, e=1)), claims)
+        slate = client.promote(RELEVANCES, 2, **OPTIONS)
+        self.assertEqual(requests[1].quotes, [b"c", b"d"])
+        self.assertEqual(slate, andante.Slate(["d", "a"], {"d": placed("d").placement}, refused={"c": REFUSED}))
+        self.assertEqual(len(requests), 2)
+
+    def test_no_call_is_made_without_need(self):
+        client, requests = self.serve(ScoreResponse(offers=offers(a=1)))
+        self.assertEqual(client.promote({}, 2, **OPTIONS).tracks, [])
+        self.assertEqual(client.promote(RELEVANCES, 2, **OPTIONS).tracks, ["a", "b"])
+        self.assertEqual(len(requests), 1)
+
+    def test_after_a_lost_claim_the_slate_has_no_promotion(self):
+        client, requests = self.serve(ScoreResponse(offers=offers(c=1)), LOST)
+        slate = client.promote(RELEVANCES, 2, **OPTIONS)
+        self.assertEqual((slate.tracks, slate.placements, len(requests)), (["a", "b"], {}, 2))
+        self.assertIsInstance(slate.error, andante.UnknownFateError)
+
+    def test_a_placement_that_drops_out_of_the_slate_is_released(self):
+        def pairs(ranked):
+            return ["c", "d"] if set(list(ranked)[:2]) == {"c", "d"} else ["a", "b"]
+
+        claims = ClaimResponse(results=[REFUSED, placed("d")])
+        client, requests = self.serve(ScoreResponse(offers=offers(c=1, d=1)), claims, results("RELEASED"))
+        slate = client.promote(RELEVANCES, pairs, **OPTIONS)
+        self.assertEqual((slate.tracks, slate.placements), (["a", "b"], {}))
+        self.assertEqual(list(requests[2].events), [OutcomeEvent(token=b"d", kind=OUTCOME_KIND_NOT_USED)])
+
+
+class AsyncPromote(Asyncio, Promote):
+    pass
