@@ -12,6 +12,8 @@ use crate::{
 const KINDS: std::ops::RangeInclusive<u64> = 3..=7;
 /// Mean pause between two faults, milliseconds.
 const PAUSES_MS: &[u64] = &[800, 2_000, 2_000, 4_000, 6_000];
+/// Shares of score requests that ask for offers. Every plan has some.
+const OFFERS: &[f64] = &[0.3, 0.5, 0.5, 1.0];
 /// One plan in this many has a mistake of an operator.
 const MISTAKES_ONE_IN: u64 = 3;
 /// One plan in this many has an occasional fault.
@@ -30,7 +32,7 @@ impl Plan {
         let nodes = *dice.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7]);
         // Many shards cost much, and show little that a few don't.
         let shards = if dice.one_in(20) { 16 } else { *dice.pick(&[1, 2, 3, 4, 4, 6, 8]) };
-        let load = load(&dice);
+        let load = Load { offers: *Dice::new(seed, "offers").pick(OFFERS), ..load(&dice) };
         let hosts = nodes + load.clients;
         let skewed = dice.one_in(3);
         let mut plan = Self {
@@ -168,6 +170,7 @@ fn load(dice: &Dice) -> Load {
         // tokens, and requests are what a run costs.
         pause_ms: clients * dice.within(10..=20) * (1 + slots) / 2,
         slots: slots as u32,
+        offers: 0.0,
         // The pace is that of a flight of ten minutes.
         deliveries: *dice.pick(&[10_000, 40_000, 200_000]),
         hot: *dice.pick(&[0.0, 0.1, 0.6]),

@@ -55,8 +55,11 @@ pub struct Load {
     pub hold_ms: u64,
     /// Mean pause between two score requests of a client, milliseconds.
     pub pause_ms: u64,
-    /// Placements requested at once.
+    /// Placements requested at once, as slots or as the quotes of one claim.
     pub slots: u32,
+    /// Share of score requests that ask for offers. The others ask for slots.
+    #[serde(default)]
+    pub offers: f64,
     /// Deliveries that a campaign's budget pays for; few exhaust it.
     pub deliveries: u64,
     /// Share of all requests that include the same campaign.

@@ -35,6 +35,7 @@ pub(super) fn of(plan: &Plan) -> Vec<Plan> {
     add(edited(plan, |plan| plan.load.operations = false));
     add(edited(plan, |plan| plan.load.forgets_nodes = false));
     add(edited(plan, |plan| plan.load.restores = false));
+    add(edited(plan, |plan| plan.load.offers = 0.0));
     for left_out in 0..plan.schedule.len() {
         add(edited(plan, |plan| drop(plan.schedule.remove(left_out))));
     }
@@ -120,6 +121,7 @@ mod tests {
             deliveries: 1_000,
             hot: 0.1,
             duplicated: 0.1,
+            offers: 0.0,
             not_used: 0.1,
             late: 0.1,
             lost: 0.1,

@@ -1,14 +1,19 @@
 //! Frequency caps hold across nodes. No node hands a campaign out to a listener more often than the cap allows. In what the
 //! others handed out it counts all that is a few seconds old, while there are no faults and the shard keeps its leader.
+//! A token that was played counts for the whole window, even if it is a hold-out or its last report freed its money.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use andante_api::v1;
 use andante_campaign::{book::Effect, proto};
 use andante_cluster::{NodeId, ShardId};
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId};
+use super::{Applied, Claimed, ClientEvent, Found, Oracle, Placed, QuoteId, TokenId};
 use crate::{
+    markers::Markers,
     plan::Plan,
     workloads::campaigns::{self, CAP, CAP_WINDOW_MS},
     world::{World, client::Stage},
@@ -23,7 +28,7 @@ const KNOWN_AFTER_MS: u64 = 3_000;
 type Process = (NodeId, u64);
 
 /// A placement that a listener got.
-struct Placed {
+struct Counted {
     token: TokenId,
     holder: Process,
     called_ms: u64,
@@ -32,14 +37,19 @@ struct Placed {
 
 /// Counts placements per listener.
 pub(super) struct Caps {
+    markers: Arc<Markers>,
     shards: u32,
     /// Clocks may step: windows can't be told.
     clocks_are_wrong: bool,
     /// Who hands out each allowance.
     holders: BTreeMap<(u64, u32, u32), Process>,
     /// By campaign, incarnation and listener.
-    placed: BTreeMap<(u64, u32, String), Vec<Placed>>,
-    /// Tokens that count no longer: they were released, or their allowances have closed.
+    placed: BTreeMap<(u64, u32, String), Vec<Counted>>,
+    /// Tokens whose first outcome was a play or came from a hold-out, while their allowance was open.
+    played: BTreeSet<TokenId>,
+    /// Those of them whose money was freed, and whether they are hold-outs.
+    finished: BTreeMap<TokenId, bool>,
+    /// Tokens that count no longer unless they were played: they were not used, or their allowances have closed.
     released: BTreeSet<TokenId>,
     closed: BTreeSet<(u64, u32, u32)>,
     /// Since when each process has counted the listeners of a shard without a gap.
@@ -51,50 +61,82 @@ pub(super) struct Caps {
 }
 
 impl Caps {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
         let clocks_are_wrong = plan.schedule.iter().any(|injection| injection.fault.starts_with("clock-"));
-        let (holders, placed, released, closed) = Default::default();
+        let (holders, placed, played, finished, released, closed) = Default::default();
         let (counts_since_ms, led, calm_since_ms) = Default::default();
         let shards = plan.shards;
-        Self { shards, clocks_are_wrong, holders, placed, released, closed, counts_since_ms, led, calm_since_ms }
+        Self {
+            markers,
+            shards,
+            clocks_are_wrong,
+            holders,
+            placed,
+            played,
+            finished,
+            released,
+            closed,
+            counts_since_ms,
+            led,
+            calm_since_ms,
+        }
     }
 
-    fn placed(
-        &mut self,
-        request: &v1::ScoreRequest,
-        placement: &v1::Placement,
-        called_ms: u64,
-        returned_ms: u64,
-    ) -> Found {
-        let Some(token) = TokenId::read(&placement.token) else { return Ok(()) };
-        let Some(holder) = self.holders.get(&(token.campaign, token.incarnation, token.number)).copied() else {
+    fn placed(&mut self, placed: &Placed<'_>) -> Found {
+        let Placed { listener_id, placement, called_ms, returned_ms, .. } = *placed;
+        let Some(token) = placed.token() else { return Ok(()) };
+        let Some(holder) = self.holders.get(&token.allowance()).copied() else {
             return Ok(());
         };
         let shard = ShardId(campaigns::shard_of(&placement.campaign, self.shards));
         let Some(counts_since_ms) = self.counts_since_ms.get(&(holder, shard)).copied() else { return Ok(()) };
         let led_since_ms = self.led.get(&shard).map_or(u64::MAX, |(_, since_ms)| *since_ms);
         let shared_since_ms = self.calm_since_ms.unwrap_or(u64::MAX).max(led_since_ms).max(counts_since_ms);
-        let earlier = self.placed.entry((token.campaign, token.incarnation, request.listener_id.clone())).or_default();
-        let counts = |placed: &&Placed| {
+        let earlier = self.placed.entry((token.campaign, token.incarnation, listener_id.to_owned())).or_default();
+        let counts = |placed: &&Counted| {
             let is_known = if placed.holder == holder {
                 placed.called_ms > counts_since_ms && placed.returned_ms < called_ms
             } else {
                 placed.called_ms > shared_since_ms && placed.returned_ms + KNOWN_AFTER_MS < called_ms
             };
+            let is_pending = !self.released.contains(&placed.token) && !self.closed.contains(&placed.token.allowance());
             is_known
                 && returned_ms < placed.called_ms + CAP_WINDOW_MS - SLACK_MS
-                && !self.released.contains(&placed.token)
-                && !self.closed.contains(&(placed.token.campaign, placed.token.incarnation, placed.token.number))
+                && (is_pending || self.played.contains(&placed.token))
         };
         let count = earlier.iter().filter(counts).count();
-        earlier.push(Placed { token, holder, called_ms, returned_ms });
+        earlier.push(Counted { token, holder, called_ms, returned_ms });
         if count >= CAP as usize {
             return Err(format!(
                 "{} got {} more than {CAP} times within {CAP_WINDOW_MS} ms: again at {called_ms} ms, with {token:?}",
-                request.listener_id, placement.campaign
+                listener_id, placement.campaign
             ));
         }
         Ok(())
+    }
+
+    fn settled(&mut self, outcome: &proto::Outcome, status: proto::OutcomeStatus) {
+        use proto::OutcomeStatus::{Billed, Recorded, Released};
+        let token = TokenId::from(outcome);
+        if outcome.kind() == proto::Kind::NotUsed && !outcome.hold_out {
+            self.released.insert(token);
+        } else if !self.released.contains(&token) && !self.closed.contains(&token.allowance()) {
+            self.played.extend(matches!(status, Billed | Recorded | Released).then_some(token));
+            self.finished.extend((status == Released).then_some((token, outcome.hold_out)));
+        }
+    }
+
+    /// Marks the claims that were refused because of a token that no longer reserves any money.
+    fn mark_refusals(&self, claimed: &Claimed<'_>) {
+        let refused = claimed.results().filter(|(_, result)| result.status() == v1::ClaimStatus::FrequencyCap);
+        for QuoteId { campaign, version, .. } in refused.filter_map(|(quote, _)| QuoteId::read(quote)) {
+            let earlier = self.placed.get(&(campaign, version.incarnation, claimed.listener_id.to_owned()));
+            match earlier.and_then(|earlier| self.finished.get(&earlier.last()?.token)) {
+                Some(true) => self.markers.hit("hold-out-counted-for-cap"),
+                Some(false) => self.markers.hit("finished-play-counted-for-cap"),
+                None => {}
+            }
+        }
     }
 }
 
@@ -104,9 +146,13 @@ impl Oracle for Caps {
     }
 
     fn applied(&mut self, applied: &Applied<'_>) -> Found {
+        if !applied.is_first {
+            return Ok(());
+        }
         if let Some(proto::command::Kind::Settle(settle)) = &applied.command.kind {
-            let released = settle.outcomes.iter().filter(|outcome| outcome.kind() == proto::Kind::NotUsed);
-            self.released.extend(released.map(TokenId::from));
+            for (outcome, status) in settle.outcomes.iter().zip(applied.reply.outcomes()) {
+                self.settled(outcome, status);
+            }
         }
         for effect in &applied.book.last_effects().events {
             match effect {
@@ -127,12 +173,13 @@ impl Oracle for Caps {
     }
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
-        let ClientEvent::Scored { request, reply, called_ms, returned_ms, .. } = event else { return Ok(()) };
-        if self.clocks_are_wrong {
-            return Ok(());
+        match event {
+            _ if self.clocks_are_wrong => {}
+            ClientEvent::Placed(placed) if campaigns::is_capped(&placed.placement.campaign) => self.placed(placed)?,
+            ClientEvent::Claimed(claimed) => self.mark_refusals(claimed),
+            _ => {}
         }
-        let mut capped = reply.placements.iter().filter(|placement| campaigns::is_capped(&placement.campaign));
-        capped.try_for_each(|placement| self.placed(request, placement, *called_ms, *returned_ms))
+        Ok(())
     }
 
     fn majority_lost(&mut self) -> bool {

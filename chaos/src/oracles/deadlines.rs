@@ -1,4 +1,4 @@
-//! A running node answers a score request by its deadline, whatever other nodes do. Its reply names the shards that are
+//! A running node answers a score request or a claim by its deadline, whatever other nodes do. Its reply says what is
 //! missing.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ pub(super) struct Deadlines {
     is_fast: bool,
     /// Since when nodes run, by position.
     running: BTreeMap<usize, u64>,
-    /// Score requests that nodes left unanswered although they had been running for a while. The state of the links
+    /// Requests that nodes left unanswered although they had been running for a while. The state of the links
     /// decides.
     pending: Vec<PendingCheck>,
     now_ms: u64,
@@ -74,7 +74,7 @@ impl Oracle for Deadlines {
             if sound_ms + RECONNECTED_MS < called_ms && !stops {
                 let (client, node) = (client + 1, node + 1);
                 return Err(format!(
-                    "node-{node}, running since {runs_since_ms} ms, received a score request of client-{client} at \
+                    "node-{node}, running since {runs_since_ms} ms, received a request of client-{client} at \
                      {called_ms} ms and did not answer by the deadline, at {returned_ms} ms; their connection has been \
                      undisturbed since {sound_ms} ms"
                 ));

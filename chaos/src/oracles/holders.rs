@@ -13,6 +13,11 @@ use crate::{markers::Markers, plan::Plan, world::World};
 /// A leader that is cut off from the others still counts as one for this long.
 const LEASE_MS: u64 = 3_000;
 
+/// The longest time for which a node may issue tokens after a change of their campaign that it has not heard of.
+pub(super) fn behind_ms(plan: &Plan) -> u64 {
+    LEADER_SILENCE_MS + LEASE_MS + 2 * plan.settings.tick_ms
+}
+
 /// Checks that nodes stop handing out for owners that have stopped their campaigns.
 pub(super) struct Holders {
     markers: Arc<Markers>,
@@ -27,13 +32,13 @@ pub(super) struct Holders {
 
 impl Holders {
     pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
-        let tolerance_ms = LEADER_SILENCE_MS + LEASE_MS + 2 * plan.settings.tick_ms;
+        let tolerance_ms = behind_ms(plan);
         let (nodes, stopped, owned) = Default::default();
         Self { markers, tolerance_ms, nodes, stopped, owned }
     }
 
     fn handed_out(&self, token: TokenId, called_ms: u64) -> Found {
-        let Some(at) = self.nodes.get(&(token.campaign, token.incarnation, token.number)) else { return Ok(()) };
+        let Some(at) = self.nodes.get(&token.allowance()) else { return Ok(()) };
         if self.owned.get(at).is_none_or(|seen_ms| *seen_ms < called_ms) {
             self.markers.hit("handed-out-beside-the-owner");
         }
@@ -84,9 +89,8 @@ impl Oracle for Holders {
     }
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
-        let ClientEvent::Scored { reply, called_ms, .. } = event else { return Ok(()) };
-        let tokens = reply.placements.iter().filter_map(|placement| TokenId::read(&placement.token));
-        tokens.into_iter().try_for_each(|token| self.handed_out(token, *called_ms))
+        let ClientEvent::Placed(placed) = event else { return Ok(()) };
+        placed.token().map_or(Ok(()), |token| self.handed_out(token, placed.called_ms))
     }
 
     fn majority_lost(&mut self) -> bool {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod caps;
+mod claims;
 mod deadlines;
 mod digests;
 mod endings;
@@ -12,9 +13,12 @@ mod linearizable;
 mod operations;
 mod overspend;
 mod placements;
+mod plays;
 mod promises;
+mod quote;
 mod raft;
 mod replies;
+mod reservations;
 mod restores;
 mod situations;
 mod token;
@@ -33,7 +37,7 @@ use andante_cluster::{
     },
 };
 
-pub use self::{endings::watch_panics, token::TokenId};
+pub use self::{endings::watch_panics, quote::QuoteId, token::TokenId};
 use crate::{linearizability::Operation, markers::Markers, plan::Plan, world::World};
 
 /// What an oracle found: nothing wrong, or what is broken.
@@ -151,22 +155,24 @@ impl fmt::Display for NodeEvent {
 
 /// A request that a client sends, or the reply that it receives. Times are true, simulated milliseconds.
 pub enum ClientEvent<'a> {
-    /// A reply to a score request, which has an id of its own.
+    /// A score request has ended.
     Scored {
         /// Position of the node that received the request.
         node: usize,
         /// The request.
         request: &'a v1::ScoreRequest,
-        /// Number of the call: a request that is sent twice makes two calls.
-        call: u64,
-        /// The reply.
-        reply: &'a v1::ScoreResponse,
+        /// The reply, or `None` after an error.
+        reply: Option<&'a v1::ScoreResponse>,
         /// When the client sent the request.
         called_ms: u64,
         /// When the client received the reply.
         returned_ms: u64,
     },
-    /// A score request was not answered by its deadline.
+    /// A claim has ended.
+    Claimed(Claimed<'a>),
+    /// The score reply or claim reply that has just arrived has this placement.
+    Placed(Placed<'a>),
+    /// A score request or a claim was not answered by its deadline.
     Unanswered {
         /// Position of the client.
         client: usize,
@@ -219,6 +225,66 @@ pub enum ClientEvent<'a> {
     Operation(&'a Operation),
 }
 
+/// A claim and its reply. Times are true, simulated milliseconds.
+pub struct Claimed<'a> {
+    /// Position of the client.
+    pub client: usize,
+    /// Position of the node that received the claim.
+    pub node: usize,
+    /// The listener for whom the offers were made.
+    pub listener_id: &'a str,
+    /// The claim.
+    pub request: &'a v1::ClaimRequest,
+    /// The reply, or `None` after an error.
+    pub reply: Option<&'a v1::ClaimResponse>,
+    /// When the client sent the claim.
+    pub called_ms: u64,
+    /// When the client received the reply or the error.
+    pub returned_ms: u64,
+}
+
+impl Claimed<'_> {
+    /// Each quote with its result. There are none after an error.
+    fn results(&self) -> impl Iterator<Item = (&[u8], &v1::ClaimResult)> {
+        let results = self.reply.into_iter().flat_map(|reply| &reply.results);
+        self.request.quotes.iter().map(Vec::as_slice).zip(results)
+    }
+}
+
+/// A placement that a client has received, for a slot or for a quote. Times are true, simulated milliseconds.
+pub struct Placed<'a> {
+    /// The listener.
+    pub listener_id: &'a str,
+    /// Number of the call: a request that is sent twice makes two calls.
+    pub call: u64,
+    /// The placement.
+    pub placement: &'a v1::Placement,
+    /// When the client sent the request.
+    pub called_ms: u64,
+    /// When the client received the reply.
+    pub returned_ms: u64,
+}
+
+impl Placed<'_> {
+    /// The placement's token. The oracle `promises` reports a token that cannot be read.
+    fn token(&self) -> Option<TokenId> {
+        TokenId::read(&self.placement.token)
+    }
+}
+
+/// The tracks of a request's candidates, in whichever form the request has them.
+fn tracks(request: &v1::ScoreRequest) -> impl Iterator<Item = &str> {
+    let listed = request.candidates.iter().map(|candidate| &candidate.track_id);
+    listed.chain(&request.track_ids).map(String::as_str)
+}
+
+/// Whether an event states a play that is long enough to bill. All campaigns pay for streams, and clients report only
+/// lengths that are long enough for every campaign or for none.
+fn is_long_play(event: &v1::OutcomeEvent) -> bool {
+    let has_length = event.kind() == v1::OutcomeKind::Stream || event.last && event.kind() != v1::OutcomeKind::NotUsed;
+    has_length && event.stream_ms >= 30_000
+}
+
 /// Finds one kind of broken promise. Every oracle receives all events; most use few of them.
 pub trait Oracle: Send {
     /// Its name: the class of what it finds.
@@ -266,12 +332,15 @@ pub trait Oracle: Send {
 pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
     vec![
         Box::new(overspend::Overspend),
+        Box::new(claims::Claims::new(plan, markers.clone())),
+        Box::new(plays::Plays::new(markers.clone())),
         Box::new(promises::Promises::new(markers.clone())),
         Box::new(told::Told::default()),
         Box::new(replies::Replies::new(plan, markers.clone())),
         Box::new(placements::Placements::new(plan)),
         Box::new(holders::Holders::new(plan, markers.clone())),
-        Box::new(caps::Caps::new(plan)),
+        Box::new(caps::Caps::new(plan, markers.clone())),
+        Box::new(reservations::Reservations::new(markers.clone())),
         Box::new(deadlines::Deadlines::new(plan)),
         Box::new(operations::Operations::new(markers.clone())),
         Box::new(backups::Backups::new(markers.clone())),
@@ -282,6 +351,6 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(grace::Grace::new(plan)),
         Box::new(raft::Raft::default()),
         Box::new(situations::Situations::new(markers.clone())),
-        Box::new(linearizable::Linearizable::new(markers.clone())),
+        Box::new(linearizable::Linearizable::new(plan, markers.clone())),
     ]
 }

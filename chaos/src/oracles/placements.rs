@@ -102,9 +102,8 @@ impl Oracle for Placements {
     }
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
-        if let ClientEvent::Scored { reply, called_ms, .. } = event {
-            let tokens = reply.placements.iter().filter_map(|placement| TokenId::read(&placement.token));
-            self.handed_out.extend(tokens.map(|token| (token, *called_ms)));
+        if let ClientEvent::Placed(placed) = event {
+            self.handed_out.extend(placed.token().map(|token| (token, placed.called_ms)));
         }
         Ok(())
     }
@@ -127,7 +126,7 @@ impl Oracle for Placements {
             self.check_others(world)?;
         }
         for (token, called_ms) in std::mem::take(&mut self.handed_out) {
-            let Some(holder) = self.holders.get(&(token.campaign, token.incarnation, token.number)) else { continue };
+            let Some(holder) = self.holders.get(&token.allowance()) else { continue };
             if let Some((since_ms, why)) = self.revoked(world, token.campaign, holder)
                 && since_ms + self.tolerance_ms < called_ms
             {

@@ -17,7 +17,7 @@ use andante_campaign::{
     token::campaign_key,
 };
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId};
+use super::{Applied, ClientEvent, Found, Oracle, Placed, TokenId, is_long_play};
 use crate::{markers::Markers, world::World};
 
 /// Events within this time of each other count as concurrent.
@@ -43,8 +43,10 @@ pub(super) struct Promises {
     /// Calls that report a token's billable outcome and may have billed it, or may still do so: all but those that were
     /// answered as surely not applied.
     reports: BTreeMap<TokenId, u32>,
-    /// Tokens that a client reported as not used.
-    not_used: BTreeSet<TokenId>,
+    /// Tokens that a client reported as not used, or as the end of a play that is too short to bill.
+    given_back: BTreeSet<TokenId>,
+    /// Tokens of hold-outs, for which no outcome is billable.
+    held_out: BTreeSet<TokenId>,
     /// Tokens that were acknowledged as billed.
     acknowledged: BTreeSet<TokenId>,
     /// Tokens that were refused: they are never billed.
@@ -67,7 +69,8 @@ impl Promises {
             closed: BTreeMap::new(),
             handed_out: BTreeMap::new(),
             reports: BTreeMap::new(),
-            not_used: BTreeSet::new(),
+            given_back: BTreeSet::new(),
+            held_out: BTreeSet::new(),
             acknowledged: BTreeSet::new(),
             refused: BTreeSet::new(),
             unknown: BTreeSet::new(),
@@ -80,7 +83,7 @@ impl Promises {
             let token = TokenId::from(outcome);
             match proto::OutcomeStatus::try_from(*status) {
                 Ok(proto::OutcomeStatus::Billed) => self.bill(applied, token)?,
-                Ok(proto::OutcomeStatus::Released) if outcome.kind() == proto::Kind::NotUsed => {
+                Ok(proto::OutcomeStatus::Released) => {
                     if self.billed.contains_key(&token) {
                         return Err(format!("{token:?} was billed, and is now released"));
                     }
@@ -115,7 +118,7 @@ impl Promises {
         if is_of_deleted(applied, &token) {
             return Err(format!("{at}: {token:?} bills a campaign that does not exist"));
         }
-        let allowance = (token.campaign, token.incarnation, token.number);
+        let allowance = token.allowance();
         let Some(price_micros) = self.prices.get(&allowance).copied() else {
             return Err(format!("{at}: {token:?} bills an allowance that does not exist"));
         };
@@ -151,7 +154,7 @@ impl Promises {
     }
 
     fn mark_race(&self, applied: &Applied<'_>, token: &TokenId) {
-        let closed = self.closed.get(&(token.campaign, token.incarnation, token.number));
+        let closed = self.closed.get(&token.allowance());
         if closed.is_some_and(|closed_ms| applied.at_ms.abs_diff(*closed_ms) <= RACE_MS) {
             self.markers.hit("close-raced-settle");
         }
@@ -209,33 +212,36 @@ impl Promises {
         }
     }
 
-    fn record_placements(&mut self, call: u64, reply: &v1::ScoreResponse, returned_ms: u64) -> Found {
-        for placement in &reply.placements {
-            let Some(token) = TokenId::read(&placement.token) else {
-                return Err(format!(
-                    "a placement of {} has a token of {} bytes",
-                    placement.campaign,
-                    placement.token.len()
-                ));
-            };
-            if token.campaign != campaign_key(&placement.campaign) {
-                return Err(format!("a placement of {} has a token of another campaign", placement.campaign));
-            }
-            if let Some((other, _)) = self.handed_out.insert(token, (call, returned_ms)) {
-                return Err(format!("{token:?} was handed out to two requests, calls {other} and {call}"));
-            }
+    fn record_placement(&mut self, placed: &Placed<'_>) -> Found {
+        let Placed { placement, call, returned_ms, .. } = *placed;
+        let Some(token) = placed.token() else {
+            return Err(format!(
+                "a placement of {} has a token of {} bytes",
+                placement.campaign,
+                placement.token.len()
+            ));
+        };
+        if token.campaign != campaign_key(&placement.campaign) {
+            return Err(format!("a placement of {} has a token of another campaign", placement.campaign));
         }
+        if let Some((other, _)) = self.handed_out.insert(token, (call, returned_ms)) {
+            return Err(format!("{token:?} was handed out to two requests, calls {other} and {call}"));
+        }
+        self.held_out.extend(placement.hold_out.then_some(token));
         Ok(())
+    }
+
+    fn is_billable(&self, token: TokenId, event: &v1::OutcomeEvent) -> bool {
+        is_long_play(event) && !self.held_out.contains(&token)
     }
 
     fn reported(&mut self, event: &v1::OutcomeEvent, result: Option<&v1::OutcomeResult>) -> Found {
         use v1::OutcomeStatus as Status;
-        let Some(token) = TokenId::read(&event.token) else { return Ok(()) };
         let status = result.map_or(Status::Unknown, v1::OutcomeResult::status);
-        let Some(_) = self.handed_out.get(&token) else {
+        let Some(token) = TokenId::read(&event.token).filter(|token| self.handed_out.contains_key(token)) else {
             return match status {
                 Status::Billed | Status::Recorded | Status::Duplicate | Status::Released => {
-                    Err(format!("{token:?} was forged, but was answered {}", status.as_str_name()))
+                    Err(format!("the token {:02x?} was forged, but was answered {}", event.token, status.as_str_name()))
                 }
                 Status::InvalidToken => {
                     self.markers.hit("forged-token-refused");
@@ -244,7 +250,7 @@ impl Promises {
                 _ => Ok(()),
             };
         };
-        let billable = is_billable(event);
+        let billable = self.is_billable(token, event);
         match status {
             Status::Billed => {
                 if !self.billed.contains_key(&token) {
@@ -258,13 +264,13 @@ impl Promises {
                 if !self.billed.contains_key(&token) {
                     return Err(format!("{token:?} was answered as a duplicate, but was never billed"));
                 }
-                let closed = self.closed.contains_key(&(token.campaign, token.incarnation, token.number));
+                let closed = self.closed.contains_key(&token.allowance());
                 self.markers.hit(if closed { "retry-met-closed-bitmap" } else { "retry-met-open-bitmap" });
                 if self.unknown.contains(&token) && !self.acknowledged.contains(&token) {
                     self.markers.hit("unknown-settle-had-billed");
                 }
             }
-            Status::Released if billable && !self.not_used.contains(&token) => {
+            Status::Released if billable && !self.given_back.contains(&token) => {
                 return Err(format!("{token:?} was answered as released, but no client released it"));
             }
             Status::RefusedClosed if billable => {
@@ -340,11 +346,6 @@ fn is_of_deleted(applied: &Applied<'_>, token: &TokenId) -> bool {
     there.is_none_or(|campaign| campaign.incarnation != token.incarnation) && !is_removed_now
 }
 
-/// Whether an outcome bills: workloads report streams that are long enough, and all campaigns bill those.
-fn is_billable(event: &v1::OutcomeEvent) -> bool {
-    event.kind() == v1::OutcomeKind::Stream && event.stream_ms >= 30_000
-}
-
 impl Oracle for Promises {
     fn name(&self) -> &'static str {
         "promises"
@@ -373,13 +374,13 @@ impl Oracle for Promises {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
-            ClientEvent::Scored { call, reply, returned_ms, .. } => self.record_placements(*call, reply, *returned_ms),
+            ClientEvent::Placed(placed) => self.record_placement(placed),
             ClientEvent::Reporting(event) => {
                 if let Some(token) = TokenId::read(&event.token) {
-                    if is_billable(event) && self.handed_out.contains_key(&token) {
+                    if self.is_billable(token, event) && self.handed_out.contains_key(&token) {
                         *self.reports.entry(token).or_default() += 1;
-                    } else if event.kind() == v1::OutcomeKind::NotUsed {
-                        self.not_used.insert(token);
+                    } else if event.kind() == v1::OutcomeKind::NotUsed || event.last {
+                        self.given_back.insert(token);
                     }
                 }
                 Ok(())

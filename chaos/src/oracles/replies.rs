@@ -10,7 +10,7 @@ use andante_api::v1::{self, MissingReason};
 use andante_cluster::ShardId;
 use andante_server::cell::LEADER_SILENCE_MS;
 
-use super::{ClientEvent, Found, Oracle, TokenId};
+use super::{ClientEvent, Found, Oracle, TokenId, tracks};
 use crate::{
     markers::Markers,
     plan::Plan,
@@ -82,7 +82,7 @@ impl Replies {
             return Err(format!("a reply's coverage does not add up: {coverage:?}"));
         }
         for placement in &reply.placements {
-            if !request.candidates.iter().any(|candidate| candidate.track_id == placement.track_id) {
+            if !tracks(request).any(|track| track == placement.track_id) {
                 return Err(format!("{} was placed, but is not a candidate of the request", placement.track_id));
             }
         }
@@ -115,7 +115,7 @@ impl Replies {
         if self.begun_ms.is_none_or(|begun_ms| called_ms < begun_ms + KNOWN_MS) {
             return BTreeSet::new();
         }
-        let campaigns = request.candidates.iter().filter_map(|candidate| campaigns::of_track(&candidate.track_id));
+        let campaigns = tracks(request).filter_map(campaigns::of_track).filter(|name| campaigns::is_permanent(name));
         campaigns.map(|name| campaigns::shard_of(name, self.shards)).collect()
     }
 
@@ -161,13 +161,13 @@ impl Oracle for Replies {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
-            ClientEvent::Scored { request, reply, called_ms, returned_ms, .. } => {
-                for placement in &reply.placements {
-                    if let Some(token) = TokenId::read(&placement.token) {
-                        self.expiries.insert(token, (*called_ms, placement.expires_ms));
-                    }
-                }
+            ClientEvent::Scored { request, reply: Some(reply), called_ms, returned_ms, .. } => {
                 self.coverage(request, reply, *called_ms, *returned_ms)
+            }
+            ClientEvent::Placed(placed) => {
+                let expiry = (placed.called_ms, placed.placement.expires_ms);
+                self.expiries.extend(placed.token().map(|token| (token, expiry)));
+                Ok(())
             }
             ClientEvent::Reported { event, result, returned_ms, .. } => self.in_time(event, *result, *returned_ms),
             _ => Ok(()),

@@ -14,7 +14,7 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use prost::Message as _;
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId};
+use super::{Applied, ClientEvent, Found, Oracle};
 use crate::{markers::Markers, plan::Plan, world::World};
 
 /// Restores that are whole.
@@ -108,11 +108,8 @@ impl Oracle for Restores {
                 ));
             }
             ClientEvent::Restored => self.is_acknowledged = true,
-            ClientEvent::Scored { reply, .. } if self.expected.is_some() => {
-                let tokens = reply.placements.iter().filter_map(|placement| TokenId::read(&placement.token));
-                let is_old =
-                    |token: &TokenId| self.old_allowances.contains(&(token.campaign, token.incarnation, token.number));
-                if let Some(token) = tokens.into_iter().find(is_old) {
+            ClientEvent::Placed(placed) => {
+                if let Some(token) = placed.token().filter(|token| self.old_allowances.contains(&token.allowance())) {
                     return Err(format!("{token:?} belongs to an allowance that was open when the backup was made"));
                 }
             }

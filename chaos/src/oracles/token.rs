@@ -1,6 +1,9 @@
 //! The identity of a token, read without its key. The layout never changes within a version.
 
-use andante_campaign::proto;
+use andante_campaign::{
+    proto,
+    token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES},
+};
 
 /// Which token it is: the unit that is billed once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,17 +18,34 @@ pub struct TokenId {
     pub sequence: u32,
 }
 
+/// An allowance: its campaign's key, the campaign's incarnation, and its number.
+pub(super) type AllowanceId = (u64, u32, u32);
+
 impl TokenId {
-    /// Of a token's bytes; `None`: they are too few.
+    /// Reads a token of either version. Returns `None` if the bytes have the version or length of neither.
     pub fn read(token: &[u8]) -> Option<Self> {
-        let u32_at = |at: usize| Some(u32::from_be_bytes(token.get(at..at + 4)?.try_into().ok()?));
+        let sequence = match (token.first(), token.len()) {
+            (Some(1), TOKEN_V1_BYTES) => &token[22..26],
+            (Some(2), TOKEN_V2_BYTES) => &token[22..24],
+            _ => return None,
+        };
         Some(Self {
-            campaign: u64::from_be_bytes(token.get(6..14)?.try_into().ok()?),
-            incarnation: u32_at(14)?,
-            number: u32_at(18)?,
-            sequence: u32_at(22)?,
+            campaign: big_endian(&token[6..14]),
+            incarnation: big_endian(&token[14..18]) as u32,
+            number: big_endian(&token[18..22]) as u32,
+            sequence: big_endian(sequence) as u32,
         })
     }
+
+    /// The token's allowance.
+    pub(super) fn allowance(&self) -> AllowanceId {
+        (self.campaign, self.incarnation, self.number)
+    }
+}
+
+/// The number in up to eight bytes.
+pub(super) fn big_endian(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
 impl From<&proto::Outcome> for TokenId {
@@ -37,24 +57,19 @@ impl From<&proto::Outcome> for TokenId {
 
 #[cfg(test)]
 mod tests {
-    use andante_campaign::token::{TokenFields, TokenKeys};
+    use andante_campaign::token::{Origin, TokenDetails, TokenFields, TokenKeys};
 
     use super::*;
 
     #[test]
-    fn it_reads_what_was_minted() {
-        let fields = TokenFields {
-            campaign: 0x0102_0304_0506_0708,
-            incarnation: 9,
-            number: 10,
-            sequence: 11,
-            listener: 12,
-            surface: 13,
-            expiry_ms: 14,
-        };
-        let token = TokenKeys::new(1, vec![(1, [7; 32])], 1).expect("keys").mint(&fields);
-        let id = TokenId { campaign: fields.campaign, incarnation: 9, number: 10, sequence: 11 };
-        assert_eq!(TokenId::read(&token), Some(id));
-        assert_eq!(TokenId::read(&token[..20]), None);
+    fn it_reads_what_was_minted_in_both_versions() {
+        let id = TokenId { campaign: 0x0102_0304_0506_0708, incarnation: 9, number: 10, sequence: 0x0b0c };
+        let TokenId { campaign, incarnation, number, sequence } = id;
+        for details in [TokenDetails::V1 { surface: 13, expiry_ms: 14 }, TokenDetails::V2(Origin::default())] {
+            let fields = TokenFields { campaign, incarnation, number, sequence, listener: u64::MAX, details };
+            let token = TokenKeys::new(1, vec![(1, [7; 32])], 1).expect("keys").mint(&fields);
+            assert_eq!(TokenId::read(&token), Some(id));
+            assert_eq!(TokenId::read(&token[..40]), None);
+        }
     }
 }

@@ -80,20 +80,19 @@ impl Oracle for Told {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
-            ClientEvent::Scored { reply, .. } => {
-                let mut tokens = reply.placements.iter().filter_map(|placement| TokenId::read(&placement.token));
-                match tokens.find(|token| !self.handed_out.insert(*token)) {
-                    Some(token) => Err(format!("{token:?} was handed out to two requests")),
-                    None => Ok(()),
+            ClientEvent::Placed(placed) => match placed.token() {
+                Some(token) if !self.handed_out.insert(token) => {
+                    Err(format!("{token:?} was handed out to two requests"))
                 }
-            }
+                _ => Ok(()),
+            },
             ClientEvent::Reported { event, result: Some(result), .. }
                 if result.status() == v1::OutcomeStatus::Billed =>
             {
                 if let Some(token) = TokenId::read(&event.token)
                     && self.billed.insert(token)
                 {
-                    let price = self.prices.get(&(token.campaign, token.incarnation, token.number));
+                    let price = self.prices.get(&token.allowance());
                     *self.billed_micros.entry((token.campaign, token.incarnation)).or_default() +=
                         price.copied().unwrap_or_default();
                 }

@@ -36,10 +36,9 @@ pub fn track(campaign: &str, number: u64) -> String {
     format!("{campaign}-track-{}", number % TRACKS)
 }
 
-/// The permanent campaign that has this track.
+/// The campaign that has this track.
 pub fn of_track(track: &str) -> Option<&str> {
-    let (campaign, _) = track.rsplit_once("-track-")?;
-    is_permanent(campaign).then_some(campaign)
+    track.rsplit_once("-track-").map(|(campaign, _)| campaign)
 }
 
 /// Whether a campaign of this name is permanent.

@@ -1,15 +1,18 @@
-//! Forged tokens, which no client ever received: made up, changed, or of another cluster.
+//! Forged tokens and quotes, which no client ever received: made up, changed, or of another cluster.
 
 use std::sync::Arc;
 
 use andante_api::v1;
-use andante_campaign::token::{TokenFields, TokenKeys, campaign_key};
+use andante_campaign::{
+    quote::{Quote, cluster_tag, expiry_s},
+    token::{Origin, TokenDetails, TokenFields, TokenKeys, campaign_key},
+};
 
 use super::{
     campaigns,
-    listeners::{report_once, send},
+    outcomes::{long_stream, report_once, send},
 };
-use crate::world::client::Client;
+use crate::{dice::Dice, oracles::QuoteId, world::client::Client};
 
 const PAUSE_MS: u64 = 1_500;
 
@@ -17,44 +20,79 @@ const PAUSE_MS: u64 = 1_500;
 /// they find a billed token that no client has reported.
 pub(super) async fn report_changed(client: &Client, token: &[u8]) {
     let mut token = token.to_vec();
-    let at = client.dice.below(token.len());
-    token[at] ^= 1 << client.dice.within(0..=7);
-    send(client, &v1::OutcomeEvent { token, kind: v1::OutcomeKind::Stream.into(), stream_ms: 31_000 }).await;
+    change_one_bit(&client.dice, &mut token);
+    send(client, &long_stream(&token)).await;
 }
 
 /// Reports forged outcomes. An authentic-looking token has fields that make sense and a key of another cluster.
 pub(super) async fn forge(client: Arc<Client>) {
-    let mut key = [0; 32];
-    andante_cluster::env::Rng::fill(&client.dice, &mut key);
-    let foreign = TokenKeys::new(1, vec![(1, key)], 1).expect("one key");
+    let dice = &client.dice;
+    let foreign = foreign_keys(dice);
     loop {
         client.pause(PAUSE_MS).await;
         if !client.stage.now().has_new_work() {
             continue;
         }
         let _under_way = client.begin();
-        let dice = &client.dice;
+        let details = if dice.one_in(2) {
+            TokenDetails::V1 { surface: 1, expiry_ms: client.now_ms() + 60_000 }
+        } else {
+            TokenDetails::V2(Origin { surface: 1, market: *b"SE", ..Origin::default() })
+        };
         let fields = TokenFields {
             campaign: campaign_key(&campaigns::name(dice.within(0..=u64::from(client.plan.load.campaigns) - 1) as u32)),
             incarnation: dice.within(1..=20) as u32,
             number: dice.within(1..=5) as u32,
-            // Far beyond what is granted at once: never one that a client was given.
-            sequence: 1_000_000 + dice.within(0..=1_000_000) as u32,
+            // No allowance of a run issues this many tokens, even if one bit of the number is changed.
+            sequence: dice.within(0xF000..=0xFFFF) as u32,
             listener: 1,
-            surface: 1,
-            expiry_ms: client.now_ms() + 60_000,
+            details,
         };
-        let mut token = foreign.mint(&fields).to_vec();
+        let mut token = foreign.mint(&fields);
         match dice.within(0..=3) {
             0 => token.truncate(dice.below(token.len())),
-            1 => {
-                let at = dice.below(token.len());
-                token[at] ^= 1 << dice.within(0..=7);
-            }
-            2 => token[0] = dice.within(2..=255) as u8,
+            1 => change_one_bit(dice, &mut token),
+            2 => token[0] = dice.within(3..=255) as u8,
             _ => {}
         }
-        let event = v1::OutcomeEvent { token, kind: v1::OutcomeKind::Stream.into(), stream_ms: 31_000 };
-        report_once(&client, &event).await;
+        report_once(&client, &long_stream(&token)).await;
     }
+}
+
+/// A damaged copy of an offer's quote, or an imitation that is signed with another key. The imitation names either this
+/// cluster or another one.
+pub(super) fn quote(client: &Client, offer: &v1::Offer) -> Vec<u8> {
+    let (dice, mut quote) = (&client.dice, offer.quote.clone());
+    match (dice.within(0..=3), QuoteId::read(&quote)) {
+        (0, _) => quote.truncate(dice.below(quote.len())),
+        (1, Some(QuoteId { cluster, campaign, version })) => {
+            let imitation = Quote {
+                campaign,
+                incarnation: version.incarnation,
+                revision: version.revision as u32,
+                listener: 1,
+                surface: 1,
+                market: *b"SE",
+                arm: 0,
+                expires_s: expiry_s(client.now_ms()),
+                score: 1.0,
+                track_id: &offer.track_id,
+            };
+            let cluster = if dice.one_in(2) { cluster } else { cluster_tag(b"another cluster", 1) };
+            quote = imitation.sign(&foreign_keys(dice), cluster);
+        }
+        _ => change_one_bit(dice, &mut quote),
+    }
+    quote
+}
+
+/// A key of another cluster. It has the same id as this cluster's first key.
+fn foreign_keys(dice: &Dice) -> TokenKeys {
+    let mut key = [0; 32];
+    andante_cluster::env::Rng::fill(dice, &mut key);
+    TokenKeys::new(1, vec![(1, key)], 1).expect("one key")
+}
+
+fn change_one_bit(dice: &Dice, bytes: &mut [u8]) {
+    bytes[dice.below(bytes.len())] ^= 1 << dice.within(0..=7);
 }

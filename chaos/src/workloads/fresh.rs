@@ -2,16 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{
-    self, OutcomeKind, OutcomeStatus, campaign_service_client::CampaignServiceClient,
-    score_service_client::ScoreServiceClient,
-};
+use andante_api::v1::{self, OutcomeStatus, campaign_service_client::CampaignServiceClient};
 
-use super::{campaigns, listeners::report_once};
-use crate::{
-    oracles::ClientEvent,
-    world::client::{Client, Stage},
+use super::{
+    campaigns,
+    listeners::score_once,
+    outcomes::{long_stream, report_once},
 };
+use crate::world::client::{Client, Stage};
 
 const POLL_EVERY_MS: u64 = 200;
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -51,33 +49,19 @@ async fn serve(client: &Client, shard: u32) {
 
 /// Places a track of a campaign and bills it. The error names the call that failed.
 async fn place_and_bill(client: &Client, name: &str) -> Result<(), String> {
-    let (node, call, called_ms) = (client.any_node(), client.next_call(), client.true_ms());
     let request = v1::ScoreRequest {
-        listener_id: format!("listener-{call}"),
+        listener_id: format!("listener-{}", client.next_call()),
         surface: "radio".to_owned(),
         market: "DE".to_owned(),
         candidates: vec![v1::Candidate { track_id: campaigns::track(name, 0), relevance: 1.0 }],
         slots: 1,
         ..Default::default()
     };
-    let mut service = ScoreServiceClient::new(client.channel(node));
-    let answer = client.call(DEADLINE, request.clone(), async |request| service.score(request).await).await;
+    let answer = score_once(client, client.any_node(), &request, DEADLINE).await;
     let reply = answer.map_err(|status| format!("score: {status}"))?;
-    let returned_ms = client.true_ms();
-    client.witness.client_event(&ClientEvent::Scored {
-        node,
-        request: &request,
-        call,
-        reply: &reply,
-        called_ms,
-        returned_ms,
-    });
     let missing = || format!("nothing was placed; {:?}", reply.coverage);
     let placement = reply.placements.into_iter().next().ok_or_else(missing)?;
-    let kind = OutcomeKind::Stream.into();
-    let event = v1::OutcomeEvent { token: placement.token, kind, stream_ms: 60_000 };
-    client.witness.client_event(&ClientEvent::Reporting(&event));
-    match report_once(client, &event).await {
+    match report_once(client, &long_stream(&placement.token)).await {
         Some(OutcomeStatus::Billed) => Ok(()),
         other => Err(format!("report: {other:?}")),
     }

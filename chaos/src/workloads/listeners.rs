@@ -1,28 +1,21 @@
-//! Listening: score requests, and the outcomes of their placements.
+//! Listening: score requests for slots or for offers.
 
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use andante_api::v1::{
-    self, OutcomeKind, OutcomeStatus, outcome_service_client::OutcomeServiceClient,
-    score_service_client::ScoreServiceClient,
-};
-use tonic::Code;
+use andante_api::v1::{self, score_service_client::ScoreServiceClient};
+use tonic::{Code, Status};
 
-use super::{campaigns, edits, forger};
+use super::{campaigns, claims, edits, outcomes};
 use crate::{
-    oracles::ClientEvent,
+    oracles::{ClientEvent, Placed},
     world::client::{Client, Stage},
 };
 
-const SCORE_DEADLINE: Duration = Duration::from_millis(400);
-const REPORT_DEADLINE: Duration = Duration::from_secs(2);
-/// Mean pause before a report with an unknown outcome is repeated.
-const RETRY_MS: u64 = 600;
-/// Reports of one event, at most, until it is given up.
-const TRIES_MAX: u32 = 8;
+/// The deadline of score requests and claims.
+pub(super) const DEADLINE: Duration = Duration::from_millis(400);
 const LISTENERS: u64 = 500;
 /// After the faults some new ones come back all the time: all nodes together must count them.
 const LATE_LISTENERS: u64 = 10;
@@ -30,17 +23,8 @@ const LATE_LISTENERS: u64 = 10;
 /// and other runs find more than additional requests in this one.
 const BILLED_PLENTY: u64 = 2_000;
 const THINNED: u64 = 3;
-/// Clients keep one in `KEPT_ONE_IN` tokens of temporary campaigns. They report it `KEPT_TRIES` times, with this
-/// mean pause.
-const KEPT_ONE_IN: u64 = 12;
-const KEPT_TRIES: u32 = 25;
-const KEPT_MS: u64 = 2_500;
-/// For one in this many tokens, the client first reports a changed copy.
-const CHANGED_ONE_IN: u64 = 40;
-/// A stream of this length counts.
-const LONG_MS: u64 = 31_000;
 
-/// Requests scores, and reports the outcomes of all placements.
+/// Requests scores, claims offers, and reports the outcomes of all placements.
 pub(super) async fn score(client: Arc<Client>) {
     let load = &client.plan.load;
     loop {
@@ -67,167 +51,96 @@ async fn request_scores(client: &Arc<Client>) {
 }
 
 async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
-    let (node, call, called_ms) = (client.any_node(), client.next_call(), client.true_ms());
-    let mut service = ScoreServiceClient::new(client.channel(node));
-    let answer = client.call(SCORE_DEADLINE, request.clone(), async |request| service.score(request).await).await;
-    let returned_ms = client.true_ms();
-    let reply = match answer {
+    let (node, called_ms) = (client.any_node(), client.true_ms());
+    let reply = match score_once(client, node, request, DEADLINE).await {
         Ok(reply) => reply,
-        Err(status) => {
-            // A node that stops cancels calls, too, but at once.
-            let waited_ms = u128::from(returned_ms - called_ms);
-            if matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled)
-                && waited_ms >= SCORE_DEADLINE.as_millis() / 2
-            {
-                client.witness.client_event(&ClientEvent::Unanswered {
-                    client: client.position,
-                    node,
-                    called_ms,
-                    returned_ms,
-                });
-            }
-            return;
-        }
+        Err(status) => return note_if_unanswered(client, node, called_ms, &status),
     };
-    client.witness.client_event(&ClientEvent::Scored { node, request, call, reply: &reply, called_ms, returned_ms });
+    if !reply.offers.is_empty() {
+        tokio::spawn(claims::choose(client.clone(), node, request.listener_id.clone(), reply.offers));
+    }
     for placement in reply.placements {
         let (client, under_way) = (client.clone(), client.begin());
         tokio::spawn(async move {
             let _under_way = under_way;
-            follow_up(&client, &placement).await;
+            outcomes::follow_up(&client, &placement).await;
         });
     }
 }
 
+/// Makes one call, and tells the witness about it and its placements.
+pub(super) async fn score_once(
+    client: &Client,
+    node: usize,
+    request: &v1::ScoreRequest,
+    deadline: Duration,
+) -> Result<v1::ScoreResponse, Status> {
+    let (call, called_ms) = (client.next_call(), client.true_ms());
+    let mut service = ScoreServiceClient::new(client.channel(node));
+    let answer = client.call(deadline, request.clone(), async |request| service.score(request).await).await;
+    let (reply, returned_ms) = (answer.as_ref().ok(), client.true_ms());
+    client.witness.client_event(&ClientEvent::Scored { node, request, reply, called_ms, returned_ms });
+    for placement in reply.iter().flat_map(|reply| &reply.placements) {
+        let placed = Placed { listener_id: &request.listener_id, call, placement, called_ms, returned_ms };
+        client.witness.client_event(&ClientEvent::Placed(placed));
+    }
+    answer
+}
+
+/// Tells the witness if a call has just failed because the node did not answer by the [`DEADLINE`].
+pub(super) fn note_if_unanswered(client: &Client, node: usize, called_ms: u64, status: &Status) {
+    let returned_ms = client.true_ms();
+    // A node that stops cancels calls, too, but at once.
+    let has_waited = u128::from(returned_ms - called_ms) >= DEADLINE.as_millis() / 2;
+    if has_waited && matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) {
+        client.witness.client_event(&ClientEvent::Unanswered { client: client.position, node, called_ms, returned_ms });
+    }
+}
+
+/// A request's or a claim's own hold time. Most have none.
+pub(super) fn hold_ms(client: &Client) -> u64 {
+    if client.dice.one_in(10) { 2_000 } else { 0 }
+}
+
 fn request(client: &Client) -> v1::ScoreRequest {
     let (dice, load) = (&client.dice, &client.plan.load);
-    let mut campaigns: Vec<u32> = dice.several(&(0..load.campaigns).collect::<Vec<_>>(), dice.within(1..=8) as usize);
-    if dice.chance(load.hot) && !campaigns.contains(&0) {
-        campaigns.push(0);
-    }
-    let mut candidates: Vec<_> = campaigns
-        .iter()
-        .map(|number| v1::Candidate {
-            track_id: campaigns::track(&campaigns::name(*number), dice.within(0..=9)),
-            relevance: dice.unit(),
-        })
-        .collect();
-    if dice.one_in(3) {
-        candidates.push(v1::Candidate { track_id: edits::track(dice), relevance: dice.unit() });
-    }
-    candidates.push(v1::Candidate { track_id: format!("nobody-{}", dice.within(0..=99)), relevance: dice.unit() });
     let comes_late = client.stage.now() == Stage::Recovered && dice.one_in(2);
     let listener_id = if comes_late {
         format!("late-{}", dice.within(1..=LATE_LISTENERS))
     } else {
         format!("listener-{}", dice.within(1..=LISTENERS))
     };
-    v1::ScoreRequest {
-        request_id: String::new(),
+    let request = v1::ScoreRequest {
         listener_id,
         surface: dice.pick(&["radio", "autoplay", "mix"]).to_string(),
         market: dice.pick(&["DE", "SE", "BR"]).to_string(),
-        slots: load.slots.min(candidates.len() as u32),
-        candidates,
-        hold_ms: if dice.one_in(10) { 2_000 } else { 0 },
+        offers: dice.chance(load.offers),
         ..Default::default()
-    }
-}
-
-/// Reports the outcome of a placement, or loses its token.
-async fn follow_up(client: &Client, placement: &v1::Placement) {
-    let (dice, load) = (&client.dice, &client.plan.load);
-    if edits::is_fully_observed(&placement.campaign) && dice.one_in(KEPT_ONE_IN) {
-        return keep(client, &placement.token).await;
-    }
-    if dice.chance(load.lost) {
-        return;
-    }
-    let token = &placement.token;
-    if dice.one_in(CHANGED_ONE_IN) {
-        forger::report_changed(client, token).await;
-    }
-    if dice.chance(load.late) {
-        // Around the expiry, as the client's clock sees it, or long after.
-        let around_ms = placement.expires_ms.saturating_sub(client.now_ms()).min(load.hold_ms);
-        let wait_ms =
-            if dice.one_in(3) { around_ms + dice.within(5_000..=90_000) } else { around_ms.saturating_sub(500) };
-        tokio::time::sleep(Duration::from_millis(wait_ms + dice.within(0..=1_000))).await;
+    };
+    let candidates = candidates(client);
+    if !request.offers {
+        let slots = load.slots.min(candidates.len() as u32);
+        v1::ScoreRequest { slots, hold_ms: hold_ms(client), candidates, ..request }
+    } else if dice.one_in(2) {
+        v1::ScoreRequest { candidates, ..request }
     } else {
-        client.pause(700).await;
-    }
-    if dice.chance(load.not_used) {
-        report(client, token, OutcomeKind::NotUsed, 0).await;
-        // Some clients then report a stream as well: a released token stays released.
-        if dice.one_in(4) {
-            report(client, token, OutcomeKind::Stream, LONG_MS).await;
-        }
-        return;
-    }
-    report(client, token, OutcomeKind::Impression, 0).await;
-    match dice.within(0..=9) {
-        0 => drop(report(client, token, OutcomeKind::Skip, 0).await),
-        1 => drop(report(client, token, OutcomeKind::Stream, campaigns::MIN_STREAM_MS - 1).await),
-        _ => {
-            let billed = report(client, token, OutcomeKind::Stream, LONG_MS).await;
-            if dice.one_in(8) {
-                report(client, token, OutcomeKind::Save, 0).await;
-            }
-            if billed && dice.one_in(6) {
-                client.pause(if dice.one_in(2) { 1_000 } else { 60_000 }).await;
-                report(client, token, OutcomeKind::Stream, LONG_MS).await;
-            }
-        }
+        let (track_ids, relevances) = candidates.into_iter().map(|each| (each.track_id, each.relevance)).unzip();
+        v1::ScoreRequest { track_ids, relevances, ..request }
     }
 }
 
-/// Keeps a token of a temporary campaign, and reports it repeatedly: it must not bill a later campaign.
-async fn keep(client: &Client, token: &[u8]) {
-    for _ in 0..KEPT_TRIES {
-        if client.stage.now() == Stage::Quiet {
-            return;
-        }
-        report(client, token, OutcomeKind::Stream, LONG_MS).await;
-        client.pause(KEPT_MS).await;
+/// One track each of a few campaigns, and one track that no campaign has.
+fn candidates(client: &Client) -> Vec<v1::Candidate> {
+    let (dice, load) = (&client.dice, &client.plan.load);
+    let mut campaigns: Vec<u32> = dice.several(&(0..load.campaigns).collect::<Vec<_>>(), dice.within(1..=8) as usize);
+    if dice.chance(load.hot) && !campaigns.contains(&0) {
+        campaigns.push(0);
     }
-}
-
-/// Reports an event until its outcome is known, sometimes to two nodes at once. Returns whether it was billed.
-async fn report(client: &Client, token: &[u8], kind: OutcomeKind, stream_ms: u64) -> bool {
-    let event = v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms };
-    for _ in 0..TRIES_MAX {
-        let status = if client.dice.chance(client.plan.load.duplicated) {
-            tokio::join!(report_once(client, &event), report_once(client, &event)).0
-        } else {
-            report_once(client, &event).await
-        };
-        match status {
-            None | Some(OutcomeStatus::Unknown | OutcomeStatus::Unavailable) => client.pause(RETRY_MS).await,
-            Some(status) => return status == OutcomeStatus::Billed,
-        }
+    let track = |number| campaigns::track(&campaigns::name(number), dice.within(0..=9));
+    let mut tracks: Vec<_> = campaigns.into_iter().map(track).collect();
+    if dice.one_in(3) {
+        tracks.push(edits::track(dice));
     }
-    false
-}
-
-/// One call that the witness does not receive. `None`: no answer.
-pub(super) async fn send(client: &Client, event: &v1::OutcomeEvent) -> Option<v1::OutcomeResult> {
-    let mut service = OutcomeServiceClient::new(client.channel(client.any_node()));
-    let request = v1::ReportRequest { events: vec![event.clone()] };
-    let answer = client.call(REPORT_DEADLINE, request, async |request| service.report(request).await).await;
-    answer.ok().and_then(|reply| reply.results.into_iter().next())
-}
-
-/// One call. `None`: no answer.
-pub(super) async fn report_once(client: &Client, event: &v1::OutcomeEvent) -> Option<OutcomeStatus> {
-    let called_ms = client.true_ms();
-    client.witness.client_event(&ClientEvent::Reporting(event));
-    let result = send(client, event).await;
-    let reported = ClientEvent::Reported { event, result: result.as_ref(), called_ms, returned_ms: client.true_ms() };
-    client.witness.client_event(&reported);
-    let status = result.map(|result| result.status());
-    if status == Some(OutcomeStatus::Billed) {
-        client.witness.settles.fetch_add(1, Ordering::Relaxed);
-        client.count("listeners");
-    }
-    status
+    tracks.push(format!("nobody-{}", dice.within(0..=99)));
+    tracks.into_iter().map(|track_id| v1::Candidate { track_id, relevance: dice.unit() }).collect()
 }

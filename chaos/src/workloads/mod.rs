@@ -3,12 +3,14 @@
 mod backups;
 mod call;
 pub mod campaigns;
+mod claims;
 mod edits;
 mod forger;
 mod fresh;
 mod listeners;
 mod operations;
 mod orderly;
+mod outcomes;
 mod reads;
 mod restores;
 

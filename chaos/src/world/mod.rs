@@ -227,6 +227,11 @@ impl World {
         self.disturbed_ms.get(&ends).copied().unwrap_or_default()
     }
 
+    /// Whether all nodes run and no fault disturbs the network.
+    pub fn is_calm(&self) -> bool {
+        self.disturbed_groups.is_empty() && self.running().count() == self.nodes.len()
+    }
+
     /// Advances the simulation by one tick.
     pub fn step(&mut self) {
         if let Err(error) = self.sim.step() {

@@ -21,6 +21,7 @@ pub(super) fn plan() -> Plan {
         deliveries: 1_000,
         hot: 0.1,
         duplicated: 0.1,
+        offers: 0.0,
         not_used: 0.1,
         late: 0.1,
         lost: 0.1,

@@ -1,0 +1,121 @@
+//! A ranker claims some of the offers that it has received. It does so at once or late, at any node, and sometimes
+//! twice. Other clients edit and pause the campaigns meanwhile.
+
+use std::{sync::Arc, time::Duration};
+
+use andante_api::v1::{self, score_service_client::ScoreServiceClient};
+use andante_campaign::quote::QUOTE_LIFE_MS;
+
+use super::{
+    campaigns, forger,
+    listeners::{self, DEADLINE},
+    outcomes,
+};
+use crate::{
+    dice::Dice,
+    oracles::{Claimed, ClientEvent, Placed},
+    world::client::Client,
+};
+
+/// One claim in this many is for a hold-out.
+const HOLD_OUT_ONE_IN: u64 = 12;
+/// One claim in this many has a forged quote among the authentic ones.
+const FORGED_ONE_IN: u64 = 10;
+/// One ranker in this many reports a quote as a token, and one token in this many is claimed as a quote.
+const CONFUSED_ONE_IN: u64 = 60;
+/// After the play of a campaign with a frequency cap, one quote in this many is claimed again.
+const AGAIN_ONE_IN: u64 = 2;
+
+/// Where a claim goes, and for whom it is.
+#[derive(Clone)]
+struct Ranker {
+    client: Arc<Client>,
+    node: usize,
+    listener_id: String,
+}
+
+/// Claims some of the offers that `node` has made for a listener, and reports the outcomes of the placements.
+pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String, offers: Vec<v1::Offer>) {
+    let (dice, load) = (&client.dice, &client.plan.load);
+    tokio::time::sleep(Duration::from_millis(delay_ms(dice))).await;
+    // A claim reserves money, so it counts as new work.
+    if !client.stage.now().has_new_work() {
+        return;
+    }
+    let _under_way = client.begin();
+    let mut quotes: Vec<_> = dice.several(&offers, load.slots as usize).into_iter().map(|offer| offer.quote).collect();
+    if dice.one_in(FORGED_ONE_IN) {
+        quotes.insert(dice.below(quotes.len() + 1), forger::quote(&client, dice.pick(&offers)));
+    }
+    let (hold_out, hold_ms) = (dice.one_in(HOLD_OUT_ONE_IN), listeners::hold_ms(&client));
+    let request = v1::ClaimRequest { quotes, hold_out, hold_ms, ..Default::default() };
+    let node = if dice.one_in(2) { node } else { client.any_node() };
+    let ranker = Ranker { client: client.clone(), node, listener_id };
+    if dice.chance(load.duplicated / 2.0) {
+        let other = Ranker { node: client.any_node(), ..ranker.clone() };
+        tokio::join!(ranker.claim_and_play(&request), other.claim_and_play(&request));
+    } else {
+        ranker.claim_and_play(&request).await;
+    }
+    if dice.one_in(CONFUSED_ONE_IN) {
+        outcomes::report_once(&client, &outcomes::long_stream(&dice.pick(&offers).quote)).await;
+    }
+}
+
+/// The time from an offer to its claim. Most claims come at once, some during the quote's life, and some around or
+/// after its expiry.
+fn delay_ms(dice: &Dice) -> u64 {
+    dice.within(match dice.within(0..=19) {
+        0 => QUOTE_LIFE_MS - 2_000..=QUOTE_LIFE_MS + 8_000,
+        1 | 2 => 500..=QUOTE_LIFE_MS,
+        _ => 0..=50,
+    })
+}
+
+impl Ranker {
+    async fn claim_and_play(&self, request: &v1::ClaimRequest) {
+        for (quote, placement) in request.quotes.iter().zip(self.claim(request).await) {
+            let Some(placement) = placement else { continue };
+            let (ranker, quote, under_way) = (self.clone(), quote.clone(), self.client.begin());
+            tokio::spawn(async move {
+                let _under_way = under_way;
+                ranker.play(quote, placement).await;
+            });
+        }
+    }
+
+    /// Reports the outcomes of a placement. Afterwards its quote may be claimed again, which the frequency cap must
+    /// refuse unless the token was not used.
+    async fn play(&self, quote: Vec<u8>, placement: v1::Placement) {
+        let (client, dice) = (&self.client, &self.client.dice);
+        let only = |quote| v1::ClaimRequest { quotes: vec![quote], ..Default::default() };
+        if dice.one_in(CONFUSED_ONE_IN) {
+            self.claim(&only(placement.token.clone())).await;
+        }
+        outcomes::follow_up(client, &placement).await;
+        if campaigns::is_capped(&placement.campaign) && dice.one_in(AGAIN_ONE_IN) && client.stage.now().has_new_work() {
+            for placement in self.claim(&only(quote)).await.into_iter().flatten() {
+                outcomes::follow_up(client, &placement).await;
+            }
+        }
+    }
+
+    /// Makes one call, and tells the witness about it. Returns the placement of each quote, or nothing after an error.
+    async fn claim(&self, request: &v1::ClaimRequest) -> Vec<Option<v1::Placement>> {
+        let (client, node, listener_id) = (&self.client, self.node, &*self.listener_id);
+        let (call, called_ms) = (client.next_call(), client.true_ms());
+        let mut service = ScoreServiceClient::new(client.channel(node));
+        let answer = client.call(DEADLINE, request.clone(), async |request| service.claim(request).await).await;
+        let reply = answer.inspect_err(|status| listeners::note_if_unanswered(client, node, called_ms, status)).ok();
+        let (position, returned_ms) = (client.position, client.true_ms());
+        let claimed =
+            Claimed { client: position, node, listener_id, request, reply: reply.as_ref(), called_ms, returned_ms };
+        client.witness.client_event(&ClientEvent::Claimed(claimed));
+        let placements: Vec<_> = reply.unwrap_or_default().results.into_iter().map(|result| result.placement).collect();
+        for placement in placements.iter().flatten() {
+            let placed = Placed { listener_id, call, placement, called_ms, returned_ms };
+            client.witness.client_event(&ClientEvent::Placed(placed));
+        }
+        placements
+    }
+}
