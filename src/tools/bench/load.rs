@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{DeleteCampaignRequest, OutcomeEvent, OutcomeKind, OutcomeStatus, Placement};
+use andante_api::v1::{DeleteCampaignRequest, Offer, OutcomeStatus, Placement};
 use andante_client::{BatcherConfig, Client, ClientConfig, Incomplete, OutcomeBatcher, ScoreRetries};
 use andante_cluster::env::{Clock as _, SystemClock};
 use anyhow::bail;
@@ -14,11 +14,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Mix, Options, Progress,
-    report::{Latency, Trial},
+    report::{ClaimFigures, Latency, Trial},
 };
 use crate::{
-    load::{Scores, at_rate, open_loop},
-    verify::MIN_STREAM_MS,
+    load::{Claims, Flow, Scores, at_rate, best_offers, claim_request, open_loop, relevances},
+    verify::{Event, MIN_STREAM_MS},
 };
 
 /// Maximum number of requests in flight. No cluster answers more than these within a deadline.
@@ -28,6 +28,9 @@ const DELETED_AT_ONCE: usize = 64;
 /// The flights last this much longer than a measurement. The length of a flight decides how often its actor runs, so it
 /// has to be realistic.
 const FLIGHT_AFTER: Duration = Duration::from_secs(7 * 86_400);
+
+/// The length of a play that does not bill.
+const SKIPPED_AFTER_MS: u64 = 5_000;
 
 /// One connection to each node.
 struct Connection {
@@ -54,6 +57,7 @@ struct Measurement {
 
 struct Counts {
     scores: Scores,
+    claims: Claims,
     billed: u64,
     micros_by_second: Vec<Histogram<u64>>,
 }
@@ -90,7 +94,8 @@ impl Load {
     pub async fn measure(&self, rate_per_s: f64, tell: &(dyn Fn(Progress<'_>) + Sync)) -> anyhow::Result<Trial> {
         tell(Progress::Measuring(rate_per_s));
         let micros_by_second = vec![Histogram::new(2)?; self.length.as_secs_f64().ceil() as usize];
-        let counts = Mutex::new(Counts { scores: Scores::default(), billed: 0, micros_by_second });
+        let counts =
+            Mutex::new(Counts { scores: Scores::default(), claims: Claims::default(), billed: 0, micros_by_second });
         let now = Instant::now();
         let (start, end) = (now + self.warm_up, now + self.warm_up + self.length);
         let (connections, mix) = (self.connections.clone(), self.mix.clone());
@@ -106,9 +111,10 @@ impl Load {
         sending?;
         let cpu_after = self.cpu_micros().await;
 
-        let Counts { scores, billed, micros_by_second } = &*measurement.counts.lock();
+        let Counts { scores, claims, billed, micros_by_second } = &*measurement.counts.lock();
         let sent = scores.sent();
         let cpu_micros = cpu_before.zip(cpu_after).and_then(|(before, after)| after.checked_sub(before));
+        let claim_errors = claims.errors.iter().map(|(error, count)| (format!("claim: {error}"), *count));
         let trial = Trial {
             rate_per_s,
             sent,
@@ -116,12 +122,14 @@ impl Load {
             answered: scores.answered,
             failed: scores.failed,
             incomplete: scores.incomplete,
-            placements: scores.placements,
+            offers: scores.offers,
+            claims: (self.mix.flow == Flow::Offers).then(|| ClaimFigures::of(claims)),
+            placements: scores.placements + claims.placements,
             billed: *billed,
             latency: Latency::of(&scores.latency_micros),
             by_second: micros_by_second.iter().map(Latency::of).collect(),
             cpu_micros_per_request: cpu_micros.filter(|_| sent > 0).map(|micros| micros as f64 / sent as f64),
-            errors: scores.errors.clone(),
+            errors: scores.errors.clone().into_iter().chain(claim_errors).collect(),
         };
         tell(Progress::Measured(&trial));
         Ok(trial)
@@ -150,10 +158,12 @@ impl Load {
 }
 
 impl Measurement {
-    /// Sends one request and reports the outcomes of its placements.
+    /// Sends one request, claims its best offers, and reports the outcomes of its placements.
     async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
         let Connection { client, outcomes } = &self.connections[number as usize % self.connections.len()];
-        let result = client.score(self.mix.request(number)).await;
+        let request = self.mix.request(number);
+        let relevances = relevances(&request);
+        let result = client.score(request).await;
         let (latency, is_counted) = (due.elapsed(), due >= self.start);
         match &result {
             _ if !is_counted => {}
@@ -164,26 +174,46 @@ impl Measurement {
             }
             Err(error) => self.counts.lock().scores.add_failure(error),
         }
-        let placements = result.map(|reply| reply.placements).unwrap_or_default();
+        let Ok(reply) = result else { return Ok(()) };
+        let chosen = best_offers(&relevances, reply.offers, self.mix.placements as usize);
+        let placements =
+            if chosen.is_empty() { reply.placements } else { self.claim(client, &chosen, is_counted).await };
         let billed = report(outcomes, &self.mix, number, placements).await?;
         if is_counted {
             self.counts.lock().billed += billed;
         }
         Ok(())
     }
+
+    /// Claims offers and returns their placements.
+    async fn claim(&self, client: &Client, offers: &[Offer], is_counted: bool) -> Vec<Placement> {
+        let started = Instant::now();
+        let result = client.claim(claim_request(offers)).await;
+        let latency = started.elapsed();
+        match &result {
+            _ if !is_counted => {}
+            Ok(reply) => self.counts.lock().claims.add_reply(reply, latency),
+            Err(error) => self.counts.lock().claims.add_failure(error),
+        }
+        result.into_iter().flat_map(|reply| reply.results).filter_map(|result| result.placement).collect()
+    }
 }
 
-/// Reports a share of the placements as billable streams. Returns how many were billed.
+/// Reports a share of the placements as billable streams. With offers, the others are reported as skipped. Returns how
+/// many were billed.
 async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: Vec<Placement>) -> anyhow::Result<u64> {
     let mut receipts = Vec::new();
     for (slot, placement) in placements.into_iter().enumerate() {
         // The reported placements are spread evenly. With a share of 0.5, every second one is reported.
-        let position = (number * u64::from(mix.slots) + slot as u64) as f64;
-        if ((position + 1.0) * mix.reported).floor() > (position * mix.reported).floor() {
-            let kind = OutcomeKind::Stream.into();
-            receipts
-                .push(outcomes.send(OutcomeEvent { token: placement.token, kind, stream_ms: MIN_STREAM_MS }).await?);
-        }
+        let position = (number * u64::from(mix.placements) + slot as u64) as f64;
+        let bills = ((position + 1.0) * mix.reported).floor() > (position * mix.reported).floor();
+        let event = match (mix.flow, bills) {
+            (Flow::Offers, true) => Event::end_of_play(MIN_STREAM_MS),
+            (Flow::Offers, false) => Event::end_of_play(SKIPPED_AFTER_MS),
+            (_, true) => Event::stream(MIN_STREAM_MS),
+            (_, false) => continue,
+        };
+        receipts.push(outcomes.send(event.for_token(&placement.token)).await?);
     }
     let mut billed = 0;
     for receipt in receipts {

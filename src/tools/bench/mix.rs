@@ -1,7 +1,9 @@
 //! The campaigns and requests of a benchmark, from a seed.
 
-use andante_api::v1::{BillableKind, CampaignSpec, Candidate, ScoreRequest};
+use andante_api::v1::{BillableKind, CampaignSpec, ScoreRequest};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+use crate::load::{Flow, Lists};
 
 /// Number of tracks of each campaign.
 const TRACKS: usize = 5;
@@ -28,8 +30,12 @@ pub struct Mix {
     pub candidates: usize,
     /// Candidates that a campaign promotes. This must not exceed `candidates` and `campaigns`.
     pub promoted: usize,
-    /// Placements that a request asks for. With 0 it asks only for scores.
-    pub slots: u32,
+    /// How a request gets its placements.
+    pub flow: Flow,
+    /// The form of a request's candidates.
+    pub lists: Lists,
+    /// The slots that a request asks for, or the offers that it claims. A preview ignores this.
+    pub placements: u32,
     /// Share of the placements that are reported as billable streams.
     pub reported: f64,
     /// The prefix of the names of campaigns and tracks.
@@ -39,6 +45,23 @@ pub struct Mix {
 }
 
 impl Mix {
+    /// The mix that the benchmarks in the manual use. There are 2,000 campaigns, and 20 of a request's 50 candidates
+    /// have one. A request wants five placements, and half of them bill.
+    pub fn standard(name: &str, flow: Flow) -> Self {
+        let (lists, name) = (flow.usual_lists(), name.into());
+        Self {
+            campaigns: 2_000,
+            candidates: 50,
+            promoted: 20,
+            flow,
+            lists,
+            placements: 5,
+            reported: 0.5,
+            name,
+            seed: 1,
+        }
+    }
+
     /// The settings of all campaigns, for flights that end at this time, UTC milliseconds.
     pub fn specs(&self, end_ms: u64) -> Vec<CampaignSpec> {
         let spec = |i: usize| CampaignSpec {
@@ -79,15 +102,14 @@ impl Mix {
             promoted.into_iter().map(|campaign| self.track(campaign, rng.random_range(0..TRACKS))).collect();
         let others = tracks.len()..self.candidates;
         tracks.extend(others.map(|_| format!("other-{:07}", rng.random_range(0..OTHER_TRACKS))));
-        let mut candidate = |track_id| Candidate { track_id, relevance: 0.5 + rng.random::<f64>() };
-        let candidates = tracks.into_iter().map(&mut candidate).collect();
+        let candidates = self.lists.request(tracks.into_iter().map(|track| (track, 0.5 + rng.random::<f64>())));
         ScoreRequest {
             listener_id: format!("listener-{}", rng.random_range(0..LISTENERS)),
             surface: SURFACES[rng.random_range(0..SURFACES.len())].into(),
             market: MARKETS[rng.random_range(0..MARKETS.len())].into(),
-            candidates,
-            slots: self.slots,
-            ..ScoreRequest::default()
+            offers: self.flow == Flow::Offers,
+            slots: if self.flow == Flow::Slots { self.placements } else { 0 },
+            ..candidates
         }
     }
 }
@@ -100,8 +122,7 @@ mod tests {
 
     #[test]
     fn a_request_has_as_many_promoted_tracks_as_asked_for_and_comes_again_with_its_number() {
-        let mix =
-            Mix { campaigns: 20, candidates: 50, promoted: 20, slots: 5, reported: 0.5, name: "b".into(), seed: 7 };
+        let mix = Mix { campaigns: 20, ..Mix::standard("b", Flow::Slots) };
         let tracks: BTreeSet<String> = mix.specs(1).into_iter().flat_map(|spec| spec.track_ids).collect();
         assert_eq!(tracks.len(), 100);
         for number in 0..100 {
@@ -111,5 +132,15 @@ mod tests {
             assert_eq!((request.candidates.len(), promoted.count()), (50, 20));
         }
         assert_ne!(mix.request(1), mix.request(2));
+    }
+
+    #[test]
+    fn all_flows_ask_for_the_same_candidates() {
+        let [offers, slots, preview] =
+            [Flow::Offers, Flow::Slots, Flow::Preview].map(|flow| Mix::standard("b", flow).request(3));
+        assert_eq!([&offers, &slots, &preview].map(|one| (one.offers, one.slots)), [(true, 0), (false, 5), (false, 0)]);
+        assert_eq!(slots.candidates, preview.candidates);
+        let listed = slots.candidates.into_iter().map(|candidate| (candidate.track_id, candidate.relevance));
+        assert!(offers.candidates.is_empty() && listed.eq(offers.track_ids.into_iter().zip(offers.relevances)));
     }
 }

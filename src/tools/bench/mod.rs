@@ -1,7 +1,8 @@
 //! Measures how many requests a cluster answers, how quickly, and for how much CPU time.
 //!
 //! Requests are sent at a constant rate, whether or not earlier ones have been answered. A latency counts from the
-//! moment at which its request was due, so a stall of the cluster shows in every request that it delayed.
+//! moment at which its request was due, so a stall of the cluster shows in every request that it delayed. The
+//! latency of a claim counts from the reply with its offers.
 
 mod load;
 mod mix;
@@ -11,17 +12,17 @@ mod search;
 
 use std::time::Duration;
 
-use andante_client::ClientConfig;
+use andante_client::{Client, ClientConfig};
 
 pub use load::Load;
 pub use mix::Mix;
 pub use plot::plot;
-pub use report::{Latency, Report, Trial};
+pub use report::{ClaimFigures, Latency, Report, Trial};
 
 /// What to measure.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The nodes, and how to reach them. Its deadline for scores limits the latency.
+    /// The nodes, and how to reach them. Its deadlines for scores and claims limit the latencies.
     pub client: ClientConfig,
     /// Connections to each node.
     pub connections: usize,
@@ -44,6 +45,13 @@ pub enum Progress<'a> {
     Measuring(f64),
     /// A measurement has ended.
     Measured(&'a Trial),
+}
+
+/// Returns the cluster's feature level if it is too low for offers. A cluster that does not report its level to this
+/// caller is assumed to support them.
+pub async fn level_without_offers(config: &ClientConfig) -> Option<u32> {
+    let status = Client::production(config.clone()).ok()?.cluster_status().await.ok()?;
+    Some(status.feature_level).filter(|level| (1..andante_server::feature::OFFERS).contains(level))
 }
 
 /// Creates campaigns, measures, and deletes them.

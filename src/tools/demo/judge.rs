@@ -21,6 +21,7 @@ pub(super) async fn judge(
     let mut findings = played.findings.clone();
     let audit = verify::repeat_tokens(client, &played.billed_tokens).await?;
     findings.add(audit.findings);
+    findings.add(verify::stream_released_tokens(client, &played.released_tokens).await?.findings);
     let mut deliveries = Vec::new();
     let (mut billed_after_crash, mut stranded_micros) = (0, 0);
     for (planned, tally) in plan.day.campaigns.iter().zip(&played.tallies) {
@@ -44,7 +45,7 @@ pub(super) async fn judge(
     let mut shares: Vec<f64> = deliveries.iter().map(Delivery::share).collect();
     shares.sort_by(f64::total_cmp);
     let sum = |f: fn(&Tally) -> u64| played.tallies.iter().map(f).sum::<u64>();
-    let scores = &played.scores;
+    let Played { scores, claims, .. } = played;
     let verdict = Verdict {
         ok: false,
         requests: scores.sent(),
@@ -52,12 +53,16 @@ pub(super) async fn judge(
         requests_per_s: (scores.sent() as f64 / plan.flight.length.as_secs_f64()).round() as u64,
         planned_requests_per_s: plan.requests_per_s,
         target_requests_per_s: options.requests_per_s.unwrap_or(DEFAULT_REQUESTS_PER_S),
-        errors: scores.failed,
+        errors: scores.failed + claims.failed,
         waited: played.retried,
         incomplete: scores.incomplete,
         incomplete_by_reason: scores.incomplete_by_reason.clone(),
-        requests_placed: scores.placed,
-        placements: scores.placements,
+        offers: scores.offers,
+        claimed: claims.quotes(),
+        claims_refused: claims.refused(),
+        claims_refused_by_status: claims.refused_by_status.clone(),
+        requests_placed: claims.placed,
+        placements: claims.placements,
         billed: sum(|t| t.billed.acked),
         released: sum(|t| t.released.acked),
         events: played.events,
@@ -66,6 +71,8 @@ pub(super) async fn judge(
         too_late: sum(|t| t.too_late),
         score_p50_us: scores.latency_micros.value_at_quantile(0.5),
         score_p99_us: scores.latency_micros.value_at_quantile(0.99),
+        claim_p50_us: claims.latency_micros.value_at_quantile(0.5),
+        claim_p99_us: claims.latency_micros.value_at_quantile(0.99),
         campaigns: deliveries.len() as u64,
         planned_micros,
         delivered_micros,

@@ -1,4 +1,4 @@
-//! Plays the requests of a day and reports the outcomes of their placements.
+//! Plays the requests of a day, claims the offers that the ranker chooses, and reports the outcomes of the placements.
 
 use std::{
     collections::HashMap,
@@ -6,8 +6,9 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::{OutcomeStatus, Placement};
-use andante_client::{BatcherConfig, OutcomeBatcher, Reported};
+use andante_api::v1::{Offer, OutcomeStatus, Placement};
+use andante_client::{BatcherConfig, OutcomeBatcher, Ranking, Reported};
+use andante_cluster::env::{Clock as _, SystemClock};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use rand::{SeedableRng, rngs::StdRng};
@@ -21,15 +22,15 @@ use crate::{
     demo::{
         Flight, Progress,
         outcomes::{self, Step},
-        traffic::{Day, SLOTS},
+        traffic::{Day, SLATE},
     },
-    load::{Scores, open_loop},
+    load::{Claims, Scores, claim_request, open_loop},
     verify::{Event, EventResult, Findings, MeteredClient, Tally},
 };
 
 /// Maximum number of concurrent score calls.
 const SCORES_IN_FLIGHT_MAX: usize = 48;
-/// Maximum number of requests that wait for their turn, for their reply or for the outcomes of their placements.
+/// Maximum number of requests that wait for their turn, for a reply or for the outcomes of their placements.
 const REQUESTS_IN_FLIGHT_MAX: usize = 20_000;
 /// A request that cannot be sent within this time after it was due is dropped, so a slow machine does not make the day
 /// longer. The requests that fall into the short restart of a single node are still sent.
@@ -41,6 +42,8 @@ const BATCH_PERIOD: Duration = Duration::from_millis(100);
 const BATCHES_IN_FLIGHT: usize = 32;
 /// One billed token in this many is reported again during the day, to check that it does not bill twice.
 const REPEAT_EVERY: usize = 50;
+/// How far the clocks of node and client may differ when the demo checks an expiry.
+const EXPIRY_MARGIN_MS: u64 = 1_000;
 /// The spend is recorded for each quarter of an hour of the day.
 pub(super) const SLICES: usize = 96;
 
@@ -56,13 +59,16 @@ pub(super) struct Sample {
 #[derive(Default)]
 pub(super) struct Played {
     pub(super) scores: Scores,
-    /// Score requests that had to be retried.
+    pub(super) claims: Claims,
+    /// Score requests and claims that had to be retried.
     pub(super) retried: u64,
     pub(super) samples: Vec<Sample>,
     /// One tally per campaign.
     pub(super) tallies: Vec<Tally>,
     /// Tokens with an acknowledged billable stream.
     pub(super) billed_tokens: Vec<Vec<u8>>,
+    /// Tokens with an acknowledged release.
+    pub(super) released_tokens: Vec<Vec<u8>>,
     /// The money billed for the placements of each of the [`SLICES`].
     pub(super) spend_micros: Vec<u64>,
     /// Acknowledged events.
@@ -72,6 +78,41 @@ pub(super) struct Played {
     /// Acknowledged streams that were reported again as a check.
     pub(super) repeated: u64,
     pub(super) findings: Findings,
+}
+
+impl Played {
+    /// Checks and counts the answer to an event. Returns whether it acknowledges a billing.
+    fn add_answer(&mut self, campaign: usize, placement: &Placement, event: Event, answer: &Reported) -> bool {
+        let (tally, result) = (&mut self.tallies[campaign], event.result(answer));
+        tally.add(event, result);
+        self.findings.check_result(&tally.name, event, result);
+        self.findings.check_amount(&tally.name, tally.price_micros, answer);
+        if matches!(result, EventResult::TooLate | EventResult::RecordedLate) && !may_have_passed(placement.expires_ms)
+        {
+            self.findings.wrong_answer(format!("{}: {event} counted as late before its token expired", tally.name));
+        }
+        if result != EventResult::Counted {
+            return false;
+        }
+        self.events += 1;
+        match event.expected() {
+            OutcomeStatus::Billed => self.billed_tokens.push(placement.token.clone()),
+            OutcomeStatus::Released => self.released_tokens.push(placement.token.clone()),
+            _ => {}
+        }
+        event.expected() == OutcomeStatus::Billed
+    }
+}
+
+/// Whether a node may already have reached this time, in UTC milliseconds.
+fn may_have_passed(time_ms: u64) -> bool {
+    SystemClock::default().now_ms() + EXPIRY_MARGIN_MS >= time_ms
+}
+
+/// The offers that the ranker has chosen from one reply.
+struct Chosen {
+    offers: Vec<Offer>,
+    expire_ms: u64,
 }
 
 /// The request source of a day.
@@ -113,38 +154,62 @@ impl Load {
     }
 
     async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
-        let placements = self.score(number, due).await;
+        let chosen = self.score(number, due).await;
         self.progress.requests.fetch_max(number + 1, Ordering::Relaxed);
+        let Some(chosen) = chosen.filter(|chosen| !chosen.offers.is_empty()) else { return Ok(()) };
+        let placements = self.claim(number, &chosen).await;
         // The outcomes depend only on the seed and the request, so that a seed repeats them.
         let mut rng = StdRng::seed_from_u64(self.day.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let listen = |placement| self.listen(placement, self.flight.share_at(due), outcomes::of_placement(&mut rng));
         try_join_all(placements.into_iter().map(listen)).await.map(drop)
     }
 
-    /// Sends one score request, unless it is too late for it. Returns its placements.
-    async fn score(&self, number: u64, due: Instant) -> Vec<Placement> {
+    /// Sends one score request, unless it is too late for it, and ranks its candidates.
+    async fn score(&self, number: u64, due: Instant) -> Option<Chosen> {
         // No campaign delivers after the end of its flight.
         let latest = (due + LATE_MAX).min(self.flight.at(1.0));
-        let Ok(_permit) = timeout_at(latest, self.scoring.acquire()).await else { return Vec::new() };
+        let _permit = timeout_at(latest, self.scoring.acquire()).await.ok()?;
         if Instant::now() > latest {
-            return Vec::new();
+            return None;
         }
-        let mut client = self.client.clone();
-        let answer = client.score_with_retries(self.day.score_request(number)).await;
+        let (mut client, request) = (self.client.clone(), self.day.score_request(number));
+        let answer = client.score_with_retries(request.clone()).await;
         let mut played = self.played.lock();
         played.retried += u64::from(client.retries > self.client.retries);
         match answer {
             Ok((reply, latency)) => {
                 played.scores.add_reply(&reply, latency);
                 played.samples.push(Sample { at: self.flight.share_at(due), latency });
-                if reply.placements.len() > SLOTS as usize {
-                    played.findings.wrong_answer(format!("request {number} got more placements than it had slots"));
-                }
-                reply.placements
+                let spec_of = |name: &str| self.campaigns.get(name).map(|at| &self.day.campaigns[*at].spec);
+                played.findings.check_offers(&request, &reply, spec_of);
+                drop(played);
+                let candidates = request.track_ids.into_iter().zip(request.relevances);
+                let offers = Ranking::new(candidates, reply.offers).offers_in(SLATE);
+                Some(Chosen { offers, expire_ms: reply.offers_expire_ms })
             }
             Err(error) => {
                 played.scores.add_failure(&error);
                 played.findings.note(format!("request {number} failed: {error}"));
+                None
+            }
+        }
+    }
+
+    /// Claims the chosen offers and returns their placements. A claim may wait for an allowance, so it does not count
+    /// toward the limit of concurrent scores.
+    async fn claim(&self, number: u64, chosen: &Chosen) -> Vec<Placement> {
+        let mut client = self.client.clone();
+        let answer = client.claim_with_retries(claim_request(&chosen.offers)).await;
+        let mut played = self.played.lock();
+        played.retried += u64::from(client.retries > self.client.retries);
+        match answer {
+            Ok((reply, latency)) => {
+                played.claims.add_reply(&reply, latency);
+                played.findings.check_claims(&chosen.offers, reply.results, may_have_passed(chosen.expire_ms))
+            }
+            Err(error) => {
+                played.claims.add_failure(&error);
+                played.findings.note(format!("the claim of request {number} failed: {error}"));
                 Vec::new()
             }
         }
@@ -153,35 +218,29 @@ impl Load {
     /// Reports the events of a placement that was made at the share `at` of the day. Each event is sent only after the
     /// previous one has a final result.
     async fn listen(&self, placement: Placement, at: f64, steps: Vec<Step>) -> anyhow::Result<()> {
-        let Placement { campaign: name, token, .. } = placement;
-        let Some(&campaign) = self.campaigns.get(&name) else {
-            self.played.lock().findings.wrong_answer(format!("a placement named the unknown campaign `{name}`"));
-            return Ok(());
-        };
+        // The checks of the offer and the claim have already counted an unknown campaign as a wrong answer.
+        let Some(&campaign) = self.campaigns.get(&placement.campaign) else { return Ok(()) };
         self.played.lock().tallies[campaign].placed += 1;
         for Step { after_ms, event } in steps {
             sleep(Duration::from_millis(after_ms)).await;
-            let Some(answer) = self.report(&token, event).await? else { break };
-            let result = event.result(&answer);
+            let Some(answer) = self.report(&placement.token, event).await? else { break };
             let is_repeated = {
                 let mut played = self.played.lock();
-                played.tallies[campaign].add(event, result);
-                played.findings.check_result(&name, event, result);
-                played.events += u64::from(result == EventResult::Counted);
-                if result != EventResult::Counted || event.expected() != OutcomeStatus::Billed {
+                if !played.add_answer(campaign, &placement, event, &answer) {
                     continue;
                 }
                 let price_micros = played.tallies[campaign].price_micros;
                 played.spend_micros[((at * SLICES as f64) as usize).min(SLICES - 1)] += price_micros;
                 self.progress.billed_micros.fetch_add(price_micros, Ordering::Relaxed);
-                played.billed_tokens.push(token.clone());
                 played.billed_tokens.len().is_multiple_of(REPEAT_EVERY)
             };
             // If the answer is inconclusive, the audit at the end checks the token.
-            if is_repeated && let Some(answer) = self.report(&token, event).await?.filter(|answer| !answer.open()) {
+            if is_repeated
+                && let Some(answer) = self.report(&placement.token, event).await?.filter(|answer| !answer.open())
+            {
                 let mut played = self.played.lock();
                 played.repeated += 1;
-                played.findings.repeated(answer.status);
+                played.findings.repeated(&answer);
             }
         }
         Ok(())

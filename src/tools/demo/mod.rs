@@ -1,8 +1,9 @@
 //! Plays a compressed day of listening against a cluster in this process, through the gRPC API. An actor and a node
 //! crash during the day. A cluster of one node is restarted instead.
 //!
-//! `capacity` chooses the request rate, `traffic` makes the day from a seed, and `load` sends its requests and
-//! outcomes. `faults` causes the crashes, and `judge` compares the ledgers with what was acknowledged.
+//! `capacity` chooses the request rate, `traffic` makes the day from a seed, and `load` acts as the ranker. It asks for
+//! offers, claims those that reach its slate, and reports their outcomes. `faults` causes the crashes, and `judge`
+//! compares the ledgers with what was acknowledged.
 //!
 //! The flights last only as long as the day, so unused money must become free quickly. Each placement is settled or
 //! released after about a second, and an allowance closes with its last token. A crashed actor and a stopping node

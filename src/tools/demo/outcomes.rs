@@ -14,6 +14,8 @@ const LONGEST_MS: (u64, u64) = (360_000, 700);
 const START_MS: (u64, u64) = (20, 80);
 /// Share of billable streams with a save.
 const SHARE_SAVED: f64 = 0.03;
+/// Share of plays whose impression arrives after their last report.
+const SHARE_OUT_OF_ORDER: f64 = 0.05;
 
 /// An event, and the time since the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub(super) struct Step {
     pub(super) event: Event,
 }
 
-/// The events of one placement, in order. The last one settles or releases the token.
+/// The events of one placement, in the order in which they are reported. One of them settles or releases the token.
 pub(super) fn of_placement(rng: &mut impl Rng) -> Vec<Step> {
     let step = |after_ms, event| Step { after_ms, event };
     if rng.random::<f64>() < SHARE_NOT_USED {
@@ -32,15 +34,12 @@ pub(super) fn of_placement(rng: &mut impl Rng) -> Vec<Step> {
     let played_ms = profile::played_ms(rng);
     let (longest, compressed) = LONGEST_MS;
     let play_ms = played_ms.min(longest) * compressed / longest;
-    if played_ms < MIN_STREAM_MS {
-        steps.push(step(play_ms, Event::stream(played_ms)));
-        steps.push(step(0, Event::of(OutcomeKind::Skip)));
-        steps.push(step(0, Event::of(OutcomeKind::NotUsed)));
-    } else {
-        if rng.random::<f64>() < SHARE_SAVED {
-            steps.push(step(play_ms / 2, Event::of(OutcomeKind::Save)));
-        }
-        steps.push(step(play_ms, Event::stream(played_ms)));
+    if played_ms >= MIN_STREAM_MS && rng.random::<f64>() < SHARE_SAVED {
+        steps.push(step(play_ms / 2, Event::of(OutcomeKind::Save)));
+    }
+    steps.push(step(play_ms, Event::end_of_play(played_ms)));
+    if rng.random::<f64>() < SHARE_OUT_OF_ORDER {
+        steps.rotate_left(1);
     }
     steps
 }
@@ -61,10 +60,10 @@ mod tests {
             let steps = of_placement(&mut rng);
             let took: u64 = steps.iter().map(|s| s.after_ms).sum();
             assert!(took < 1_200, "{steps:?}");
-            let last = steps.last().unwrap().event;
-            let ends = matches!(last.expected(), OutcomeStatus::Billed | OutcomeStatus::Released);
-            assert!(ends, "{steps:?}");
-            billed += u32::from(last.expected() == OutcomeStatus::Billed);
+            let statuses = steps.iter().map(|step| step.event.expected());
+            let ends: Vec<_> = statuses.filter(|status| *status != OutcomeStatus::Recorded).collect();
+            assert_eq!(ends.len(), 1, "{steps:?}");
+            billed += u32::from(ends[0] == OutcomeStatus::Billed);
         }
         assert!((f64::from(billed) / 10_000.0 - billable_share()).abs() < 0.02, "{billed}");
     }

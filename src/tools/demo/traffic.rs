@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
-use crate::{demo::profile, verify::Tally};
-use andante_api::v1::{BillableKind, CampaignSpec, Candidate, ScoreRequest};
+use crate::{demo::profile, load::Lists, verify::Tally};
+use andante_api::v1::{BillableKind, CampaignSpec, ScoreRequest};
 
 /// Campaigns of a day with many requests.
 const CAMPAIGNS_MAX: usize = 240;
@@ -19,8 +19,8 @@ const TRACKS_PER_CAMPAIGN: usize = 67;
 const CAMPAIGN_TRACKS: (usize, usize) = (4, 12);
 /// Candidates per request: fewest and most.
 const CANDIDATES: (usize, usize) = (30, 50);
-/// Placements per request, at most.
-pub(super) const SLOTS: u32 = 2;
+/// The ranker keeps this many of a request's candidates, and claims the offers among them.
+pub(super) const SLATE: usize = 15;
 /// Concurrent sessions.
 const SESSIONS: usize = 2_000;
 /// Prices of a delivery in micros: lowest and highest.
@@ -108,17 +108,13 @@ impl Day {
     /// The message for the request with this number. Numbers beyond the day begin again with its first request.
     pub(super) fn score_request(&self, number: u64) -> ScoreRequest {
         let request = &self.requests[number as usize % self.requests.len()];
-        let candidate = |&(rank, relevance): &(u32, f32)| Candidate {
-            track_id: track_id(self.name, rank),
-            relevance: relevance.into(),
-        };
+        let candidate = |&(rank, relevance): &(u32, f32)| (track_id(self.name, rank), f64::from(relevance));
         ScoreRequest {
             listener_id: format!("listener-{}", request.listener),
             surface: request.surface.into(),
             market: request.market.into(),
-            candidates: request.candidates.iter().map(candidate).collect(),
-            slots: SLOTS,
-            ..ScoreRequest::default()
+            offers: true,
+            ..Lists::Packed.request(request.candidates.iter().map(candidate))
         }
     }
 
@@ -255,13 +251,13 @@ mod tests {
     }
 
     #[test]
-    fn budgets_pay_for_a_part_of_the_slots() {
+    fn budgets_pay_for_about_one_placement_per_request() {
         let day = Day::new("demo", 1, 8_000);
         assert_eq!(day.requests.len(), 8_000);
         let deliveries: u64 = day.campaigns.iter().map(|c| c.spec.budget_micros / c.spec.price_micros).sum();
         let placements = deliveries as f64 / billable_share();
         let per_request = placements / day.requests.len() as f64;
-        assert!((0.5..1.6).contains(&per_request), "{per_request} of {SLOTS} slots");
+        assert!((0.5..1.6).contains(&per_request), "{per_request} placements per request");
         assert!(day.requests.iter().all(|r| r.candidates.len() >= 30));
         assert!(day.requests.is_sorted_by(|a, b| a.at <= b.at));
     }

@@ -42,21 +42,29 @@ pub struct Verdict {
     pub planned_requests_per_s: u64,
     /// The rate that the user asked for, or else the highest rate that the demo would choose.
     pub target_requests_per_s: u64,
-    /// Requests that were sent and ended with an error.
+    /// Requests whose score or claim ended with an error.
     pub errors: u64,
-    /// Requests retried during an outage.
+    /// Scores and claims that were retried during an outage.
     pub waited: u64,
     /// Replies that lacked shards.
     pub incomplete: u64,
     /// The number of those replies that gave each reason.
     pub incomplete_by_reason: BTreeMap<&'static str, u64>,
+    /// Offers in all replies.
+    pub offers: u64,
+    /// Offers that the ranker claimed.
+    pub claimed: u64,
+    /// Claimed offers that got no placement.
+    pub claims_refused: u64,
+    /// The number of those offers that got each status.
+    pub claims_refused_by_status: BTreeMap<&'static str, u64>,
     /// Requests with at least one placement.
     pub requests_placed: u64,
-    /// Placements in all replies.
+    /// Placements in all claims.
     pub placements: u64,
     /// Billed placements.
     pub billed: u64,
-    /// Placements released without use.
+    /// Placements that were not used, or whose play was too short to bill.
     pub released: u64,
     /// Acknowledged events.
     pub events: u64,
@@ -70,6 +78,10 @@ pub struct Verdict {
     pub score_p50_us: u64,
     /// 99th percentile of Score's latency.
     pub score_p99_us: u64,
+    /// Median latency of Claim.
+    pub claim_p50_us: u64,
+    /// 99th percentile of Claim's latency.
+    pub claim_p99_us: u64,
     /// Number of campaigns.
     pub campaigns: u64,
     /// Sum of the budgets.
@@ -175,6 +187,7 @@ impl Verdict {
         let Self { placements, billed, released, campaigns, crashed_campaign, billed_after_crash, .. } = self;
         let Self { restart_ms, shards_left, waited, event_retries, .. } = self;
         let (median, p99) = (ms(self.score_p50_us), ms(self.score_p99_us));
+        let (claim_median, claim_p99) = (ms(self.claim_p50_us), ms(self.claim_p99_us));
         let placed = percent(self.requests_placed as f64 / self.answered().max(1) as f64);
         let mut settled = format!("Of {placements} placements, {billed} were billed and {released} were released.");
         if let open @ 1.. = placements.saturating_sub(billed + released) {
@@ -195,8 +208,10 @@ impl Verdict {
         vec![
             ("load", self.load()),
             ("requests", self.requests()),
-            ("replies", format!("{placed} of the replies had a placement. {}", self.coverage())),
+            ("replies", format!("{placed} of the replies led to a placement. {}", self.coverage())),
             ("latency", format!("The median score took {median}, and 99 % took at most {p99}.")),
+            ("offers", self.offers()),
+            ("claims", format!("The median claim took {claim_median}, and 99 % took at most {claim_p99}.")),
             ("placements", settled),
             ("budgets", budgets),
             ("campaigns", format!("Of {campaigns} campaigns, the median delivered {middle} and the lowest {lowest}.")),
@@ -209,7 +224,7 @@ impl Verdict {
             ("node", node),
             (
                 "retries",
-                format!("The client retried {waited} score requests. Outcomes needed {event_retries} retries."),
+                format!("The client retried {waited} scores and claims. Outcomes needed {event_retries} retries."),
             ),
         ]
     }
@@ -234,6 +249,19 @@ impl Verdict {
             (failed, dropped) => {
                 format!("Of {planned} requests, {answered} were answered, {failed} failed and {dropped} {NOT_SENT}")
             }
+        }
+    }
+
+    fn offers(&self) -> String {
+        let Self { offers, claimed, claims_refused: refused, .. } = self;
+        let statuses: Vec<_> =
+            self.claims_refused_by_status.iter().map(|(status, count)| format!("{status} for {count}")).collect();
+        match refused {
+            0 => format!("Of {offers} offers, the ranker claimed {claimed}. None was refused."),
+            _ => format!(
+                "Of {offers} offers, the ranker claimed {claimed}. {refused} were refused ({}).",
+                statuses.join(", ")
+            ),
         }
     }
 

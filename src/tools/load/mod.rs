@@ -1,7 +1,8 @@
 //! The load driver, which the tools, the benchmarks and the failover tests share.
 //!
 //! The caller supplies a *source*: a function that returns the future of one numbered request. That future may do more
-//! than one call, for example a score and the outcomes of its placements. The driver decides when each request starts.
+//! than one call, for example a score, a claim and the outcomes of its placements. The driver decides when each request
+//! starts.
 //!
 //! - [`closed_loop`] keeps a fixed number of requests in flight. It measures throughput.
 //! - [`open_loop`] starts each request at a fixed time, whether or not earlier ones have finished. It measures latency,
@@ -10,7 +11,11 @@
 //! Both loops end early when their `stop` token is cancelled, and then wait for the requests in flight. If a request
 //! returns an error, the loop aborts the other requests and returns that error. A source that wants to go on after a
 //! failed call counts the failure, for example in [`Scores`], and returns `Ok`.
+//!
+//! The sources share the ways to call Score ([`Flow`], [`Lists`]) and the counts of replies ([`Scores`], [`Claims`]).
 
+mod claims;
+mod flow;
 mod scores;
 
 use std::{
@@ -28,6 +33,8 @@ use tokio::{
     time::Instant,
 };
 
+pub use claims::Claims;
+pub use flow::{Flow, Lists, best_offers, claim_request, relevances};
 pub use scores::{Scores, latency_histogram};
 pub use tokio_util::sync::CancellationToken;
 

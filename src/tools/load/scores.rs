@@ -13,6 +13,14 @@ pub fn latency_histogram() -> Histogram<u64> {
     Histogram::new(3).expect("three digits are valid")
 }
 
+/// Counts an error under its message, unless there are too many different messages already.
+pub(super) fn note_error(errors: &mut BTreeMap<String, u64>, error: &impl Display) {
+    let error = error.to_string();
+    if errors.len() < ERRORS_MAX || errors.contains_key(&error) {
+        *errors.entry(error).or_default() += 1;
+    }
+}
+
 /// The results of score requests.
 #[derive(Debug, Clone)]
 pub struct Scores {
@@ -26,8 +34,8 @@ pub struct Scores {
     pub incomplete: u64,
     /// The number of incomplete replies that gave each reason, such as `MISSING_REASON_NO_LEADER`.
     pub incomplete_by_reason: BTreeMap<&'static str, u64>,
-    /// Replies with at least one placement.
-    pub placed: u64,
+    /// Offers in all replies.
+    pub offers: u64,
     /// Placements in all replies.
     pub placements: u64,
     /// Latencies of the answered requests.
@@ -42,7 +50,7 @@ impl Default for Scores {
             errors: BTreeMap::new(),
             incomplete: 0,
             incomplete_by_reason: BTreeMap::new(),
-            placed: 0,
+            offers: 0,
             placements: 0,
             latency_micros: latency_histogram(),
         }
@@ -53,7 +61,7 @@ impl Scores {
     /// Counts a reply.
     pub fn add_reply(&mut self, reply: &ScoreResponse, latency: Duration) {
         self.answered += 1;
-        self.placed += u64::from(!reply.placements.is_empty());
+        self.offers += reply.offers.len() as u64;
         self.placements += reply.placements.len() as u64;
         self.latency_micros += latency.as_micros() as u64;
         let missing = reply.coverage.iter().flat_map(|coverage| &coverage.missing);
@@ -69,10 +77,7 @@ impl Scores {
     /// Counts a request that ended with an error.
     pub fn add_failure(&mut self, error: &impl Display) {
         self.failed += 1;
-        let error = error.to_string();
-        if self.errors.len() < ERRORS_MAX || self.errors.contains_key(&error) {
-            *self.errors.entry(error).or_default() += 1;
-        }
+        note_error(&mut self.errors, error);
     }
 
     /// Requests that were sent and have ended.

@@ -187,7 +187,7 @@ impl Player {
         let mut results = self.results.lock();
         results.repeated += 1;
         for answer in reported.iter().filter(|answer| !answer.open()) {
-            results.findings.repeated(answer.status);
+            results.findings.repeated(answer);
         }
     }
 }

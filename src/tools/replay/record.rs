@@ -62,7 +62,9 @@ impl Writer {
         let result = match result {
             EventResult::Counted => "counted",
             EventResult::Unknown => "unknown",
-            EventResult::TooLate | EventResult::NotApplied | EventResult::Wrong(_) => "not-counted",
+            EventResult::RecordedLate | EventResult::TooLate | EventResult::NotApplied | EventResult::Wrong(_) => {
+                "not-counted"
+            }
         };
         (&self.file).write_all(format!("done {campaign} {} {result} {}\n", kind_name(kind), hex(token)).as_bytes())
     }

@@ -28,6 +28,8 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
     assert!(verdict.ok, "{verdict}");
     assert!(verdict.billed > 0 && verdict.billed_after_crash > 0 && verdict.waited > 0, "{verdict}");
     assert_eq!(verdict.incomplete, 0, "{verdict}");
+    assert!(verdict.offers > verdict.claimed, "the ranker leaves some offers out: {verdict}");
+    assert!(verdict.released > 0 && verdict.placements >= verdict.billed + verdict.released, "{verdict}");
     assert!(outcome.html.contains("every promise kept"));
 }
 

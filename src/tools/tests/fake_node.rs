@@ -117,9 +117,13 @@ impl score::ScoreService for FakeNode {
         let mut placements = Vec::new();
         if request.slots > 0 {
             state.tokens.insert(token.clone(), name.clone());
-            placements.push(v1::Placement { track_id, campaign: name, score: 1.0, token, expires_ms: 0 });
+            placements.push(v1::Placement { track_id, campaign: name, score: 1.0, token, ..Default::default() });
         }
         Ok(Response::new(v1::ScoreResponse { placements, ..v1::ScoreResponse::default() }))
+    }
+
+    async fn claim(&self, _request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
     }
 }
 

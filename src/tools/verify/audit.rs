@@ -33,7 +33,19 @@ pub async fn repeat_tokens(client: &mut MeteredClient, counted: &[Vec<u8>]) -> R
     for batch in counted.chunks(BATCH) {
         for reported in client.report_all(batch, Event::stream(MIN_STREAM_MS)).await? {
             audit.checked += 1;
-            audit.forgotten += u64::from(!audit.findings.repeated(reported.status));
+            audit.forgotten += u64::from(!audit.findings.repeated(&reported));
+        }
+    }
+    Ok(audit)
+}
+
+/// Reports a billable stream for tokens whose release was acknowledged. None of them may bill.
+pub async fn stream_released_tokens(client: &mut MeteredClient, released: &[Vec<u8>]) -> Result<Audit, CallError> {
+    let mut audit = Audit::default();
+    for batch in released.chunks(BATCH) {
+        for reported in client.report_all(batch, Event::stream(MIN_STREAM_MS)).await? {
+            audit.checked += 1;
+            audit.forgotten += u64::from(!audit.findings.after_release(reported.status));
         }
     }
     Ok(audit)

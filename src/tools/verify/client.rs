@@ -9,13 +9,13 @@ use crate::verify::{Event, EventResult};
 use andante_api::v1::{self, Campaign, OutcomeStatus};
 use andante_client::{CallError, Client, ClientConfig, ConfigError, Deadlines, Incomplete, Reported, ScoreRetries};
 
-/// The waits between the attempts of a score during an outage.
+/// The waits between the attempts of a score or a claim during an outage.
 const SCORE_RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
 
 /// Timeouts of a [`MeteredClient`].
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
-    /// The timeout of one attempt to score.
+    /// The timeout of one attempt to score or claim.
     pub call: Duration,
     /// The timeout of all attempts of a call together. It should be longer than a restart takes.
     pub outage: Duration,
@@ -31,7 +31,7 @@ impl Default for Timeouts {
 #[derive(Clone)]
 pub struct MeteredClient {
     client: Client,
-    /// Scores fail at once during an outage, so that their callers can count it.
+    /// Scores and claims fail at once during an outage, so that their callers can count it.
     scores: Client,
     outage: Duration,
     /// Retries so far.
@@ -47,7 +47,7 @@ impl MeteredClient {
     /// The configuration is invalid.
     pub fn new(config: ClientConfig, timeouts: Timeouts) -> Result<Self, ConfigError> {
         let Timeouts { call, outage } = timeouts;
-        let deadlines = Deadlines { score: call, report: outage, campaigns: outage, import: outage };
+        let deadlines = Deadlines { score: call, claim: call, report: outage, campaigns: outage, import: outage };
         // The record needs every placement, so the client may not release any.
         let score_retries = ScoreRetries { incomplete: Incomplete::Accept, ..config.score_retries };
         let client = Client::production(ClientConfig { deadlines, score_retries, ..config })?;
@@ -71,10 +71,31 @@ impl MeteredClient {
         &mut self,
         request: v1::ScoreRequest,
     ) -> Result<(v1::ScoreResponse, Duration), CallError> {
+        let client = self.scores.clone();
+        self.with_retries(|| client.score(request.clone())).await
+    }
+
+    /// Retries a claim like [`Self::score_with_retries`]. The tokens of a lost answer are never reported, so they
+    /// expire.
+    ///
+    /// # Errors
+    /// The same as for a score.
+    pub async fn claim_with_retries(
+        &mut self,
+        request: v1::ClaimRequest,
+    ) -> Result<(v1::ClaimResponse, Duration), CallError> {
+        let client = self.scores.clone();
+        self.with_retries(|| client.claim(request.clone())).await
+    }
+
+    async fn with_retries<Reply, Call: Future<Output = Result<Reply, CallError>>>(
+        &mut self,
+        call: impl Fn() -> Call,
+    ) -> Result<(Reply, Duration), CallError> {
         let (first, mut backoff) = (Instant::now(), SCORE_RETRY);
         loop {
             let started = Instant::now();
-            match self.scores.score(request.clone()).await {
+            match call().await {
                 Err(error) if error.transient() && first.elapsed() < self.outage => self.retries += 1,
                 result => return result.map(|reply| (reply, started.elapsed())),
             }

@@ -1,15 +1,17 @@
-//! Checks a cluster from the outside, for `replay` and `demo`: reports outcomes, records what was acknowledged, and compares
-//! the ledgers with this record.
+//! Checks a cluster from the outside, for `replay` and `demo`: reports outcomes, records what was acknowledged, and
+//! compares the ledgers with this record.
 //!
-//! The checks trust no answer: each acknowledged event must be in the ledgers exactly once.
+//! The checks trust no answer: each acknowledged event must be in the ledgers exactly once. Offers, claims and
+//! billed amounts must agree with the campaigns' settings.
 
 mod audit;
 mod client;
 mod findings;
+mod offers;
 mod outcome;
 mod tally;
 
-pub use audit::{Audit, compare_ledgers, repeat_tokens};
+pub use audit::{Audit, compare_ledgers, repeat_tokens, stream_released_tokens};
 pub use client::{MeteredClient, Timeouts};
 pub use findings::Findings;
 pub use outcome::{Event, EventResult, MIN_STREAM_MS};

@@ -15,6 +15,8 @@ pub struct Event {
     pub kind: OutcomeKind,
     /// The playing time of a stream.
     pub stream_ms: u64,
+    /// Whether this is the last report of its play. Only [`Event::end_of_play`] sets it.
+    last: bool,
 }
 
 /// The result of one event that only this client reports, after all attempts.
@@ -22,6 +24,8 @@ pub struct Event {
 pub enum EventResult {
     /// Acknowledged: the ledger has the event, once.
     Counted,
+    /// The skip of a last report was recorded. It released nothing, because the token's allowance had closed.
+    RecordedLate,
     /// Refused, because the token's allowance had closed. The event does not count.
     TooLate,
     /// Not applied by any attempt before the timeout.
@@ -35,17 +39,28 @@ pub enum EventResult {
 impl Event {
     /// An event without a playing time.
     pub const fn of(kind: OutcomeKind) -> Self {
-        Event { kind, stream_ms: 0 }
+        Event { kind, stream_ms: 0, last: false }
     }
 
     /// A stream.
     pub const fn stream(stream_ms: u64) -> Self {
-        Event { kind: OutcomeKind::Stream, stream_ms }
+        Event { kind: OutcomeKind::Stream, stream_ms, last: false }
+    }
+
+    /// The last report of a play with this total length. It is a skip if the play is too short to bill.
+    pub const fn end_of_play(stream_ms: u64) -> Self {
+        let kind = if stream_ms < MIN_STREAM_MS { OutcomeKind::Skip } else { OutcomeKind::Stream };
+        Event { kind, stream_ms, last: true }
+    }
+
+    /// Whether this is the last report of a play that does not bill.
+    pub fn ends_unbilled(self) -> bool {
+        self.last && self.kind == OutcomeKind::Skip
     }
 
     /// The message that reports this event for a token.
     pub fn for_token(self, token: &[u8]) -> OutcomeEvent {
-        OutcomeEvent { token: token.to_vec(), kind: self.kind.into(), stream_ms: self.stream_ms }
+        OutcomeEvent { token: token.to_vec(), kind: self.kind.into(), stream_ms: self.stream_ms, last: self.last }
     }
 
     /// The answer to the first report, for a campaign that bills streams of the default length.
@@ -53,6 +68,7 @@ impl Event {
         match self.kind {
             OutcomeKind::Stream if self.stream_ms >= MIN_STREAM_MS => OutcomeStatus::Billed,
             OutcomeKind::NotUsed => OutcomeStatus::Released,
+            _ if self.ends_unbilled() => OutcomeStatus::Released,
             _ => OutcomeStatus::Recorded,
         }
     }
@@ -62,6 +78,9 @@ impl Event {
     pub fn result(self, reported: &Reported) -> EventResult {
         match reported.status {
             status if status == self.expected() => EventResult::Counted,
+            // A token that was released stays RELEASED however often its last report is repeated.
+            OutcomeStatus::Recorded if self.ends_unbilled() => EventResult::RecordedLate,
+            OutcomeStatus::Duplicate if self.ends_unbilled() && reported.maybe_applied => EventResult::RecordedLate,
             OutcomeStatus::Duplicate if reported.maybe_applied => EventResult::Counted,
             OutcomeStatus::RefusedClosed => EventResult::TooLate,
             OutcomeStatus::ClosedUnknown if reported.maybe_applied => EventResult::Unknown,
@@ -76,6 +95,7 @@ impl Event {
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
+            _ if self.last => write!(f, "the last report of a play of {} ms", self.stream_ms),
             OutcomeKind::Stream => write!(f, "a stream of {} ms", self.stream_ms),
             kind => write!(f, "the outcome {}", kind.as_str_name()),
         }
@@ -93,7 +113,15 @@ mod tests {
         let stream = Event::stream(30_000);
         let short = Event::stream(29_999);
         let unused = Event::of(OutcomeKind::NotUsed);
+        let (played, skipped) = (Event::end_of_play(30_000), Event::end_of_play(29_999));
         let table = [
+            (played, S::Billed, false, Counted),
+            (played, S::Released, false, Wrong(S::Released)),
+            (skipped, S::Released, false, Counted),
+            (skipped, S::Billed, false, Wrong(S::Billed)),
+            (skipped, S::Recorded, false, RecordedLate),
+            (skipped, S::Duplicate, true, RecordedLate),
+            (skipped, S::Duplicate, false, Wrong(S::Duplicate)),
             (stream, S::Billed, false, Counted),
             (stream, S::Billed, true, Counted),
             (stream, S::Duplicate, true, Counted),
@@ -111,7 +139,7 @@ mod tests {
             (stream, S::InvalidToken, false, Wrong(S::InvalidToken)),
         ];
         for (event, status, maybe_applied, expected) in table {
-            let reported = Reported { status, detail: String::new(), maybe_applied, tries: 1 };
+            let reported = Reported { status, billed_micros: 0, detail: String::new(), maybe_applied, tries: 1 };
             assert_eq!(event.result(&reported), expected, "{event:?} {reported:?}");
         }
     }

@@ -15,7 +15,7 @@ pub struct Count {
 impl Count {
     fn add(&mut self, result: EventResult) {
         match result {
-            EventResult::Counted => self.acked += 1,
+            EventResult::Counted | EventResult::RecordedLate => self.acked += 1,
             EventResult::Unknown => self.unknown += 1,
             EventResult::TooLate | EventResult::NotApplied | EventResult::Wrong(_) => {}
         }
@@ -41,7 +41,7 @@ pub struct Tally {
     pub skips: Count,
     /// Saves.
     pub saves: Count,
-    /// Releases.
+    /// Releases, by NOT_USED or by the last report of a play that did not bill.
     pub released: Count,
     /// Events that came too late.
     pub too_late: u64,
@@ -55,8 +55,15 @@ impl Tally {
 
     /// Adds an event's result.
     pub fn add(&mut self, event: Event, result: EventResult) {
-        if result == EventResult::TooLate {
+        if matches!(result, EventResult::TooLate | EventResult::RecordedLate) {
             self.too_late += 1;
+        }
+        // Beside the skip, such a report states the length of the play and releases the token.
+        if event.ends_unbilled() && event.stream_ms > 0 {
+            self.short_streams.add(result);
+        }
+        if event.ends_unbilled() && result != EventResult::RecordedLate {
+            self.released.add(result);
         }
         match event.kind {
             OutcomeKind::Stream if event.expected() == OutcomeStatus::Billed => self.billed.add(result),
@@ -145,6 +152,18 @@ mod tests {
         assert_eq!(tally(7, 0).compare(&campaign(7, 71, 0)).wrong_answers, 1);
         assert!(tally(7, 0).compare(&campaign(7, 70, 930)).clean());
         assert_eq!(tally(7, 0).compare(&campaign(7, 70, 931)).overspend_micros, 1);
+    }
+
+    #[test]
+    fn the_last_report_of_a_short_play_is_a_skip_a_short_stream_and_a_release() {
+        let mut t = Tally::new("c", 10);
+        t.add(Event::end_of_play(40_000), EventResult::Counted);
+        for result in [EventResult::Counted, EventResult::Unknown, EventResult::RecordedLate] {
+            t.add(Event::end_of_play(4_000), result);
+        }
+        assert_eq!(t.billed, Count { acked: 1, unknown: 0 });
+        assert_eq!([t.skips, t.short_streams], [Count { acked: 2, unknown: 1 }; 2]);
+        assert_eq!((t.released, t.too_late), (Count { acked: 1, unknown: 1 }, 1));
     }
 
     #[test]
