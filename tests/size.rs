@@ -10,7 +10,7 @@ use andante_cluster::{
 };
 use andante_server::node::{Node, NodeConfig};
 use andante_testkit::campaign;
-use andante_tools::bench::Mix;
+use andante_tools::{bench::Mix, load::Flow};
 use dhat::HeapStats;
 use tokio::time::{Duration, Instant, sleep, timeout};
 
@@ -57,15 +57,7 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let end_ms = env.clock.now_ms() + 7 * DAY_MS;
     let dir = tempfile::tempdir().expect("a temporary folder");
     let node = Node::start(env, NodeConfig::new(dir.path())).await.expect("starts");
-    let mix = Mix {
-        campaigns: CAMPAIGNS,
-        candidates: 50,
-        promoted: 20,
-        slots: 5,
-        reported: 0.5,
-        name: "size".into(),
-        seed: 1,
-    };
+    let mix = Mix { campaigns: CAMPAIGNS, ..Mix::standard("size", Flow::Slots) };
     let _counting = dhat::Profiler::builder().testing().build();
     let each = || HeapStats::get().curr_bytes / CAMPAIGNS;
 

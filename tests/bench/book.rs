@@ -11,7 +11,7 @@ use andante_campaign::{
     book::Book,
     limits::{ALLOWANCE_TOKENS_MAX, HOLD_DEFAULT_MS, MICROS_MAX, MIN_STREAM_DEFAULT_MS},
     proto::{Command, Create, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus, Settle, Spec, Tick, command},
-    token::{TokenFields, TokenKeys, campaign_key},
+    token::{Origin, TokenDetails, TokenFields, TokenKeys, campaign_key},
 };
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 
@@ -69,6 +69,7 @@ impl Bench {
                 kind: Kind::Stream as i32,
                 stream_ms: MIN_STREAM_DEFAULT_MS,
                 listener: i.into(),
+                ..Outcome::default()
             }
         });
         let settle = Settle { outcomes: outcomes.collect(), one_play: true, now_ms: 1 };
@@ -132,8 +133,7 @@ fn token(c: &mut Criterion) {
         number: 1,
         sequence: 1,
         listener: 1,
-        surface: 1,
-        expiry_ms: 1,
+        details: TokenDetails::V2(Origin::default()),
     };
     let token = keys.mint(&fields);
     c.bench_function("token/mint", |b| b.iter(|| keys.mint(black_box(&fields))));

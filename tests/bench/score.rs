@@ -14,7 +14,7 @@ use andante_campaign::{
     limits::{ALLOWANCE_TOKENS_MAX, HOLD_DEFAULT_MS, MICROS_MAX, MIN_STREAM_DEFAULT_MS},
     merge::{Offer, Selection, best_per_candidate},
     proto::{Command, Create, Grant, Holder, Kind, Spec, Tick, command},
-    score::Weights,
+    score::{Intent, Weights},
     token::campaign_key,
 };
 use andante_cluster::ids::ShardId;
@@ -28,8 +28,15 @@ const OFFERS_PER_CANDIDATE: u64 = 3;
 /// Tracks of a campaign.
 const TRACKS: usize = 20;
 
-const WEIGHTS: Weights =
-    Weights { mu: 1.2, value_scale: 250.0, price_scale: 1e-3, boost_cap: 1.0, relevance_floor: 1e-4 };
+const WEIGHTS: Weights = Weights {
+    mu: 1.2,
+    offer_mu: 1.2,
+    preview_mu: 1.2,
+    value_scale: 250.0,
+    price_scale: 1e-3,
+    boost_cap: 1.0,
+    relevance_floor: 1e-4,
+};
 
 const QUERY: ScoreQuery = ScoreQuery {
     now_ms: 2,
@@ -37,7 +44,7 @@ const QUERY: ScoreQuery = ScoreQuery {
     listener: 7,
     surface: 0,
     market: *b"DE",
-    placing: true,
+    intent: Intent::Slots,
     typical_relevance: 1.0,
     seed: 0,
 };
@@ -109,7 +116,7 @@ fn offer(c: &mut Criterion) {
     c.bench_function("score/cell", |b| {
         b.iter(|| {
             i += 1;
-            cell.offer(black_box(&QUERY), tracks[i % TRACKS], 0.001 * (1 + i % 9) as f64)
+            cell.bid(black_box(&QUERY), tracks[i % TRACKS], 0.001 * (1 + i % 9) as f64)
         });
     });
 }

@@ -10,7 +10,7 @@ use andante_cluster::{
 };
 use andante_server::node::{Node, NodeConfig};
 use andante_testkit::campaign;
-use andante_tools::bench::Mix;
+use andante_tools::{bench::Mix, load::Flow};
 use criterion::{Criterion, criterion_group, criterion_main};
 use tokio::{
     runtime::Runtime,
@@ -22,8 +22,8 @@ const REQUESTS: u64 = 4_096;
 const HOUR_MS: u64 = 3_600_000;
 const DEADLINE: Duration = Duration::from_secs(3_600);
 
-fn mix(slots: u32) -> Mix {
-    Mix { campaigns: 2_000, candidates: 50, promoted: 20, slots, reported: 0.5, name: "bench".into(), seed: 1 }
+fn mix(flow: Flow) -> Mix {
+    Mix::standard("bench", flow)
 }
 
 async fn start() -> (Node, tempfile::TempDir) {
@@ -37,7 +37,7 @@ async fn start() -> (Node, tempfile::TempDir) {
     let end_ms = env.clock.now_ms() + HOUR_MS;
     let dir = tempfile::tempdir().expect("a temporary folder");
     let node = Node::start(env, NodeConfig::new(dir.path())).await.expect("starts");
-    for CampaignSpec { name, track_ids, budget_micros, .. } in mix(0).specs(end_ms) {
+    for CampaignSpec { name, track_ids, budget_micros, .. } in mix(Flow::Slots).specs(end_ms) {
         let spec = proto::Spec { tracks: track_ids, end_ms, budget_micros, ..campaign::spec(&name) };
         node.campaigns().create(&format!("create {name}"), spec, Instant::now() + DEADLINE).await.expect("creates");
     }
@@ -50,20 +50,15 @@ fn serve(c: &mut Criterion) {
     let router = node.router().clone();
 
     let mut group = c.benchmark_group("serve");
-    for slots in [0, 5] {
-        let mix = mix(slots);
+    for (flow, name) in [(Flow::Preview, "0 slots"), (Flow::Slots, "5 slots"), (Flow::Offers, "offers")] {
+        let mix = mix(flow);
         // Campaigns and listeners of each request are others: what they take to be read from memory counts.
         let requests: Vec<ScoreRequest> = (0..REQUESTS).map(|number| mix.request(number)).collect();
         let mut requests = requests.iter().cycle();
-        group.bench_function(
-            format!("{} candidates, {} with a campaign, {slots} slots", mix.candidates, mix.promoted),
-            |b| {
-                let deadline = Instant::now() + DEADLINE;
-                b.iter(|| {
-                    futures::executor::block_on(router.score(requests.next().expect("there are some"), deadline))
-                });
-            },
-        );
+        group.bench_function(format!("{} candidates, {} with a campaign, {name}", mix.candidates, mix.promoted), |b| {
+            let deadline = Instant::now() + DEADLINE;
+            b.iter(|| futures::executor::block_on(router.score(requests.next().expect("there are some"), deadline)));
+        });
     }
     group.finish();
     runtime.block_on(async { node.shutdown().await.expect("shuts down") });

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 
 use andante_api::v1::{
-    ScoreRequest, ScoreResponse,
+    ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse,
     score_service_server::{ScoreService, ScoreServiceServer},
 };
 use prost::Message as _;
@@ -25,6 +25,10 @@ struct Echo(ScoreResponse);
 impl ScoreService for Echo {
     async fn score(&self, _: Request<ScoreRequest>) -> Result<Response<ScoreResponse>, Status> {
         Ok(Response::new(self.0.clone()))
+    }
+
+    async fn claim(&self, _: Request<ClaimRequest>) -> Result<Response<ClaimResponse>, Status> {
+        Err(Status::unimplemented("the bare server only scores"))
     }
 }
 

@@ -1,20 +1,32 @@
 //! Andante beside others that do the same, in interleaved rounds on one machine. Run it by `tests/bench/compare/run`,
 //! which installs the others.
 //!
-//! Clients and servers share the machine, so the requests per second depend on both; the CPU time per request is that of
-//! the servers alone.
+//! Clients and servers share the machine, so the requests per second depend on both; the CPU time per request is that
+//! of the servers alone.
+//!
+//! With `--programs`, it compares programs of Andante with each other. That needs nothing installed, and the driver
+//! need not be optimised:
+//!
+//! ```sh
+//! cargo test -p andante-bench --bench compare -- --rounds 9 --programs /path/to/released /path/to/new
+//! ```
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
 mod echo;
+mod encoded;
 mod etcd;
 mod figures;
 mod nodes;
 mod process;
+mod programs;
 mod redis;
 mod scores;
 mod settles;
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use andante_testkit::cluster;
 use clap::{Parser as _, ValueEnum};
@@ -36,13 +48,28 @@ enum With {
     Etcd,
     /// Three and five nodes with one.
     Nodes,
+    /// Offers and claims on the second of `--programs` with requests without offers on the first.
+    Offers,
+    /// Requests with slots on each of `--programs` with the same requests on the first.
+    Slots,
+}
+
+impl With {
+    fn needs_programs(self) -> bool {
+        matches!(self, Self::Offers | Self::Slots)
+    }
 }
 
 /// Compares Andante with others, side by side.
 #[derive(Debug, clap::Parser)]
 struct Args {
-    /// Comparisons; none: all.
+    /// The comparisons to run. By default these are `offers` and `slots` if `--programs` is given, and otherwise all
+    /// others.
     with: Vec<With>,
+    /// Optimised programs to compare. The first one is the baseline. A relative path starts at the root of the
+    /// repository.
+    #[arg(long, num_args = 2.., value_name = "PROGRAM", value_parser = program)]
+    programs: Vec<PathBuf>,
     /// Interleaved rounds.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -63,6 +90,11 @@ struct Args {
     bench: bool,
 }
 
+fn program(path: &str) -> Result<PathBuf, String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    root.join(path).canonicalize().map_err(|error| error.to_string())
+}
+
 fn main() -> anyhow::Result<()> {
     let args = Args::parse();
     let runtime = tokio::runtime::Runtime::new()?;
@@ -71,12 +103,25 @@ fn main() -> anyhow::Result<()> {
     }
     let _context = runtime.enter();
     let mut rows: Vec<Row> = Vec::new();
-    for with in With::value_variants().iter().filter(|with| args.with.is_empty() || args.with.contains(with)) {
+    let has_programs = !args.programs.is_empty();
+    let is_chosen = |with: &&With| {
+        if args.with.is_empty() { with.needs_programs() == has_programs } else { args.with.contains(with) }
+    };
+    let chosen: Vec<&With> = With::value_variants().iter().filter(is_chosen).collect();
+    anyhow::ensure!(
+        has_programs || !chosen.iter().any(|with| with.needs_programs()),
+        "`offers` and `slots` need --programs"
+    );
+    // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
+    let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    for with in chosen {
         rows.extend(match with {
             With::Echo => echo::compare(&args, &runtime)?,
             With::Redis => redis::compare(&args, &runtime)?,
             With::Etcd => etcd::compare(&args, &runtime)?,
             With::Nodes => runtime.block_on(nodes::compare(&args))?,
+            With::Offers => one_thread.block_on(programs::offers(&args))?,
+            With::Slots => one_thread.block_on(programs::slots(&args))?,
         });
     }
     println!("\n{}", figures::table(&rows));

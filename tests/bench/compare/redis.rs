@@ -9,6 +9,7 @@ use std::{
 };
 
 use andante_api::v1::ScoreRequest;
+use andante_tools::load::Flow;
 use anyhow::ensure;
 use redis::{Client, Script, Value, aio::MultiplexedConnection};
 use tokio::runtime::Runtime;
@@ -52,7 +53,7 @@ impl Redis {
             self.connections.push(client.get_multiplexed_async_connection().await?);
         }
         let mut pipe = redis::pipe();
-        for spec in mix(SLOTS).specs(0) {
+        for spec in mix(Flow::Slots).specs(0) {
             for track in &spec.track_ids {
                 pipe.cmd("HSET").arg("tracks").arg(track).arg(&spec.name).ignore();
             }

@@ -15,7 +15,7 @@ use andante_api::v1::{
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
     bench::Mix,
-    load::{CancellationToken, closed_loop},
+    load::{CancellationToken, Flow, closed_loop},
 };
 use anyhow::ensure;
 use tokio::time::sleep;
@@ -39,12 +39,12 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 const HOUR_MS: u64 = 3_600_000;
 
 /// The campaigns and requests of all comparisons: 50 candidates, of which 20 have a campaign.
-pub(crate) fn mix(slots: u32) -> Mix {
-    Mix { campaigns: 2_000, candidates: 50, promoted: 20, slots, reported: 0.5, name: "compare".into(), seed: 1 }
+pub(crate) fn mix(flow: Flow) -> Mix {
+    Mix::standard("compare", flow)
 }
 
 pub(crate) fn requests(slots: u32) -> Arc<[ScoreRequest]> {
-    let mix = mix(slots);
+    let mix = Mix { placements: slots, ..mix(Flow::Slots) };
     (0..REQUESTS).map(|number| mix.request(number)).collect()
 }
 
@@ -70,7 +70,7 @@ impl Scored {
         let pids = cluster.members.iter().filter_map(|member| member.pid()).collect();
         let scored = Self::new(&cluster.addresses(), pids)?;
         let end_ms = SystemClock::default().now_ms() + HOUR_MS;
-        let campaigns = mix(0).specs(end_ms).into_iter();
+        let campaigns = mix(Flow::Slots).specs(end_ms).into_iter();
         let campaigns = campaigns.map(|spec| ImportCampaignsRequest { spec: Some(spec), ..Default::default() });
         let mut client = CampaignServiceClient::new(scored.channels[0].clone());
         let imported = client.import_campaigns(tokio_stream::iter(Vec::from_iter(campaigns))).await?.into_inner();

@@ -73,7 +73,7 @@ impl Settled {
                     tokens.split_off(left)
                 };
                 let kind = OutcomeKind::Stream.into();
-                let events = own.into_iter().map(|token| OutcomeEvent { token, kind, stream_ms: 60_000 });
+                let events = own.into_iter().map(|token| OutcomeEvent { token, kind, stream_ms: 60_000, last: false });
                 let mut request = Request::new(ReportRequest { events: events.collect() });
                 request.set_timeout(DEADLINE);
                 let results = client.report(request).await?.into_inner().results;

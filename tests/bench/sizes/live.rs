@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use andante_client::ClientConfig;
-use andante_tools::bench::{Load, Mix, Options};
+use andante_tools::{
+    bench::{Load, Mix, Options},
+    load::Flow,
+};
 
 use super::{
     Args, Column, memory_bytes, one_node, pids,
@@ -13,12 +16,12 @@ use super::{
 /// Requests under way while throughput is measured.
 const CLIENTS: usize = 64;
 
-/// The load of `andante bench`, without a warm-up.
+/// The load of `andante bench --flow slots`, without a warm-up.
 pub(crate) fn options(addresses: &[String], campaigns: usize, rate: u32, length: Duration) -> Options {
     Options {
         client: ClientConfig::new(addresses.iter().cloned()),
         connections: 4,
-        mix: Mix { campaigns, ..scores::mix(5) },
+        mix: Mix { campaigns, ..scores::mix(Flow::Slots) },
         rate_per_s: rate.into(),
         p99_max: None,
         length,

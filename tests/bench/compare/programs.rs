@@ -1,0 +1,188 @@
+//! Several programs of Andante beside each other, such as a released one and a new one, or two build profiles.
+//!
+//! Each program runs one node. Within a round the nodes take turns, and each gets equally many requests.
+//! All nodes therefore see the same rate and the same noise of the machine, and their campaigns stay active. A node's
+//! CPU time counts for the whole round, so it includes the work that the node does in the background.
+
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use andante_api::v1::{ClaimRequest, ClaimResponse, Offer, ScoreResponse};
+use andante_tools::{
+    bench::Mix,
+    load::{CancellationToken, Flow, closed_loop},
+};
+use anyhow::ensure;
+use prost::{Message as _, bytes::Bytes};
+use tonic::transport::Channel;
+
+use super::{
+    Args,
+    cluster::{Cluster, Setup},
+    encoded::{CLAIM, SCORE, call},
+    figures::{Figure, Meter, Row},
+    scores::{Scored, mix},
+};
+
+/// The number of different requests. They repeat.
+const REQUESTS: u64 = 2_048;
+/// The requests of one turn. Shorter turns would begin with cold caches too often.
+const TURN: u64 = 512;
+/// After this time all campaigns are active and have allowances.
+const WARM_UP: Duration = Duration::from_secs(5);
+/// The requests whose replies are checked after each round.
+const SAMPLE: u64 = 32;
+/// A node must give this share of the offers and placements that the requests could get. A node that gives fewer would
+/// look fast.
+const SERVED_SHARE_MIN: f64 = 0.95;
+
+/// The first program scores in the ways that need no offers, and the second one with offers.
+pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let (baseline, program) = (&args.programs[0], &args.programs[1]);
+    let large = |flow| Mix { candidates: 500, ..mix(flow) };
+    let packed = [
+        Side::start(baseline, large(Flow::Preview)).await?,
+        Side::start(program, Mix { placements: 0, ..large(Flow::Offers) }).await?,
+    ];
+    let mut rows = measure(args, &packed, |_| "500 candidates: packed offers beside scores only".into()).await?;
+    let [scores, offers] = [packed[0].sample().await?, packed[1].sample().await?];
+    println!(
+        "a reply for 500 candidates has {:.0} bytes with {:.1} offers, and {:.0} bytes with scores only",
+        offers.reply_bytes, offers.offers, scores.reply_bytes
+    );
+    drop(packed);
+    let claiming = [Side::start(baseline, mix(Flow::Slots)).await?, Side::start(program, mix(Flow::Offers)).await?];
+    rows.extend(measure(args, &claiming, |_| "50 candidates: offers and five claims beside five slots".into()).await?);
+    Ok(rows)
+}
+
+/// All programs answer the same requests with slots.
+pub(crate) async fn slots(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let mut sides = Vec::new();
+    for program in &args.programs {
+        sides.push(Side::start(program, mix(Flow::Slots)).await?);
+    }
+    measure(args, &sides, |side| format!("50 candidates, five slots: {}", args.programs[side].display())).await
+}
+
+/// Returns one row for each side except the first, which is the baseline. `name` gets the position of the side.
+async fn measure(args: &Args, sides: &[Side], name: impl Fn(usize) -> String) -> anyhow::Result<Vec<Row>> {
+    let mut rows: Vec<Row> = (1..sides.len()).map(|side| Row::new(name(side))).collect();
+    round(sides, args.clients, WARM_UP).await?;
+    for _ in 0..args.rounds {
+        let figures = round(sides, args.clients, Duration::from_secs(args.seconds.into())).await?;
+        for side in sides {
+            side.check().await?;
+        }
+        rows.iter_mut().zip(&figures[1..]).for_each(|(row, figure)| row.add(*figure, figures[0]));
+    }
+    Ok(rows)
+}
+
+/// Lets the sides take turns for some time. A side's rate is the one that it reached during its own turns.
+async fn round(sides: &[Side], clients: usize, length: Duration) -> anyhow::Result<Vec<Figure>> {
+    let meters: Vec<Meter> = sides.iter().map(|side| Meter::start(&side.pids)).collect();
+    let (started, mut sent, mut spent) = (Instant::now(), 0, vec![Duration::ZERO; sides.len()]);
+    while started.elapsed() < length {
+        for (side, spent) in sides.iter().zip(&mut spent) {
+            let (caller, turn) = (side.caller.clone(), Instant::now());
+            let request = move |_, number| {
+                let caller = caller.clone();
+                async move { caller.request(sent + number).await.map(drop) }
+            };
+            closed_loop(clients, TURN, CancellationToken::new(), request).await?;
+            *spent += turn.elapsed();
+        }
+        sent += TURN;
+    }
+    let figure = |(meter, spent): (Meter, Duration)| Figure {
+        per_s: sent as f64 / spent.as_secs_f64(),
+        ..meter.stop(sent as usize)
+    };
+    Ok(meters.into_iter().zip(spent).map(figure).collect())
+}
+
+/// One node with its campaigns, and the requests that it gets.
+struct Side {
+    caller: Arc<Caller>,
+    mix: Mix,
+    pids: Vec<u32>,
+    node: Cluster,
+}
+
+/// The averages of some replies.
+#[derive(Default)]
+struct Sample {
+    reply_bytes: f64,
+    offers: f64,
+    placements: f64,
+}
+
+impl Side {
+    async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
+        let node = Cluster::start(Setup::new(program, 1, 16));
+        let Scored { mut channels, pids } = Scored::with_campaigns(&node).await?;
+        let requests = (0..REQUESTS).map(|number| mix.request(number).encode_to_vec().into()).collect();
+        let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };
+        let caller = Arc::new(Caller { channel: channels.swap_remove(0), requests, claims });
+        Ok(Self { caller, mix, pids, node })
+    }
+
+    async fn sample(&self) -> anyhow::Result<Sample> {
+        let (mut sample, share) = (Sample::default(), |count: usize| count as f64 / SAMPLE as f64);
+        for number in 0..SAMPLE {
+            let [scored, claimed] = self.caller.request(number).await?;
+            sample.reply_bytes += share(scored.len());
+            let (scored, claimed) = (ScoreResponse::decode(scored)?, ClaimResponse::decode(claimed)?);
+            let claimed = claimed.results.iter().filter(|result| result.placement.is_some());
+            sample.offers += share(scored.offers.len());
+            sample.placements += share(scored.placements.len() + claimed.count());
+        }
+        Ok(sample)
+    }
+
+    /// Checks that the node does the work that is measured.
+    async fn check(&self) -> anyhow::Result<()> {
+        let Sample { offers, placements, .. } = self.sample().await?;
+        let Mix { flow, promoted, .. } = self.mix;
+        let all_offers = if flow == Flow::Offers { promoted as f64 } else { 0.0 };
+        let all_placements = if flow == Flow::Preview { 0.0 } else { self.mix.placements.into() };
+        ensure!(
+            offers >= SERVED_SHARE_MIN * all_offers && placements >= SERVED_SHARE_MIN * all_placements,
+            "{} gave only {offers:.1} of {all_offers} offers and {placements:.1} of {all_placements} placements",
+            self.node.members[0].binary.display()
+        );
+        Ok(())
+    }
+}
+
+struct Caller {
+    channel: Channel,
+    requests: Vec<Bytes>,
+    /// The number of offers that each request claims.
+    claims: usize,
+}
+
+/// The offers of a `ScoreResponse`, which stay encoded.
+#[derive(prost::Message)]
+struct EncodedOffers {
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    offers: Vec<Bytes>,
+}
+
+impl Caller {
+    /// Sends one request and claims its first offers. Returns both replies. The second one is empty without a claim.
+    async fn request(&self, number: u64) -> anyhow::Result<[Bytes; 2]> {
+        let scored = call(&self.channel, SCORE, self.requests[(number % REQUESTS) as usize].clone()).await?;
+        let offers = if self.claims > 0 { EncodedOffers::decode(scored.clone())?.offers } else { Vec::new() };
+        if offers.is_empty() {
+            return Ok([scored, Bytes::new()]);
+        }
+        let quotes = offers.into_iter().take(self.claims).map(|offer| Offer::decode(offer).map(|offer| offer.quote));
+        let claim = ClaimRequest { quotes: quotes.collect::<Result<_, _>>()?, ..ClaimRequest::default() };
+        Ok([scored, call(&self.channel, CLAIM, claim.encode_to_vec().into()).await?])
+    }
+}
