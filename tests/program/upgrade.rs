@@ -6,27 +6,33 @@
 #![cfg(target_os = "linux")]
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use andante_api::v1;
+use andante_api::v1::{self, OutcomeStatus};
 use andante_campaign::{
     proto::{Refusal, State},
+    token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES},
     version::Version,
 };
-use andante_client::{Client, ScoreRetries};
+use andante_client::{CallError, Client, Reported, ScoreRetries};
 use andante_cluster::env::Env;
 use andante_server::{
     campaigns::WriteError,
-    feature::FEATURE_LEVEL,
+    feature::{FEATURE_LEVEL, OFFERS},
     node::{Node, NodeConfig},
 };
 use andante_testkit::{
     campaign::spec,
     cluster::{Cluster, PATIENCE, until},
+    served::why,
 };
+use andante_tools::verify::{Event, MIN_STREAM_MS};
+use serde_json::Value;
 use tokio::{runtime::Runtime, time::Instant};
+use tonic::Code;
 
 use crate::{
     clients::{or_skip, repository, succeed},
@@ -171,6 +177,118 @@ fn unpack(commit: &str, dir: &Path) -> Result<PathBuf, String> {
     Ok(program)
 }
 
+/// A ranker with a campaign of its own, which uses the features of level 4 before and after the cluster has them.
+struct Ranker {
+    /// One client for each node.
+    clients: Vec<Client>,
+    runtime: Runtime,
+}
+
+impl Ranker {
+    /// The number of the campaign. The workload does not use it.
+    const CAMPAIGN: usize = workload::CAMPAIGNS;
+
+    fn spec() -> v1::CampaignSpec {
+        // The tokens outlast the whole upgrade.
+        v1::CampaignSpec { hold_ms: 15 * 60_000, ..workload::spec(Self::CAMPAIGN) }
+    }
+
+    fn new(cluster: &Cluster, mode: &Mode) -> Self {
+        let runtime = Runtime::new().expect("a runtime");
+        let client = |address| mode.client(&runtime, vec![address], ScoreRetries::default());
+        let clients: Vec<Client> = cluster.addresses().into_iter().map(client).collect();
+        runtime.block_on(workload::import(&clients[0], [Self::spec()]));
+        Self { clients, runtime }
+    }
+
+    /// Gets a token from a request with a slot, in a cluster below level 4.
+    fn old_token(&self, node: usize) -> Vec<u8> {
+        let score = || self.runtime.block_on(self.clients[node].score(workload::request([Self::CAMPAIGN], 1)));
+        let token = until("a placement", || score().expect("scores").placements.pop()).token;
+        assert_eq!(token.len(), TOKEN_V1_BYTES, "every node can read the token");
+        token
+    }
+
+    fn offers(&self, node: usize) -> Result<Vec<v1::Offer>, CallError> {
+        let request = v1::ScoreRequest { offers: true, ..workload::request([Self::CAMPAIGN], 0) };
+        Ok(self.runtime.block_on(self.clients[node].score(request))?.offers)
+    }
+
+    fn claim(&self, node: usize, quote: Vec<u8>) -> Result<v1::ClaimResult, CallError> {
+        let request = v1::ClaimRequest { quotes: vec![quote], ..Default::default() };
+        Ok(self.runtime.block_on(self.clients[node].claim(request))?.results.remove(0))
+    }
+
+    /// Sends the last report of a play. A DUPLICATE that stems from a retry of this call counts as `expected`.
+    #[track_caller]
+    fn end_play(&self, node: usize, token: &[u8], length_ms: u64, expected: OutcomeStatus) -> Reported {
+        let events = vec![Event::end_of_play(length_ms).for_token(token)];
+        let reported = self.runtime.block_on(self.clients[node].report(events)).expect("reports").remove(0);
+        let was_retried = reported.status == OutcomeStatus::Duplicate && reported.maybe_applied;
+        assert!(reported.status == expected || was_retried, "expected {expected:?}, but got {reported:?}");
+        reported
+    }
+
+    /// Uses a new node while old nodes remain. It bills one token.
+    fn use_mixed_cluster(&self, node: usize) {
+        for error in [self.offers(node).expect_err("no offers"), self.claim(node, vec![0]).expect_err("no claims")] {
+            let CallError::Refused(status) = error else { panic!("{error}") };
+            assert!(status.message().contains(&format!("level {OFFERS}")), "{status}");
+            assert_eq!(why::<()>(Err(status)), (Code::FailedPrecondition, "UNSUPPORTED".into()));
+        }
+        self.end_play(node, &self.old_token(node), MIN_STREAM_MS, OutcomeStatus::Billed);
+        // An old replica would not free the token's money, so no replica may.
+        self.end_play(node, &self.old_token(node), 1_000, OutcomeStatus::Recorded);
+    }
+
+    /// Uses offers in the upgraded cluster, and bills a token from before the upgrade.
+    fn use_upgraded_cluster(&self, old_token: &[u8]) {
+        let new_token = || {
+            let offer = until("an offer", || self.offers(0).expect("offers are supported").pop());
+            let claimed = self.claim(1, offer.quote).expect("claims are supported");
+            let token = claimed.placement.unwrap_or_else(|| panic!("{}", claimed.detail)).token;
+            assert_eq!(token.len(), TOKEN_V2_BYTES);
+            token
+        };
+        let price_micros = Self::spec().price_micros;
+        for token in [old_token, &new_token()] {
+            let reported = self.end_play(2, token, MIN_STREAM_MS, OutcomeStatus::Billed);
+            assert!(reported.billed_micros == price_micros || reported.maybe_applied, "{reported:?}");
+        }
+        self.end_play(2, &new_token(), 1_000, OutcomeStatus::Released);
+        let campaign = self.runtime.block_on(self.clients[0].get_campaign(&Self::spec().name)).expect("is there");
+        let ledger = campaign.ledger.expect("a ledger");
+        assert_eq!(
+            (ledger.billed, ledger.settled_micros, ledger.short_streams),
+            (4, 4 * price_micros, 3),
+            "{ledger:?}"
+        );
+    }
+}
+
+/// Kills the nodes and checks that all replicas are equal.
+///
+/// Each replica's stored state must match a replay of its log by this program, although the released program wrote a
+/// part of that state. The replicas of a shard have the same log, so this holds them to the same state even if they
+/// were killed at different entries.
+fn assert_equal_replicas(mut cluster: Cluster) {
+    (0..3).for_each(|i| cluster.kill(i));
+    let mut digests = BTreeMap::new();
+    for member in &cluster.members {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
+        let output = command.args(["debug", "digest", "--json", "--data-dir"]).arg(&member.data_dir).output();
+        let output = output.expect("runs");
+        assert!(output.status.success(), "the stored state differs from the log: {output:?}");
+        let shards: Vec<Value> = serde_json::from_slice(&output.stdout).expect("JSON");
+        assert_eq!(shards.len(), Mode::counted().shards as usize, "every node has a replica of every shard");
+        for shard in shards {
+            let (entry, digest) = (shard["recovered"]["applied"].as_u64(), &shard["recovered"]["digest"]);
+            let first = digests.entry((shard["shard"].as_u64(), entry)).or_insert_with(|| digest.clone());
+            assert_eq!(first, digest, "two replicas differ after the same entry: {shard}");
+        }
+    }
+}
+
 #[test]
 fn each_released_program_is_replaced_node_by_node_without_a_failed_request() {
     for (released_level, commit) in RELEASES {
@@ -181,6 +299,8 @@ fn each_released_program_is_replaced_node_by_node_without_a_failed_request() {
         let mut cluster = mode.start(3);
         cluster.until_status("the released level", |status| status.feature_level == released_level);
         let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
+        let ranker = Ranker::new(&cluster, &mode);
+        let old_token = ranker.old_token(0);
         for i in 0..3 {
             assert_eq!(level(&cluster, i), released_level, "node {i} is still old");
             cluster.members[i].binary = env!("CARGO_BIN_EXE_andante").into();
@@ -188,12 +308,17 @@ fn each_released_program_is_replaced_node_by_node_without_a_failed_request() {
             // The released command line works with the new node and with its neighbour, which is old at first.
             for asked in [i, (i + 1) % 3] {
                 let listed = cluster.json(asked, &["campaign", "list"]);
-                assert_eq!(listed["campaigns"].as_array().map(Vec::len), Some(workload::CAMPAIGNS), "{test}");
+                assert_eq!(listed["campaigns"].as_array().map(Vec::len), Some(workload::CAMPAIGNS + 1), "{test}");
+            }
+            if i < 2 {
+                ranker.use_mixed_cluster(i);
             }
         }
         until_raised(&cluster);
+        ranker.use_upgraded_cluster(&old_token);
         // Allowances from the old level are still open, and their tokens bill at the new one.
         load.run_one_phase();
         load.finish();
+        assert_equal_replicas(cluster);
     }
 }

@@ -109,7 +109,7 @@ pub(crate) async fn score(client: &Client, request: v1::ScoreRequest) -> Result<
 
 /// An outcome that bills its token.
 pub(crate) fn stream(token: Vec<u8>) -> v1::OutcomeEvent {
-    v1::OutcomeEvent { token, kind: v1::OutcomeKind::Stream.into(), stream_ms: MIN_STREAM_MS }
+    Event::stream(MIN_STREAM_MS).for_token(&token)
 }
 
 /// What the load saw in one period, or in several that were added up.
