@@ -96,7 +96,7 @@ impl<'a> Attempts<'a> {
     {
         let left = self.time_left();
         let limit = match self.kind {
-            Kind::Placing | Kind::Scoring | Kind::Once => left,
+            Kind::Placing | Kind::Scoring | Kind::Claiming | Kind::Once => left,
             Kind::Read | Kind::Write => (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left),
         };
         self.attempt_within(limit, request, send).await
@@ -139,7 +139,12 @@ impl<'a> Attempts<'a> {
         };
         match timeout_at(Instant::now() + limit, answered).await {
             Ok(Ok(response)) => {
-                call.end(None, false);
+                // The time that a claim waits for an allowance says nothing about the node's load.
+                if self.kind == Kind::Claiming {
+                    call.end_unmeasured();
+                } else {
+                    call.end(None, false);
+                }
                 self.reached = true;
                 Ok(response.into_inner())
             }
@@ -207,8 +212,7 @@ impl<'a> Attempts<'a> {
             _ => self.backoff(RETRY),
         };
         // An attempt that reached no server caused no load.
-        let free = matches!(failure, Failure::NotSent | Failure::Unusable)
-            || !matches!(self.kind, Kind::Placing | Kind::Scoring);
+        let free = matches!(failure, Failure::NotSent | Failure::Unusable) || !self.kind.serves_listener();
         if (free || shared.budget.spend()) && self.wait(wait).await { Ok(()) } else { Err(self.error(status)) }
     }
 

@@ -15,10 +15,7 @@ use tokio::{
 };
 
 use super::{Client, Reported, config::Deadlines, error::CallError};
-use andante_api::{
-    EVENTS_MAX,
-    v1::{OutcomeEvent, OutcomeStatus},
-};
+use andante_api::{EVENTS_MAX, v1::OutcomeEvent};
 
 /// Estimated memory of an event beside its token: the event, its receipt, its queue entries.
 const OVERHEAD_BYTES: usize = 256;
@@ -82,7 +79,7 @@ impl Future for Receipt {
             // The runtime shut down before the event had a result.
             result.unwrap_or_else(|_| {
                 let detail = "the batcher stopped before it had an answer".to_owned();
-                Ok(Reported { status: OutcomeStatus::Unknown, detail, maybe_applied: true, tries: 0 })
+                Ok(Reported { detail, ..Reported::unanswered(true) })
             })
         })
     }

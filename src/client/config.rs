@@ -57,6 +57,8 @@ impl fmt::Debug for ClientConfig {
 pub struct Deadlines {
     /// Score.
     pub score: Duration,
+    /// Claim. It is longer than that of Score, because a node may wait for a campaign's next allowance.
+    pub claim: Duration,
     /// Report.
     pub report: Duration,
     /// Calls about campaigns, the server and the cluster.
@@ -69,6 +71,7 @@ impl Default for Deadlines {
     fn default() -> Self {
         Self {
             score: Duration::from_millis(250),
+            claim: Duration::from_secs(1),
             report: Duration::from_secs(5),
             campaigns: Duration::from_secs(10),
             // Enough for a million campaigns.
@@ -80,7 +83,7 @@ impl Default for Deadlines {
 impl Deadlines {
     /// One deadline for all calls except an import, which keeps its default.
     pub fn each(deadline: Duration) -> Self {
-        Self { score: deadline, report: deadline, campaigns: deadline, ..Self::default() }
+        Self { score: deadline, claim: deadline, report: deadline, campaigns: deadline, ..Self::default() }
     }
 }
 
@@ -109,7 +112,7 @@ impl Default for ScoreRetries {
 pub enum Incomplete {
     /// Use the reply.
     Accept,
-    /// Retry if the reply has no placements.
+    /// Retry if the reply has neither placements nor offers.
     RetryUnplaced,
     /// Retry always. The caller gets the most complete reply, which is the first one if no better one arrives in time.
     /// The client releases the placements of the others (NOT_USED) in the background.
@@ -218,8 +221,8 @@ pub(super) fn check(config: &ClientConfig) -> Result<Checked, ConfigError> {
     }
     let parse = |text: &String| Address::parse(text.trim(), config.ca_pem.is_some());
     let addresses = config.addresses.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-    let Deadlines { score, report, campaigns, import } = config.deadlines;
-    if [score, report, campaigns, import].iter().any(Duration::is_zero) {
+    let Deadlines { score, claim, report, campaigns, import } = config.deadlines;
+    if [score, claim, report, campaigns, import].iter().any(Duration::is_zero) {
         return Err(ConfigError::Deadline);
     }
     let tls = match (addresses.iter().find(|a| a.tls), &config.ca_pem) {

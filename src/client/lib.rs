@@ -1,35 +1,33 @@
 //! The client library: how a program calls a cluster.
 //!
 //! ```no_run
-//! use andante_client::{
-//!     BatcherConfig, Client, ClientConfig, OutcomeBatcher,
-//!     v1::{Candidate, OutcomeEvent, OutcomeKind, ScoreRequest},
-//! };
+//! use std::time::Duration;
+//!
+//! use andante_client::{BatcherConfig, ClaimOptions, Client, ClientConfig, OutcomeBatcher, RankRequest, event};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::production(ClientConfig::new(["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"]))?;
-//! let reply = client
-//!     .score(ScoreRequest {
-//!         listener_id: "anna".into(),
-//!         surface: "radio".into(),
-//!         market: "SE".into(),
-//!         candidates: vec![Candidate { track_id: "nl-01".into(), relevance: 0.9 }],
-//!         slots: 1,
-//!         ..Default::default()
-//!     })
-//!     .await?;
+//! let outcomes = OutcomeBatcher::new(client.clone(), BatcherConfig::default());
 //!
-//! let outcomes = OutcomeBatcher::new(client, BatcherConfig::default());
-//! for placement in reply.placements {
-//!     let kind = OutcomeKind::Stream as i32;
-//!     let receipt = outcomes.send(OutcomeEvent { token: placement.token, kind, stream_ms: 187_000 }).await?;
-//!     // Now, later, or in another task: the event's result.
-//!     println!("{:?}", receipt.await?.status);
+//! // Rank the candidates with their offers, and claim the offers that moved a track into a slate of two.
+//! let request = RankRequest::new("anna", "radio", "SE", [("other-7", 1.4), ("other-8", 1.0), ("nl-01", 0.9)]);
+//! let mut ranking = client.rank(&request).await.unwrap_or_else(|_| request.without_offers());
+//! let claims = client.claim_offers(&ranking.moved_into(2), ClaimOptions::default()).await;
+//! ranking.apply_claims(claims.unwrap_or_default());
+//!
+//! for track in ranking.top(2) {
+//!     // Play the track. If it has a placement, report how the play ended.
+//!     if let Some(placement) = &track.placement {
+//!         let receipt = outcomes.send(event::played(&placement.token, Duration::from_secs(187))).await?;
+//!         println!("{:?}", receipt.await?.status);
+//!     }
 //! }
 //! outcomes.close().await;
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
 //!
 //! # Load balancing
 //! Any node answers any call. The client has one connection per address, opened at the first call. A draining node gets
@@ -51,7 +49,9 @@
 //!   shards and another reply may be complete ([`Incomplete`], bounded by a retry budget): without these shards not all
 //!   campaigns competed. A retry hands out new tokens, so the client releases those of the reply that it drops. The caller
 //!   gets the most complete reply, never less than the first. A score whose connection broke is not retried if it may have
-//!   handed out tokens, unless [`ScoreRetries::lost_placements`] allows it.
+//!   handed out tokens, unless [`ScoreRetries::lost_placements`] allows it. A score with offers hands out no tokens, so
+//!   it is retried after a lost answer too. The client never substitutes a preview, whose lifts nobody pays for.
+//! - **Claim** only if no server received the request, or if a server rejected it before any work.
 //! - **Report** always: an event counts once per token and kind. Only events without a final result are sent again, and
 //!   [`Reported::maybe_applied`] says whether a DUPLICATE may be this call's own.
 //! - **Reads** always. **Writes** always, with one request id for all attempts; the client makes one if the request has
@@ -66,14 +66,19 @@ mod backup;
 mod batch;
 mod campaign;
 mod channel;
+mod claim;
 mod config;
 mod error;
+pub mod event;
 mod health;
 mod home;
 mod outcome;
 mod pool;
+mod rank;
+mod ranking;
 mod retry;
 mod score;
+mod unsupported;
 
 use std::{fmt, sync::Arc};
 
@@ -84,9 +89,12 @@ use tokio_util::task::AbortOnDropHandle;
 pub use andante_api::v1;
 pub use authority::Authority;
 pub use batch::{BatcherConfig, Closed, OutcomeBatcher, Receipt, TrySendError};
+pub use claim::ClaimOptions;
 pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, ScoreRetries};
 pub use error::{CallError, Unreached};
 pub use outcome::Reported;
+pub use rank::RankRequest;
+pub use ranking::{RankedTrack, Ranking};
 
 use self::{
     channel::{Head, Service},

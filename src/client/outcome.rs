@@ -22,11 +22,19 @@ pub struct Reported {
     /// An earlier attempt, of this client or within the server, may have counted the event. Then DUPLICATE may be this
     /// event, counted once, and CLOSED_UNKNOWN may be a counted event.
     pub maybe_applied: bool,
+    /// What the event billed, in micros. It is 0 unless the status is BILLED, and may be 0 until the cluster uses
+    /// feature level 4.
+    pub billed_micros: u64,
     /// Number of attempts.
     pub tries: u32,
 }
 
 impl Reported {
+    /// The result of an event that no node has answered yet.
+    pub(super) fn unanswered(maybe_applied: bool) -> Self {
+        Self { status: open_status(maybe_applied), detail: String::new(), maybe_applied, billed_micros: 0, tries: 0 }
+    }
+
     /// Whether the ledger has the event, from this call or an earlier one: nothing is left to do.
     pub fn acknowledged(&self) -> bool {
         use OutcomeStatus::{Billed, Duplicate, Recorded, Released};
@@ -58,9 +66,7 @@ impl Client {
     }
 
     async fn report_batch(&self, events: &[OutcomeEvent]) -> Result<Vec<Reported>, CallError> {
-        let nothing =
-            Reported { status: OutcomeStatus::Unavailable, detail: String::new(), maybe_applied: false, tries: 0 };
-        let mut results = vec![nothing; events.len()];
+        let mut results = vec![Reported::unanswered(false); events.len()];
         let mut open: Vec<usize> = (0..events.len()).collect();
         let mut attempts = Attempts::new(self, Kind::Write, self.deadlines.report);
         loop {
@@ -107,6 +113,7 @@ fn judge(results: &mut [Reported], open: &[usize], answers: Vec<v1::OutcomeResul
         result.maybe_applied |= answer.retried || status == OutcomeStatus::Unknown;
         result.detail = answer.detail;
         result.status = status;
+        result.billed_micros = answer.billed_micros;
         if result.open() {
             result.status = open_status(result.maybe_applied);
             still.push(*i);
@@ -127,9 +134,8 @@ mod tests {
     #[test]
     fn final_results_close_events_and_maybe_applied_stays_set() {
         use OutcomeStatus as S;
-        let answer = |status: S, retried| v1::OutcomeResult { status: status as i32, detail: String::new(), retried };
-        let blank = Reported { status: S::Unavailable, detail: String::new(), maybe_applied: false, tries: 1 };
-        let mut results = vec![blank; 5];
+        let answer = |status: S, retried| v1::OutcomeResult { status: status as i32, retried, ..Default::default() };
+        let mut results = vec![Reported::unanswered(false); 5];
         let answers = vec![
             answer(S::Billed, false),
             answer(S::Unavailable, false),
@@ -155,9 +161,7 @@ mod tests {
     #[test]
     fn unavailable_after_unknown_is_still_unknown() {
         let answer = |status: OutcomeStatus| vec![v1::OutcomeResult { status: status as i32, ..Default::default() }];
-        let blank =
-            Reported { status: OutcomeStatus::Unavailable, detail: String::new(), maybe_applied: false, tries: 1 };
-        let mut results = vec![blank];
+        let mut results = vec![Reported::unanswered(false)];
         judge(&mut results, &[0], answer(OutcomeStatus::Unknown));
         judge(&mut results, &[0], answer(OutcomeStatus::Unavailable));
         assert_eq!(results[0].status, OutcomeStatus::Unknown);

@@ -207,6 +207,11 @@ impl Latency {
 }
 
 impl InFlight<'_> {
+    /// Notes that the call succeeded, without counting its latency.
+    pub(super) fn end_unmeasured(self) {
+        self.endpoint.mark_answering();
+    }
+
     /// Notes the call's result. `timed_out`: there was no answer.
     pub(super) fn end(self, failure: Option<Failure>, timed_out: bool) {
         let endpoint = self.endpoint;

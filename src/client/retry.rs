@@ -3,7 +3,8 @@
 //! | | never sent, node unusable | node drains | rejected before work | answer lost | refused |
 //! |---|---|---|---|---|---|
 //! | Score with slots | retry | retry | retry after its delay | no (option) | no |
-//! | Score without slots, reads | retry | retry | retry after its delay | retry | no |
+//! | Claim | retry | retry | retry after its delay | no | no |
+//! | Score with offers, previews, reads | retry | retry | retry after its delay | retry | no |
 //! | Report: one count per token and kind | retry | retry | retry after its delay | retry | no |
 //! | campaign writes: one effect per request id | retry | retry | retry after its delay | retry | no |
 //! | writes without a request id | retry | retry | retry after its delay | no | no |
@@ -33,6 +34,8 @@ pub(super) enum Kind {
     Placing,
     /// A score without slots.
     Scoring,
+    /// A claim. It hands out tokens, and the node may wait for an allowance first.
+    Claiming,
     /// Changes nothing.
     Read,
     /// A write that counts each time.
@@ -44,7 +47,12 @@ pub(super) enum Kind {
 impl Kind {
     /// Whether a call without an answer may have changed something.
     pub(super) fn writes(self) -> bool {
-        matches!(self, Self::Placing | Self::Once | Self::Write)
+        matches!(self, Self::Placing | Self::Claiming | Self::Once | Self::Write)
+    }
+
+    /// Whether a listener waits for the call. These calls are so frequent that their retries need a [`Budget`].
+    pub(super) fn serves_listener(self) -> bool {
+        matches!(self, Self::Placing | Self::Scoring | Self::Claiming)
     }
 }
 
@@ -111,7 +119,7 @@ impl Failure {
             Self::NotSent | Self::Unusable | Self::Draining | Self::Full | Self::Busy(_) => true,
             Self::Unknown(_) => match kind {
                 Kind::Placing => lost_placements,
-                Kind::Once => false,
+                Kind::Claiming | Kind::Once => false,
                 Kind::Scoring | Kind::Read | Kind::Write => true,
             },
             Self::Final => false,
@@ -162,7 +170,8 @@ pub(super) fn wait_for_missing(coverage: &Coverage, backoff: Duration) -> Option
     (!coverage.missing.is_empty()).then_some(wait)
 }
 
-/// Bounds the retries of scores: during a long outage of some nodes, retries must not multiply the load of the others.
+/// Bounds the retries of scores and claims. During a long outage of some nodes, retries must not multiply the load of
+/// the others.
 #[derive(Debug)]
 pub(super) struct Budget {
     /// In tenths of a retry.
@@ -269,10 +278,11 @@ mod tests {
             let seen = Failure::of(&status);
             assert_eq!(seen, failure, "{status:?}");
             assert_eq!(
-                [Kind::Placing, Kind::Once].map(|kind| seen.allows_retry(kind, false)),
-                [placing; 2],
+                [Kind::Placing, Kind::Claiming, Kind::Once].map(|kind| seen.allows_retry(kind, false)),
+                [placing; 3],
                 "{status:?}"
             );
+            assert_eq!(seen.allows_retry(Kind::Claiming, true), placing, "no option repeats a claim: {status:?}");
             assert_eq!(
                 [Kind::Scoring, Kind::Read, Kind::Write].map(|kind| seen.allows_retry(kind, false)),
                 [repeatable; 3],

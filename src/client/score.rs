@@ -9,9 +9,11 @@ use super::{
     Client, Incomplete,
     attempts::Attempts,
     error::CallError,
+    event,
     retry::{Kind, wait_for_missing},
+    unsupported,
 };
-use andante_api::v1::{self, OutcomeEvent, OutcomeKind, Placement, score_service_client::ScoreServiceClient};
+use andante_api::v1::{self, Placement, score_service_client::ScoreServiceClient};
 
 /// Waits for a shard's leader: shorter than other retries, as a score has little time.
 const LEADER_RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(40));
@@ -21,6 +23,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`CallError`]. With `slots`, [`CallError::Unknown`] means that a node may have handed out tokens; they expire.
+    /// If the node is too old for offers or packed lists, the call is refused with the reason UNSUPPORTED.
     #[boxed]
     pub async fn score(&self, request: v1::ScoreRequest) -> Result<v1::ScoreResponse, CallError> {
         let kind = if request.slots > 0 { Kind::Placing } else { Kind::Scoring };
@@ -31,6 +34,9 @@ impl Client {
             let send = |service, request| async move { ScoreServiceClient::new(service).score(request).await };
             match attempts.attempt(request.clone(), send).await {
                 Ok(reply) => {
+                    if let Err(error) = unsupported::reject_preview(&request, &reply) {
+                        return best.ok_or(error);
+                    }
                     let reply = match best.take() {
                         Some(before) => self.better(before, reply),
                         None => reply,
@@ -42,7 +48,7 @@ impl Client {
                 }
                 Err((failure, status)) => {
                     if let Err(error) = attempts.wait_to_retry(failure, status).await {
-                        return best.ok_or(error);
+                        return best.ok_or_else(|| unsupported::explain_score(&request, error));
                     }
                 }
             }
@@ -53,36 +59,33 @@ impl Client {
     fn wait_to_complete(&self, reply: &v1::ScoreResponse, backoff: Duration) -> Option<Duration> {
         let allowed = match self.shared.score_retries.incomplete {
             Incomplete::Accept => false,
-            Incomplete::RetryUnplaced => reply.placements.is_empty(),
+            Incomplete::RetryUnplaced => reply.placements.is_empty() && reply.offers.is_empty(),
             Incomplete::RetryAndRelease => true,
         };
         let coverage = reply.coverage.as_ref().filter(|_| allowed)?;
         wait_for_missing(coverage, backoff)
     }
 
-    /// The more complete of two replies; of equally complete ones the one with more placements, then the first. Releases
-    /// the other's placements.
+    /// The more complete of two replies; of equally complete ones the one with more placements or offers, then the
+    /// first. Releases the other's placements.
     fn better(&self, before: v1::ScoreResponse, after: v1::ScoreResponse) -> v1::ScoreResponse {
         let rank = |reply: &v1::ScoreResponse| {
             let missing = reply.coverage.as_ref().map_or(0, |coverage| coverage.missing.len());
-            (Reverse(missing), reply.placements.len())
+            (Reverse(missing), reply.placements.len() + reply.offers.len())
         };
         let (used, unused) = if rank(&after) > rank(&before) { (after, before) } else { (before, after) };
-        self.release(unused.placements);
+        self.release(&unused.placements);
         used
     }
 
     /// Reports placements as not used, in the background. Best effort: otherwise their tokens expire.
-    fn release(&self, placements: Vec<Placement>) {
+    fn release(&self, placements: &[Placement]) {
         if placements.is_empty() {
             return;
         }
         let Ok(permit) = Arc::clone(&self.shared.releases).try_acquire_owned() else { return };
         let client = self.clone();
-        let events = placements
-            .into_iter()
-            .map(|placement| OutcomeEvent { token: placement.token, kind: OutcomeKind::NotUsed as i32, stream_ms: 0 })
-            .collect();
+        let events = placements.iter().map(|placement| event::not_used(&placement.token)).collect();
         tokio::spawn(async move {
             let _permit = permit;
             if let Err(error) = client.report(events).await {

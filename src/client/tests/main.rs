@@ -1,5 +1,6 @@
 //! The client library against nodes with scripted answers.
 
+mod offers;
 mod scripted;
 
 use std::{
@@ -11,8 +12,8 @@ use std::{
 use andante_api::{
     DOMAIN, reason,
     v1::{
-        Candidate, Coverage, MissingReason, MissingShard, OutcomeEvent, OutcomeKind, OutcomeStatus, Placement,
-        ScoreRequest, ScoreResponse,
+        Candidate, ClaimRequest, Coverage, MissingReason, MissingShard, OutcomeEvent, OutcomeKind, OutcomeStatus,
+        Placement, ScoreRequest, ScoreResponse,
     },
 };
 use andante_client::{
@@ -54,6 +55,10 @@ fn request(slots: u32) -> ScoreRequest {
     }
 }
 
+fn claim() -> ClaimRequest {
+    ClaimRequest { quotes: vec![vec![1]], ..Default::default() }
+}
+
 fn refusal(code: Code, reason: &str) -> Status {
     Status::with_error_details(
         code,
@@ -63,7 +68,7 @@ fn refusal(code: Code, reason: &str) -> Status {
 }
 
 fn event(token: u8) -> OutcomeEvent {
-    OutcomeEvent { token: vec![token], kind: OutcomeKind::Stream as i32, stream_ms: 30_000 }
+    OutcomeEvent { token: vec![token], kind: OutcomeKind::Stream as i32, stream_ms: 30_000, last: false }
 }
 
 /// A reply with placements whose tokens begin with `mark`, and a missing shard if there is a reason.
@@ -86,16 +91,17 @@ async fn a_refused_connection_costs_only_the_time_to_try_the_next_address() {
     let client = client.unwrap();
     for _ in 0..20 {
         client.score(request(1)).await.unwrap();
+        client.claim(claim()).await.unwrap();
         client.server_info().await.unwrap();
         assert!(client.report(vec![event(1)]).await.unwrap()[0].acknowledged());
     }
-    assert_eq!(node.seen(|seen| (seen.scores, seen.infos)), (20, 20));
+    assert_eq!(node.seen(|seen| (seen.scores, seen.claims.len(), seen.infos)), (20, 20, 20));
 }
 
 #[tokio::test]
 async fn which_answer_is_retried_for_which_call() {
     let unavailable = || refusal(Code::Unavailable, reason::UNAVAILABLE);
-    // Answer, whether it is tried again: a score that places, one that does not, a read, a report.
+    // Answer, whether it is tried again: a call that issues tokens, a score that does not, a read, a report.
     let table = [
         (unavailable(), [true, true, true, true]),
         (refusal(Code::Unavailable, reason::DRAINING), [true, true, true, true]),
@@ -115,6 +121,11 @@ async fn which_answer_is_retried_for_which_call() {
         assert_eq!(node.seen(|seen| seen.scores), 1 + usize::from(again[0]), "{status:?}");
         node.score(Err(status.clone()));
         assert_eq!(client.score(request(0)).await.is_ok(), again[1], "{status:?}");
+        node.score(Err(status.clone()));
+        assert_eq!(client.score(ScoreRequest { offers: true, ..request(0) }).await.is_ok(), again[1], "{status:?}");
+        node.claim(Err(status.clone()));
+        assert_eq!(client.claim(claim()).await.is_ok(), again[0], "{status:?}");
+        assert_eq!(node.seen(|seen| seen.claims.len()), 1 + usize::from(again[0]), "{status:?}");
         node.info(status.clone());
         assert_eq!(client.server_info().await.is_ok(), again[2], "{status:?}");
         node.report(Err(status.clone()));

@@ -23,6 +23,8 @@ pub(crate) type Answer<T> = Result<T, Status>;
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) scores: usize,
+    pub(crate) last_score: v1::ScoreRequest,
+    pub(crate) claims: Vec<v1::ClaimRequest>,
     pub(crate) infos: usize,
     /// The events of each Report.
     pub(crate) reports: Vec<Vec<v1::OutcomeEvent>>,
@@ -36,6 +38,7 @@ pub(crate) struct Seen {
 struct State {
     seen: Seen,
     scores: VecDeque<Answer<v1::ScoreResponse>>,
+    claims: VecDeque<Answer<Vec<v1::ClaimResult>>>,
     reports: VecDeque<Answer<Vec<v1::OutcomeResult>>>,
     infos: VecDeque<Status>,
 }
@@ -86,6 +89,10 @@ impl Scripted {
 
     pub(crate) fn score(&self, answer: Answer<v1::ScoreResponse>) {
         self.state.lock().unwrap().scores.push_back(answer);
+    }
+
+    pub(crate) fn claim(&self, answer: Answer<Vec<v1::ClaimResult>>) {
+        self.state.lock().unwrap().claims.push_back(answer);
     }
 
     pub(crate) fn report(&self, answer: Answer<Vec<v1::OutcomeResult>>) {
@@ -153,12 +160,22 @@ pub(crate) fn result(status: OutcomeStatus) -> v1::OutcomeResult {
 #[tonic::async_trait]
 impl score::ScoreService for Handlers {
     async fn score(&self, request: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
-        self.note(&request, |seen| seen.scores += 1);
+        self.note(&request, |seen| {
+            seen.scores += 1;
+            seen.last_score = request.get_ref().clone();
+        });
         if *self.silent.lock().unwrap() {
             std::future::pending::<()>().await;
         }
         let next = self.state.lock().unwrap().scores.pop_front();
         next.unwrap_or_else(|| Ok(v1::ScoreResponse::default())).map(Response::new)
+    }
+
+    async fn claim(&self, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
+        self.note(&request, |seen| seen.claims.push(request.get_ref().clone()));
+        let next = self.state.lock().unwrap().claims.pop_front();
+        let results = next.unwrap_or_else(|| Ok(vec![v1::ClaimResult::default(); request.get_ref().quotes.len()]))?;
+        Ok(Response::new(v1::ClaimResponse { results }))
     }
 }
 

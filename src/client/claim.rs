@@ -1,0 +1,62 @@
+//! Claim.
+
+use std::time::Duration;
+
+use async_recursion::async_recursion as boxed;
+use tonic::Status;
+
+use super::{Client, error::CallError, retry::Kind, unsupported};
+use andante_api::v1::{self, ClaimResult, Offer, score_service_client::ScoreServiceClient};
+
+/// How [`Client::claim_offers`] claims. The default is an ordinary claim.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ClaimOptions {
+    /// Claims for a hold-out group, whose listeners do not get the promotion. The tokens never bill.
+    pub hold_out: bool,
+    /// An earlier expiry for the tokens, from one second to one hour. `None` means each campaign's own hold time.
+    pub hold: Option<Duration>,
+}
+
+impl ClaimOptions {
+    /// A claim for a hold-out group.
+    pub const HOLD_OUT: Self = Self { hold_out: true, hold: None };
+}
+
+impl Client {
+    /// Exchanges quotes for placements, and returns one result for each quote. Check every result, because single
+    /// quotes can be refused. The client never repeats a claim that a node may have carried out.
+    ///
+    /// # Errors
+    /// See [`CallError`]. After any error, rank the tracks without their lifts. [`CallError::Unknown`] means that a
+    /// node may have issued tokens. They never bill, but their money stays reserved until they expire.
+    #[boxed]
+    pub async fn claim(&self, request: v1::ClaimRequest) -> Result<v1::ClaimResponse, CallError> {
+        self.shared.budget.earn();
+        let deadline = self.deadlines.claim;
+        let send = |service, request| async move { ScoreServiceClient::new(service).claim(request).await };
+        let response = self.call(Kind::Claiming, deadline, &request, send).await.map_err(unsupported::explain_claim)?;
+        let (results, quotes) = (response.results.len(), request.quotes.len());
+        if results != quotes {
+            let status = Status::internal(format!("the node returned {results} results for {quotes} quotes"));
+            return Err(CallError::Unknown { deadline, status });
+        }
+        Ok(response)
+    }
+
+    /// Claims up to 500 offers, and returns one result for each. Without offers, it makes no call. Pass the results to
+    /// [`Ranking::apply_claims`](super::Ranking::apply_claims).
+    ///
+    /// # Errors
+    /// See [`Client::claim`].
+    #[boxed]
+    pub async fn claim_offers(&self, offers: &[Offer], options: ClaimOptions) -> Result<Vec<ClaimResult>, CallError> {
+        if offers.is_empty() {
+            return Ok(Vec::new());
+        }
+        // A hold below one millisecond must not become 0, which means the campaign's own hold time.
+        let hold_ms = options.hold.map_or(0, |hold| u64::try_from(hold.as_millis()).unwrap_or(u64::MAX).max(1));
+        let quotes = offers.iter().map(|offer| offer.quote.clone()).collect();
+        let request = v1::ClaimRequest { quotes, hold_out: options.hold_out, hold_ms, ..Default::default() };
+        Ok(self.claim(request).await?.results)
+    }
+}

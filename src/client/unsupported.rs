@@ -1,0 +1,53 @@
+//! Recognises the answers of a node that is too old for offers.
+//!
+//! Such a node ignores the fields that it does not know. It answers a request for offers with a preview, and it takes
+//! packed lists for a request without candidates. Both answers would mislead the caller.
+
+use std::collections::HashMap;
+
+use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
+
+use super::error::CallError;
+use andante_api::{CANDIDATES_MAX, DOMAIN, reason, v1};
+
+/// Refuses a preview that came in place of offers, because nobody would pay for its lifts.
+pub(super) fn reject_preview(request: &v1::ScoreRequest, reply: &v1::ScoreResponse) -> Result<(), CallError> {
+    if request.offers && reply.offers.is_empty() && reply.scores.iter().any(|score| score.score > 0.0) {
+        return Err(too_old("offers"));
+    }
+    Ok(())
+}
+
+/// Replaces the complaint that a request with packed lists has no candidates.
+pub(super) fn explain_score(request: &v1::ScoreRequest, error: CallError) -> CallError {
+    let is_packed = request.candidates.is_empty() && (1..=CANDIDATES_MAX).contains(&request.track_ids.len());
+    let misses_candidates = |status: &Status| {
+        let violations = status.get_details_bad_request().map(|bad| bad.field_violations).unwrap_or_default();
+        violations.iter().any(|violation| violation.field == "candidates")
+    };
+    match &error {
+        CallError::Refused(status) if is_packed && misses_candidates(status) => {
+            too_old(if request.offers { "offers" } else { "packed lists" })
+        }
+        _ => error,
+    }
+}
+
+/// Replaces a node's answer that it has no method Claim.
+pub(super) fn explain_claim(error: CallError) -> CallError {
+    let lacks_method =
+        |status: &Status| status.get_details_error_info().is_some_and(|info| info.reason == reason::NO_SUCH_METHOD);
+    match &error {
+        CallError::Refused(status) if lacks_method(status) => too_old("claims"),
+        _ => error,
+    }
+}
+
+/// Has the same code and reason as the refusal of a newer node whose cluster has not been upgraded completely.
+fn too_old(feature: &str) -> CallError {
+    let text =
+        format!("the node runs an older version of Andante, which does not support {feature}. Upgrade every node");
+    let details = ErrorDetails::with_error_info(reason::UNSUPPORTED, DOMAIN, HashMap::<String, String>::new());
+    CallError::Refused(Status::with_error_details(Code::FailedPrecondition, text, details))
+}
