@@ -1,4 +1,8 @@
+import andante.client.ClaimOptions;
 import andante.client.Client;
+import andante.client.Events;
+import andante.client.RankRequest;
+import andante.client.Ranking;
 import andante.v1.CampaignServiceGrpc;
 import andante.v1.Candidate;
 import andante.v1.GetCampaignRequest;
@@ -44,8 +48,25 @@ final class Load {
             // The stubs of other services work on the same channel.
             CampaignServiceGrpc.newBlockingStub(client.channel())
                 .getCampaign(GetCampaignRequest.newBuilder().setName("spring-ep").build());
+            billAnOffer(client);
             new Load().run(client);
         }
+    }
+
+    /** Asks until the campaign makes an offer, because pacing may hold it back. */
+    private static void billAnOffer(Client client) {
+        RankRequest request = new RankRequest("anna", "radio", "SE").add("nl-01", 0.9).add("other-7", -0.003);
+        for (long end = System.nanoTime() + DEADLINE.toNanos(); System.nanoTime() - end < 0; ) {
+            Ranking ranking = client.rank(request, DEADLINE);
+            ranking = ranking.withClaims(client.claimOffers(ranking.offersIn(1), ClaimOptions.DEFAULT, DEADLINE));
+            Placement placement = ranking.top(1).get(0).placement().orElse(null);
+            if (placement != null) {
+                OutcomeEvent event = Events.played(placement.getToken(), Duration.ofSeconds(187));
+                Retries.check(client.report(List.of(event), DEADLINE).get(0).getBilledMicros(), 1_000L);
+                return;
+            }
+        }
+        throw new AssertionError("no offer was placed");
     }
 
     private void run(Client client) throws Exception {

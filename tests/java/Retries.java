@@ -1,42 +1,43 @@
 import andante.client.Client;
+import andante.v1.Candidate;
+import andante.v1.CandidateScore;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
-import andante.v1.OutcomeServiceGrpc;
 import andante.v1.OutcomeStatus;
-import andante.v1.ReportRequest;
 import andante.v1.ReportResponse;
 import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
-import andante.v1.ScoreServiceGrpc;
-import io.grpc.ForwardingServerCall.SimpleForwardingServerCall;
-import io.grpc.Grpc;
-import io.grpc.InsecureServerCredentials;
-import io.grpc.Metadata;
-import io.grpc.Server;
-import io.grpc.ServerCall;
-import io.grpc.ServerCallHandler;
-import io.grpc.ServerInterceptor;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
-import io.grpc.stub.StreamObserver;
-import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
-import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /** What the client repeats, and what it makes of the answers: against a server with prepared ones. */
 final class Retries {
     /** Only a bug takes longer. */
-    private static final Duration DEADLINE = Duration.ofSeconds(30);
+    static final Duration DEADLINE = Duration.ofSeconds(30);
 
     public static void main(String[] args) throws Exception {
-        // A score whose answer is lost gets no more placements.
-        try (Prepared node = new Prepared(Status.UNAVAILABLE, ScoreResponse.getDefaultInstance())) {
-            node.client.score(ScoreRequest.newBuilder().setSlots(2).build(), DEADLINE);
-            check(node.slots, List.of(2, 0));
+        ScoreRequest preview = ScoreRequest.newBuilder().addCandidates(Candidate.newBuilder().setTrackId("t")).build();
+        ScoreRequest placing = preview.toBuilder().setSlots(1).build();
+        ScoreResponse lifted = ScoreResponse.newBuilder()
+            .addScores(CandidateScore.newBuilder().setTrackId("t").setScore(0.5).setCampaign("c"))
+            .build();
+        // A score with slots whose answer is lost gets no more placements, and lifts no track.
+        try (Prepared node = new Prepared(Status.UNAVAILABLE, lifted)) {
+            CandidateScore unlifted = CandidateScore.newBuilder().setTrackId("t").build();
+            check(node.client.score(placing, DEADLINE).getScoresList(), List.of(unlifted));
+            check(node.slots(), List.of(1, 0));
+        }
+        // A request that a node has rejected before any work keeps its slots, and a preview keeps its scores.
+        Object draining = Prepared.refusal(Status.UNAVAILABLE, "DRAINING");
+        try (Prepared node = new Prepared(draining, lifted, Status.UNAVAILABLE, lifted)) {
+            check(node.client.score(placing, DEADLINE), lifted);
+            check(node.client.score(preview, DEADLINE), lifted);
+            check(node.slots(), List.of(1, 1, 0, 0));
         }
         // What is refused is not repeated.
         try (Prepared node = new Prepared(Status.INVALID_ARGUMENT)) {
@@ -63,9 +64,9 @@ final class Retries {
                     client.score(ScoreRequest.newBuilder().setSlots(1).build(), DEADLINE);
                 }
             }
-            check(wrong.slots.size() <= 2, true);
+            check(wrong.scores.size() <= 2, true);
             // Nothing was done twice, and no placement was given up.
-            List<Integer> done = nodes.stream().flatMap(node -> node.slots.stream()).collect(Collectors.toList());
+            List<Integer> done = nodes.stream().flatMap(node -> node.slots().stream()).collect(Collectors.toList());
             check(done, Collections.nCopies(12, 1));
         }
         // Addresses without a port are told at once.
@@ -112,92 +113,9 @@ final class Retries {
         return response.build();
     }
 
-    private static void check(Object seen, Object expected) {
+    static void check(Object seen, Object expected) {
         if (!seen.equals(expected)) {
             throw new AssertionError(seen + " instead of " + expected);
-        }
-    }
-
-    /** A node that gives one answer after the other, and a client of it. */
-    private static final class Prepared implements AutoCloseable {
-        final List<Integer> slots = new CopyOnWriteArrayList<>();
-        final Client client;
-        final String address;
-        private final List<Object> answers;
-        private final Server server;
-
-        Prepared(Object... answers) throws IOException {
-            this("a".repeat(32), List.of(answers));
-        }
-
-        Prepared(String cluster, List<Object> answers) throws IOException {
-            this.answers = new CopyOnWriteArrayList<>(answers);
-            server = Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
-                .addService(new ScoreServiceGrpc.ScoreServiceImplBase() {
-                    @Override
-                    public void score(ScoreRequest request, StreamObserver<ScoreResponse> caller) {
-                        slots.add(request.getSlots());
-                        answer(ScoreResponse.class, caller);
-                    }
-                })
-                .addService(new OutcomeServiceGrpc.OutcomeServiceImplBase() {
-                    @Override
-                    public void report(ReportRequest request, StreamObserver<ReportResponse> caller) {
-                        answer(ReportResponse.class, caller);
-                    }
-                })
-                .intercept(new Named(cluster))
-                .build()
-                .start();
-            address = "127.0.0.1:" + server.getPort();
-            client = Client.connectPlain(List.of(address));
-        }
-
-        private <T> void answer(Class<T> kind, StreamObserver<T> caller) {
-            Object answer = answers.remove(0);
-            if (answer instanceof Status) {
-                caller.onError(((Status) answer).asRuntimeException());
-            } else {
-                caller.onNext(kind.cast(answer));
-                caller.onCompleted();
-            }
-        }
-
-        @Override
-        public void close() {
-            client.close();
-            server.shutdownNow();
-        }
-    }
-
-    /** Names the node's cluster in each answer, and refuses calls for another one. */
-    private static final class Named implements ServerInterceptor {
-        private static final Metadata.Key<String> CLUSTER =
-            Metadata.Key.of("andante-cluster", Metadata.ASCII_STRING_MARSHALLER);
-
-        private final String cluster;
-
-        Named(String cluster) {
-            this.cluster = cluster;
-        }
-
-        @Override
-        public <Q, A> ServerCall.Listener<Q> interceptCall(
-                ServerCall<Q, A> call, Metadata headers, ServerCallHandler<Q, A> next) {
-            String meant = headers.get(CLUSTER);
-            if (meant != null && !meant.equals(cluster)) {
-                Metadata head = new Metadata();
-                head.put(CLUSTER, cluster);
-                call.close(Status.UNAVAILABLE.withDescription("this node belongs to another cluster"), head);
-                return new ServerCall.Listener<>() {};
-            }
-            return next.startCall(new SimpleForwardingServerCall<>(call) {
-                @Override
-                public void sendHeaders(Metadata head) {
-                    head.put(CLUSTER, cluster);
-                    super.sendHeaders(head);
-                }
-            }, headers);
         }
     }
 }

@@ -86,8 +86,8 @@ impl Nodes {
         names.zip(self.addresses()).fold(example.to_owned(), |text, (name, address)| text.replace(&name, &address))
     }
 
-    /// Runs a program until it succeeds and prints something, and returns that. A campaign's first requests only wake
-    /// it, and they get no placement.
+    /// Runs a program until it succeeds and prints something, and returns that. Pacing may leave a request without a
+    /// placement.
     pub(crate) fn run_until_it_prints(&self, program: &mut Command) -> String {
         until("a program to print its result", || {
             // The test harness shows this only if the test fails.

@@ -96,12 +96,16 @@ impl Classes {
 fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     let classes = or_skip("no_call_from_java_fails_while_a_node_dies_and_comes_back", Classes::build());
     let Some(classes) = classes else { return };
-    assert_eq!(succeed(&mut classes.program("Retries")).as_deref(), Ok("passed"));
+    for checks in ["Retries", "Offers"] {
+        assert_eq!(succeed(&mut classes.program(checks)).as_deref(), Ok("passed"));
+    }
 
     let mut nodes = Nodes::start();
     let example = classes.folder.path().join("Example.java");
     // On a busy machine, a virtual machine that has just started needs more than the default deadline to connect.
-    let patient = nodes.example("java").replace(".score(request)", ".score(request, java.time.Duration.ofMinutes(1))");
+    let patient = [".score(request", ".rank(request"].iter().fold(nodes.example("java"), |text, call| {
+        text.replace(&format!("{call})"), &format!("{call}, java.time.Duration.ofMinutes(1))"))
+    });
     fs::write(&example, patient).expect("writes");
     classes.compile(&STRICT, &[example]).expect("the manual's example compiles");
     nodes.run_until_it_prints(&mut classes.program("Example"));

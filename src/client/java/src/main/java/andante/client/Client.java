@@ -1,6 +1,10 @@
 package andante.client;
 
+import andante.v1.ClaimRequest;
+import andante.v1.ClaimResponse;
+import andante.v1.ClaimResult;
 import andante.v1.GetServerInfoRequest;
+import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeServiceGrpc;
@@ -13,7 +17,6 @@ import andante.v1.ServerServiceGrpc;
 import io.grpc.Channel;
 import io.grpc.ChannelCredentials;
 import io.grpc.ConnectivityState;
-import io.grpc.Deadline;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
@@ -36,7 +39,6 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -47,6 +49,8 @@ import java.util.concurrent.TimeUnit;
 public final class Client implements AutoCloseable {
     /** The default deadline of a score request. A later reply would keep the listener waiting. */
     public static final Duration SCORE_DEADLINE = Duration.ofMillis(250);
+    /** The default deadline of a claim. It is longer, because a node may wait for a campaign's next allowance. */
+    public static final Duration CLAIM_DEADLINE = Duration.ofSeconds(1);
     /** The default deadline of a report. It covers all attempts together. */
     public static final Duration REPORT_DEADLINE = Duration.ofSeconds(5);
 
@@ -56,11 +60,8 @@ public final class Client implements AutoCloseable {
     private static final long FIRST_CALL_S = 5;
     /** The largest number of events that a node accepts in one report. */
     private static final int EVENTS_MAX = 1_000;
-    /** The first pause between attempts. It doubles after each attempt, and jitter adds up to 100 %. */
-    private static final long FIRST_PAUSE_MS = 10;
-    private static final long LONGEST_PAUSE_MS = 500;
-    /** An attempt of a report gets at least this long, so that a reply that is merely slow can still arrive. */
-    private static final long SHORTEST_TRY_MS = 100;
+    /** The deadline of the call that finds out why no node is reachable. That call normally fails at once. */
+    private static final long PROBE_MS = 10;
     /** How often the client resets gRPC's backoff, which would otherwise delay a reconnect by up to two minutes. */
     private static final long RECONNECT_EVERY_MS = 1_000;
     private static final long KEEPALIVE_S = 10;
@@ -174,35 +175,98 @@ public final class Client implements AutoCloseable {
         return new Client(Grpc.newChannelBuilder(Nodes.target(addresses), InsecureChannelCredentials.create()));
     }
 
+    /** Calls {@link #rank(RankRequest, Duration)} with {@link #SCORE_DEADLINE}. */
+    public Ranking rank(RankRequest request) {
+        return rank(request, SCORE_DEADLINE);
+    }
+
+    /**
+     * Requests offers and ranks the candidates by relevance × (1 + score). This reserves nothing, so it is safe to
+     * repeat. Claim the offers that you use with {@link #claimOffers(List)}. Without candidates, it makes no call.
+     *
+     * @throws StatusRuntimeException if no node answers in time, or the request is refused. You can still serve
+     *     {@link RankRequest#withoutOffers()}.
+     */
+    public Ranking rank(RankRequest request, Duration deadline) {
+        ScoreRequest packed = request.toScoreRequest();
+        List<Offer> offers = packed.getTrackIdsCount() == 0 ? List.of() : score(packed, deadline).getOffersList();
+        return Ranking.of(packed.getTrackIdsList(), packed.getRelevancesList(), offers);
+    }
+
+    /** Calls {@link #claimOffers(List, ClaimOptions)} for an ordinary claim. */
+    public List<ClaimResult> claimOffers(List<Offer> offers) {
+        return claimOffers(offers, ClaimOptions.DEFAULT);
+    }
+
+    /** Calls {@link #claimOffers(List, ClaimOptions, Duration)} with {@link #CLAIM_DEADLINE}. */
+    public List<ClaimResult> claimOffers(List<Offer> offers, ClaimOptions options) {
+        return claimOffers(offers, options, CLAIM_DEADLINE);
+    }
+
+    /**
+     * Claims up to 500 offers, and returns one result for each. Without offers, it makes no call. Pass the results to
+     * {@link Ranking#withClaims(List)}.
+     *
+     * @throws StatusRuntimeException as described for {@link #claim(ClaimRequest, Duration)}
+     */
+    public List<ClaimResult> claimOffers(List<Offer> offers, ClaimOptions options, Duration deadline) {
+        return offers.isEmpty() ? List.of() : claim(options.request(offers), deadline).getResultsList();
+    }
+
     /** Calls {@link #score(ScoreRequest, Duration)} with {@link #SCORE_DEADLINE}. */
     public ScoreResponse score(ScoreRequest request) {
         return score(request, SCORE_DEADLINE);
     }
 
     /**
-     * Returns a score for each candidate and at most {@code slots} placements.
+     * Returns scores for the candidates, and either offers or at most {@code slots} placements.
      *
-     * <p>If a reply is lost, the node may already have handed out tokens. The client therefore retries without slots,
-     * and the result then has scores but no placements.
+     * <p>If the reply to a request with slots is lost, the node may already have handed out tokens. The client
+     * therefore retries without slots. The result then has no placements, and every score is 0, because nobody would
+     * pay for a lift. Any other request is retried as it is.
      *
-     * @throws StatusRuntimeException if no node answers in time, or the request is refused
+     * @throws StatusRuntimeException if no node answers in time, or the request is refused. The code is
+     *     FAILED_PRECONDITION if the node is too old for offers or packed lists.
      */
     public ScoreResponse score(ScoreRequest request, Duration deadline) {
         Time left = new Time(deadline);
         ScoreRequest asked = request;
         while (true) {
             try {
-                // Wait for a ready node instead of failing. A request that was never sent can keep its slots.
-                return ScoreServiceGrpc.newBlockingStub(channel)
-                    .withWaitForReady()
-                    .withDeadline(left.until)
-                    .score(asked);
+                ScoreResponse reply = scoreStub(left).score(asked);
+                Refusals.rejectPreview(asked, reply);
+                return asked.getSlots() == request.getSlots() ? reply : withoutLifts(request, reply);
             } catch (StatusRuntimeException e) {
                 if (!REPEATED.contains(e.getStatus().getCode()) || !left.pause()) {
-                    throw explained(e);
+                    throw explained(Refusals.explainScore(request, e));
                 }
-                if (!(e.getCause() instanceof Home.OtherCluster)) {
+                if (!Refusals.wasNotStarted(e)) {
                     asked = request.toBuilder().setSlots(0).build();
+                }
+            }
+        }
+    }
+
+    /** Calls {@link #claim(ClaimRequest, Duration)} with {@link #CLAIM_DEADLINE}. */
+    public ClaimResponse claim(ClaimRequest request) {
+        return claim(request, CLAIM_DEADLINE);
+    }
+
+    /**
+     * Exchanges quotes for placements, and returns one result for each quote. Check every result, because single quotes
+     * can be refused. The client never repeats a claim that a node may have carried out.
+     *
+     * @throws StatusRuntimeException if the reply is lost or late, or the request is refused. Rank the tracks without
+     *     their lifts then. The tokens of a lost reply never bill, but their money stays reserved until they expire.
+     */
+    public ClaimResponse claim(ClaimRequest request, Duration deadline) {
+        Time left = new Time(deadline);
+        while (true) {
+            try {
+                return scoreStub(left).claim(request);
+            } catch (StatusRuntimeException e) {
+                if (!Refusals.wasNotStarted(e) || !left.pause()) {
+                    throw explained(Refusals.explainClaim(e));
                 }
             }
         }
@@ -246,6 +310,18 @@ public final class Client implements AutoCloseable {
     public void close() {
         reconnects.shutdown();
         channel.shutdown();
+    }
+
+    /** The stub waits for a ready node instead of failing, so a request that was never sent does not count as lost. */
+    private ScoreServiceGrpc.ScoreServiceBlockingStub scoreStub(Time left) {
+        return ScoreServiceGrpc.newBlockingStub(channel).withWaitForReady().withDeadline(left.until);
+    }
+
+    /** Turns a preview into the reply that a request gets if no campaign promotes its candidates. */
+    private static ScoreResponse withoutLifts(ScoreRequest request, ScoreResponse preview) {
+        ScoreResponse.Builder reply = preview.toBuilder().clearScores().clearDecisions();
+        request.getCandidatesList().forEach(candidate -> reply.addScoresBuilder().setTrackId(candidate.getTrackId()));
+        return reply.build();
     }
 
     private List<OutcomeResult> reportBatch(List<OutcomeEvent> events, Duration deadline) {
@@ -295,7 +371,7 @@ public final class Client implements AutoCloseable {
         try {
             // This call does not wait for a ready node, so it fails at once with the connection error.
             var unused = ServerServiceGrpc.newBlockingStub(channel)
-                .withDeadlineAfter(FIRST_PAUSE_MS, TimeUnit.MILLISECONDS)
+                .withDeadlineAfter(PROBE_MS, TimeUnit.MILLISECONDS)
                 .getServerInfo(GetServerInfoRequest.getDefaultInstance());
             return error;
         } catch (StatusRuntimeException e) {
@@ -323,40 +399,5 @@ public final class Client implements AutoCloseable {
 
     private static boolean isOpen(OutcomeStatus status) {
         return status == OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE || status == OutcomeStatus.OUTCOME_STATUS_UNKNOWN;
-    }
-
-    /** Tracks the deadline of a call and the pauses between its attempts. */
-    private static final class Time {
-        private final Deadline until;
-        /** A tenth of the deadline. No retry starts when less time than this remains. */
-        private final long lastMs;
-        private long pauseMs = FIRST_PAUSE_MS;
-
-        Time(Duration deadline) {
-            until = Deadline.after(deadline.toNanos(), TimeUnit.NANOSECONDS);
-            lastMs = deadline.toMillis() / 10;
-        }
-
-        /** Returns the timeout for one attempt. Half of the remaining time is kept for trying another node. */
-        long shareMs() {
-            long leftMs = until.timeRemaining(TimeUnit.MILLISECONDS);
-            return Math.min(leftMs, Math.max(SHORTEST_TRY_MS, leftMs / 2));
-        }
-
-        /** Waits before the next attempt. Returns false without waiting if there is no time for another one. */
-        boolean pause() {
-            long waitMs = pauseMs + ThreadLocalRandom.current().nextLong(pauseMs);
-            if (until.timeRemaining(TimeUnit.MILLISECONDS) <= Math.max(waitMs, lastMs)) {
-                return false;
-            }
-            try {
-                Thread.sleep(waitMs);
-            } catch (InterruptedException e) {
-                Thread.currentThread().interrupt();
-                return false;
-            }
-            pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS);
-            return true;
-        }
     }
 }

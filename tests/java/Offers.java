@@ -1,0 +1,165 @@
+import andante.client.ClaimOptions;
+import andante.client.Events;
+import andante.client.RankRequest;
+import andante.client.Ranking;
+import andante.v1.CandidateScore;
+import andante.v1.ClaimRequest;
+import andante.v1.ClaimResponse;
+import andante.v1.ClaimResult;
+import andante.v1.ClaimStatus;
+import andante.v1.Offer;
+import andante.v1.OutcomeEvent;
+import andante.v1.Placement;
+import andante.v1.ScoreRequest;
+import andante.v1.ScoreResponse;
+import com.google.protobuf.ByteString;
+import io.grpc.Status;
+import io.grpc.StatusRuntimeException;
+import java.time.Duration;
+import java.util.List;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+
+/** Checks rankings, events and claims against a server with prepared answers. */
+final class Offers {
+    private static final Duration DEADLINE = Retries.DEADLINE;
+    private static final RankRequest REQUEST =
+        new RankRequest("anna", "radio", "SE").arm(7).add("a", 1).add("b", .9).add("c", .8).add("d", .7).add("e", .6);
+    /** The lifted values are a 1.1, b 0.9, c 1.2, d 1.4 and e 0.96. */
+    private static final List<Offer> OFFERS = List.of(offer("a", .1), offer("c", .5), offer("d", 1), offer("e", .6));
+    private static final ClaimResult REFUSED =
+        ClaimResult.newBuilder().setStatus(ClaimStatus.CLAIM_STATUS_NO_BUDGET).build();
+
+    public static void main(String[] args) throws Exception {
+        onlyPaidLiftsRemain();
+        onlyTheEndOfAPlayIsALastReport();
+        aRankerScoresAndClaims();
+        aClaimIsRepeatedOnlyIfNoNodeStartedIt();
+        anOldNodeIsNamed();
+        System.out.println("passed");
+    }
+
+    private static void onlyPaidLiftsRemain() {
+        Ranking ranking = Ranking.of(List.of("a", "b", "c", "d", "e"), List.of(1., .9, .8, .7, .6), OFFERS);
+        Retries.check(order(ranking), "dcaeb");
+        List<Integer> sizes = List.of(0, 1, 2, 3, 4, 9);
+        List<String> inSlate = sizes.stream().map(size -> ids(ranking.offersIn(size))).toList();
+        Retries.check(inSlate, List.of("", "d", "dc", "dca", "dcae", "dcae"));
+        List<String> moved = sizes.stream().map(size -> ids(ranking.movedInto(size))).toList();
+        Retries.check(moved, List.of("", "d", "dc", "d", "e", ""));
+        Retries.check(ids(ranking.withoutLift("d").movedInto(3)), "e");
+
+        Retries.check(order(ranking.withClaims(List.of(placed("d", false), placed("c", false)))), "DCabe");
+        Retries.check(order(ranking.withClaims(List.of(REFUSED, placed("c", false)))), "Cabde");
+        Retries.check(order(ranking.withClaims(List.of(placed("d", true)))), "abcDe");
+        Retries.check(order(ranking.withClaims(List.of())), "abcde");
+        Retries.check(ranking.withClaims(List.of(placed("d", false))).offersIn(9), List.of());
+
+        RankRequest odd = new RankRequest("anna", "radio", "SE").add("n", Double.NaN).add("a", .5).add("m", -.1);
+        Retries.check(order(odd.add("b", .2).add("c", .5).add("b", .5).withoutOffers()), "abcmn");
+    }
+
+    private static void onlyTheEndOfAPlayIsALastReport() {
+        ByteString token = ByteString.copyFromUtf8("token");
+        Duration length = Duration.ofSeconds(12);
+        Stream<OutcomeEvent> events = Stream.of(
+            Events.impression(token),
+            Events.playing(token, length),
+            Events.played(token, length),
+            Events.skipped(token, length),
+            Events.saved(token),
+            Events.notUsed(token));
+        Retries.check(
+            events.map(Offers::text).toList(),
+            List.of("IMPRESSION 0", "STREAM 12000", "STREAM 12000 last", "SKIP 12000 last", "SAVE 0", "NOT_USED 0"));
+    }
+
+    private static void aRankerScoresAndClaims() throws Exception {
+        ScoreResponse offered = ScoreResponse.newBuilder().addAllOffers(OFFERS).build();
+        ClaimResponse claimed = ClaimResponse.newBuilder().addResults(REFUSED).addResults(placed("c", false)).build();
+        try (Prepared node = new Prepared(Status.UNAVAILABLE, offered, claimed, claimed)) {
+            Ranking ranking = node.client.rank(REQUEST, DEADLINE);
+            Retries.check(node.scores, List.of(REQUEST.toScoreRequest(), REQUEST.toScoreRequest()));
+            ScoreRequest sent = node.scores.get(1);
+            Retries.check(List.of(sent.getOffers(), sent.getArm(), sent.getTrackIdsCount()), List.of(true, 7, 5));
+
+            List<Offer> moved = ranking.movedInto(2);
+            List<ClaimResult> results = node.client.claimOffers(moved, ClaimOptions.DEFAULT, DEADLINE);
+            Retries.check(order(ranking.withClaims(results)), "Cabde");
+            node.client.claimOffers(moved, new ClaimOptions(true, Duration.ofSeconds(20)), DEADLINE);
+            ClaimRequest plain = ClaimRequest.newBuilder()
+                .addQuotes(ByteString.copyFromUtf8("d"))
+                .addQuotes(ByteString.copyFromUtf8("c"))
+                .build();
+            Retries.check(node.claims, List.of(plain, plain.toBuilder().setHoldOut(true).setHoldMs(20_000).build()));
+
+            // The node has no answers left, so these succeed only without a call.
+            Retries.check(node.client.rank(new RankRequest("anna", "radio", "SE")).tracks(), List.of());
+            Retries.check(node.client.claimOffers(List.of()), List.of());
+        }
+    }
+
+    private static void aClaimIsRepeatedOnlyIfNoNodeStartedIt() throws Exception {
+        Object draining = Prepared.refusal(Status.UNAVAILABLE, "DRAINING");
+        Object overloaded = Prepared.refusal(Status.RESOURCE_EXHAUSTED, "OVERLOADED");
+        Object unknown = Prepared.refusal(Status.UNKNOWN, "UNKNOWN_FATE");
+        ClaimResponse claimed = ClaimResponse.getDefaultInstance();
+        try (Prepared node = new Prepared(draining, overloaded, claimed, Status.UNAVAILABLE, unknown, claimed)) {
+            Runnable claim = () -> node.client.claim(ClaimRequest.getDefaultInstance(), DEADLINE);
+            claim.run();
+            Retries.check(node.claims.size(), 3);
+            Retries.check(failure(claim), Status.Code.UNAVAILABLE);
+            Retries.check(failure(claim), Status.Code.UNKNOWN);
+            Retries.check(node.claims.size(), 5);
+        }
+    }
+
+    private static void anOldNodeIsNamed() throws Exception {
+        Object preview = ScoreResponse.newBuilder().addScores(CandidateScore.newBuilder().setScore(0.5)).build();
+        Object noClaim = Prepared.refusal(Status.UNIMPLEMENTED, "NO_SUCH_METHOD");
+        Object noCandidates = Prepared.invalid("candidates");
+        try (Prepared node = new Prepared(preview, noCandidates, noClaim, Prepared.invalid("market"))) {
+            List<Runnable> calls = List.of(
+                () -> node.client.score(ScoreRequest.newBuilder().setOffers(true).build(), DEADLINE),
+                () -> node.client.rank(REQUEST, DEADLINE),
+                () -> node.client.claim(ClaimRequest.getDefaultInstance(), DEADLINE));
+            calls.forEach(call -> Retries.check(failure(call), Status.Code.FAILED_PRECONDITION));
+            Retries.check(failure(() -> node.client.rank(REQUEST, DEADLINE)), Status.Code.INVALID_ARGUMENT);
+        }
+    }
+
+    private static Status.Code failure(Runnable call) {
+        try {
+            call.run();
+        } catch (StatusRuntimeException e) {
+            return e.getStatus().getCode();
+        }
+        throw new AssertionError("the call succeeded");
+    }
+
+    /** An offer whose quote is its track's id. */
+    private static Offer offer(String track, double score) {
+        return Offer.newBuilder().setTrackId(track).setScore(score).setQuote(ByteString.copyFromUtf8(track)).build();
+    }
+
+    private static ClaimResult placed(String track, boolean holdOut) {
+        Placement.Builder placement = Placement.newBuilder().setTrackId(track).setHoldOut(holdOut);
+        return ClaimResult.newBuilder().setStatus(ClaimStatus.CLAIM_STATUS_PLACED).setPlacement(placement).build();
+    }
+
+    /** The tracks' ids in order, in capitals if they have a placement. */
+    private static String order(Ranking ranking) {
+        return ranking.tracks().stream()
+            .map(track -> track.placement().isPresent() ? track.trackId().toUpperCase() : track.trackId())
+            .collect(Collectors.joining());
+    }
+
+    private static String ids(List<Offer> offers) {
+        return offers.stream().map(Offer::getTrackId).collect(Collectors.joining());
+    }
+
+    private static String text(OutcomeEvent event) {
+        String kind = event.getKind().name().replace("OUTCOME_KIND_", "");
+        return kind + " " + event.getStreamMs() + (event.getLast() ? " last" : "");
+    }
+}

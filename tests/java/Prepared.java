@@ -1,0 +1,148 @@
+import andante.client.Client;
+import andante.v1.ClaimRequest;
+import andante.v1.ClaimResponse;
+import andante.v1.OutcomeServiceGrpc;
+import andante.v1.ReportRequest;
+import andante.v1.ReportResponse;
+import andante.v1.ScoreRequest;
+import andante.v1.ScoreResponse;
+import andante.v1.ScoreServiceGrpc;
+import com.google.protobuf.Any;
+import com.google.protobuf.ByteString;
+import com.google.protobuf.UnknownFieldSet;
+import io.grpc.ForwardingServerCall.SimpleForwardingServerCall;
+import io.grpc.Grpc;
+import io.grpc.InsecureServerCredentials;
+import io.grpc.Metadata;
+import io.grpc.Server;
+import io.grpc.ServerCall;
+import io.grpc.ServerCallHandler;
+import io.grpc.ServerInterceptor;
+import io.grpc.Status;
+import io.grpc.StatusRuntimeException;
+import io.grpc.stub.StreamObserver;
+import java.io.IOException;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
+
+/** A node that gives one answer after the other, and a client of it. */
+final class Prepared implements AutoCloseable {
+    final List<ScoreRequest> scores = new CopyOnWriteArrayList<>();
+    final List<ClaimRequest> claims = new CopyOnWriteArrayList<>();
+    final Client client;
+    final String address;
+    private final List<Object> answers;
+    private final Server server;
+
+    Prepared(Object... answers) throws IOException {
+        this("a".repeat(32), List.of(answers));
+    }
+
+    Prepared(String cluster, List<Object> answers) throws IOException {
+        this.answers = new CopyOnWriteArrayList<>(answers);
+        server = Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
+            .addService(new ScoreServiceGrpc.ScoreServiceImplBase() {
+                @Override
+                public void score(ScoreRequest request, StreamObserver<ScoreResponse> caller) {
+                    scores.add(request);
+                    answer(ScoreResponse.class, caller);
+                }
+
+                @Override
+                public void claim(ClaimRequest request, StreamObserver<ClaimResponse> caller) {
+                    claims.add(request);
+                    answer(ClaimResponse.class, caller);
+                }
+            })
+            .addService(new OutcomeServiceGrpc.OutcomeServiceImplBase() {
+                @Override
+                public void report(ReportRequest request, StreamObserver<ReportResponse> caller) {
+                    answer(ReportResponse.class, caller);
+                }
+            })
+            .intercept(new Named(cluster))
+            .build()
+            .start();
+        address = "127.0.0.1:" + server.getPort();
+        client = Client.connectPlain(List.of(address));
+    }
+
+    /** The slots of each score request so far. */
+    List<Integer> slots() {
+        return scores.stream().map(ScoreRequest::getSlots).toList();
+    }
+
+    /** An error with a reason, as a node sends it. */
+    static StatusRuntimeException refusal(Status status, String reason) {
+        ByteString domain = field(2, ByteString.copyFromUtf8("andante"));
+        return withDetail(status, "ErrorInfo", field(1, ByteString.copyFromUtf8(reason)).concat(domain));
+    }
+
+    /** An error that names an invalid field, as a node sends it. */
+    static StatusRuntimeException invalid(String name) {
+        return withDetail(Status.INVALID_ARGUMENT, "BadRequest", field(1, field(1, ByteString.copyFromUtf8(name))));
+    }
+
+    private static StatusRuntimeException withDetail(Status status, String type, ByteString detail) {
+        Any any = Any.newBuilder().setTypeUrl("type.googleapis.com/google.rpc." + type).setValue(detail).build();
+        Metadata trailers = new Metadata();
+        trailers.put(
+            Metadata.Key.of("grpc-status-details-bin", Metadata.BINARY_BYTE_MARSHALLER),
+            field(3, any.toByteString()).toByteArray());
+        return status.asRuntimeException(trailers);
+    }
+
+    private static ByteString field(int number, ByteString value) {
+        UnknownFieldSet.Field field = UnknownFieldSet.Field.newBuilder().addLengthDelimited(value).build();
+        return UnknownFieldSet.newBuilder().addField(number, field).build().toByteString();
+    }
+
+    private <T> void answer(Class<T> kind, StreamObserver<T> caller) {
+        Object answer = answers.remove(0);
+        if (answer instanceof Status) {
+            caller.onError(((Status) answer).asRuntimeException());
+        } else if (answer instanceof StatusRuntimeException error) {
+            caller.onError(error);
+        } else {
+            caller.onNext(kind.cast(answer));
+            caller.onCompleted();
+        }
+    }
+
+    @Override
+    public void close() {
+        client.close();
+        server.shutdownNow();
+    }
+
+    /** Names the node's cluster in each answer, and refuses calls for another one. */
+    private static final class Named implements ServerInterceptor {
+        private static final Metadata.Key<String> CLUSTER =
+            Metadata.Key.of("andante-cluster", Metadata.ASCII_STRING_MARSHALLER);
+
+        private final String cluster;
+
+        Named(String cluster) {
+            this.cluster = cluster;
+        }
+
+        @Override
+        public <Q, A> ServerCall.Listener<Q> interceptCall(
+                ServerCall<Q, A> call, Metadata headers, ServerCallHandler<Q, A> next) {
+            String meant = headers.get(CLUSTER);
+            if (meant != null && !meant.equals(cluster)) {
+                Metadata head = new Metadata();
+                head.put(CLUSTER, cluster);
+                call.close(Status.UNAVAILABLE.withDescription("this node belongs to another cluster"), head);
+                return new ServerCall.Listener<>() {};
+            }
+            return next.startCall(new SimpleForwardingServerCall<>(call) {
+                @Override
+                public void sendHeaders(Metadata head) {
+                    head.put(CLUSTER, cluster);
+                    super.sendHeaders(head);
+                }
+            }, headers);
+        }
+    }
+}
