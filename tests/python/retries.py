@@ -2,6 +2,8 @@
 
 import pickle
 import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 from mocks import DEADLINE_S, DRAINING, LOST, Asyncio, Blocking, Prepared, Refusal, results, until_cancelled
@@ -181,9 +183,14 @@ class Retries(Blocking):
         self.assertEqual((slate.tracks, slate.placements), (["b"], {}))
         self.assertIsInstance(slate.error, andante.UnavailableError)
 
-    def test_a_closed_client_says_so(self):
-        client, _ = self.serve(PLACED)
-        client.close()
+    def test_closing_the_client_fails_the_running_calls_and_later_ones(self):
+        arrived = threading.Event()
+        client, _ = self.serve(lambda request, context: arrived.set() or until_cancelled(request, context))
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(client.claim, [b"quote"], deadline_s=DEADLINE_S)
+            self.assertTrue(arrived.wait(DEADLINE_S))
+            client.close()
+            self.assertIsInstance(running.exception(), andante.UnknownFateError)
         with self.assertRaisesRegex(ValueError, "the client is closed"):
             client.claim([b"quote"], deadline_s=DEADLINE_S)
 

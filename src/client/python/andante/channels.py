@@ -111,13 +111,13 @@ class AsyncNodes(Nodes):
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         if not isinstance(rpc, grpc.aio.UnaryStreamMultiCallable):
             call = rpc(request, timeout=timeout_s, metadata=metadata)
-            return await call, await call.initial_metadata()
+            return await self._unless_closed(call), await call.initial_metadata()
 
         stream: Any = rpc(request, metadata=metadata)
 
         async def read() -> Any:
             # The end of a stream is the only reply that is false.
-            return await stream.read() or None
+            return await self._unless_closed(stream.read()) or None
 
         try:
             first = await asyncio.wait_for(read(), timeout_s)
@@ -125,6 +125,15 @@ class AsyncNodes(Nodes):
             stream.cancel()
             raise _no_first_reply() from None
         return _replies(first, read, stream.cancel), await stream.initial_metadata()
+
+    async def _unless_closed(self, reply: Awaitable[Any]) -> Any:
+        """Awaits a reply. If the client is closed meanwhile, the call fails, but the caller's task is not cancelled."""
+        try:
+            return await reply
+        except asyncio.CancelledError:
+            if self._closed:
+                raise UnknownFateError(grpc.StatusCode.CANCELLED, "the client was closed") from None
+            raise
 
     async def _watch(self, channel: grpc.aio.Channel) -> None:
         while True:
