@@ -119,7 +119,8 @@ enum Command {
     ///
     /// `settled` is the money that has been billed, `planned` is what should have been billed by now, and `reserved` is
     /// held for placements. `threshold` shows how selective the campaign is. At 1 it promotes candidates whose value
-    /// for the price is above average, and at higher values it promotes fewer.
+    /// for the price is above average, and at higher values it promotes fewer. `claimed` is the share of the campaign's
+    /// offers that rankers claim.
     #[command(after_help = "Examples:
   andante campaign watch spring-ep
   andante campaign watch spring-ep --interval-ms 5s --count 12")]
@@ -298,6 +299,10 @@ fn describe(campaign: &Campaign) -> String {
         ("frequency cap", cap),
         ("etag", format!("{} (the campaign's version, for --etag)", campaign.etag)),
     ];
+    if ledger.held_out > 0 {
+        let (placements, streams) = (counted(ledger.held_out, "placement"), ledger.held_out_streams);
+        rows.push(("held out", format!("{placements}, {streams} streamed without the promotion")));
+    }
     if campaign.deleted_ms > 0 {
         rows.push(("deleted", time::show(campaign.deleted_ms)));
     }
@@ -382,6 +387,13 @@ mod tests {
         let shown = describe(&campaign);
         assert!(shown.contains("tracks         t1, t2, t3, t4, t5 and 12 more\n"), "{shown}");
         assert!(shown.contains("deleted        2026-01-02T00:00:00Z\n"), "{shown}");
+    }
+
+    #[test]
+    fn hold_outs_are_shown_once_there_are_any() {
+        let ledger = v1::Ledger { held_out: 40, held_out_streams: 3, ..Default::default() };
+        let shown = describe(&Campaign { ledger: Some(ledger), ..campaign() });
+        assert!(shown.contains("held out       40 placements, 3 streamed without the promotion\n"), "{shown}");
     }
 
     #[test]

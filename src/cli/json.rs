@@ -48,6 +48,11 @@ pub(crate) fn name(value: impl Serialize) -> String {
     }
 }
 
+/// The name of a status, followed by its explanation if there is one.
+pub(crate) fn status_line(status: impl Serialize, detail: &str) -> String {
+    if detail.is_empty() { name(status) } else { format!("{}: {detail}", name(status)) }
+}
+
 /// Reads a record as this message, with the names of the fields that it gives.
 pub(super) fn record<T: DeserializeOwned>(message: &str, node: Node<'_>) -> Result<(T, Vec<String>), String> {
     SCHEMA.read(&full_name(message), node).map_err(String::from)

@@ -6,6 +6,7 @@ mod backup;
 mod backup_schedule;
 mod bench;
 mod campaign;
+mod claim;
 mod cluster;
 mod cluster_settings;
 mod completions;
@@ -69,8 +70,21 @@ enum Command {
     Node(node::Args),
     /// Create, change and watch campaigns.
     Campaign(campaign::Args),
-    /// Request promotion scores and placements for a listener's candidate tracks.
+    /// Request promotion scores for a listener's candidate tracks.
+    ///
+    /// With --offers, campaigns bid for the candidates, and you take the offers that you use to `andante claim`. With
+    /// --slots, Andante chooses the placements itself. Without either, the scores are a preview and nothing can be
+    /// billed.
     Score(score::Args),
+    /// Exchange the quotes of offers for placements.
+    ///
+    /// Each placement reserves its price and has a token for `andante outcome`. A quote can be claimed for 30 seconds.
+    /// Do not claim it twice, because every claim issues a new token.
+    ///
+    /// The command prints a result for every quote, and the other placements are valid even if one quote is refused. It
+    /// exits with code 4 if a quote was refused, and with code 5 if a quote is UNAVAILABLE and may be claimed again.
+    /// Code 6 means that the answer was lost. Any tokens in it never bill.
+    Claim(claim::Args),
     /// Report what listeners did with placements.
     ///
     /// It is safe to report the same outcome again, because a token is billed at most once.
@@ -168,7 +182,8 @@ impl Command {
         match self {
             Command::Node(args) => Box::pin(node::run(args)).await,
             Command::Campaign(args) => Box::pin(campaign::run(args, wording.clone())).await,
-            Command::Score(args) => Box::pin(score::run(args)).await,
+            Command::Score(args) => Box::pin(score::run(args, wording.clone())).await,
+            Command::Claim(args) => Box::pin(claim::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
             Command::Cluster(args) => Box::pin(cluster::run(args)).await,
             Command::Backup(args) => Box::pin(backup::run(args)).await,
@@ -191,6 +206,7 @@ impl Command {
             Command::Node(args) => args.json,
             Command::Campaign(args) => args.json(),
             Command::Score(args) => args.common.json,
+            Command::Claim(args) => args.common.json,
             Command::Outcome(args) => args.common.json,
             Command::Cluster(args) => args.json(),
             Command::Backup(args) => args.json(),

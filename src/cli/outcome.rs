@@ -9,6 +9,7 @@ use super::{
     connect::Common,
     failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
     json,
+    look::money,
     output::Output,
     spec_args::read_bounded,
     typed,
@@ -31,21 +32,29 @@ const SHORT_MS: u64 = 1_000;
 /// Options of `andante outcome`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  andante outcome TOKEN --kind stream --stream-ms 3m
+  andante outcome TOKEN --kind stream --stream-ms 3m --last
+  andante outcome TOKEN --kind skip --stream-ms 12s --last
   andante outcome TOKEN --kind not-used
   andante outcome --file events.csv")]
 pub(super) struct Args {
-    /// The tokens of the placements, as printed by `andante score`. Required unless --file is given.
+    /// The tokens of the placements, as printed by `andante claim` or `andante score --slots`. Required unless --file
+    /// is given.
     #[arg(required_unless_present = "file", value_name = "TOKEN")]
     tokens: Vec<String>,
     /// What happened to the placements. Required unless --file is given.
     #[arg(long, value_enum, ignore_case = true, required_unless_present = "file")]
     kind: Option<OutcomeKind>,
-    /// How long the track was played, in milliseconds or with a unit such as 3m. Required with --kind stream.
+    /// How long the track was played, in milliseconds or with a unit such as 3m. Required with --kind stream and
+    /// with --last.
     #[arg(long, value_parser = typed::milliseconds, required_if_eq("kind", "stream"))]
     stream_ms: Option<u64>,
-    /// Read the outcomes from a JSON or CSV file with the fields token, kind and stream_ms. Use `-` for standard input.
-    #[arg(long, short, conflicts_with_all = ["tokens", "kind", "stream_ms"])]
+    /// Mark this as the last report of the play, with --stream-ms as its total length. If the play does not bill, its
+    /// money is freed at once.
+    #[arg(long)]
+    last: bool,
+    /// Read the outcomes from a JSON or CSV file with the fields token, kind, stream_ms and last. Use `-` for standard
+    /// input.
+    #[arg(long, short, conflicts_with_all = ["tokens", "kind", "stream_ms", "last"])]
     file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) common: Common,
@@ -60,6 +69,7 @@ struct Reported {
 struct Answer {
     status: OutcomeStatus,
     detail: String,
+    billed_micros: u64,
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -73,14 +83,19 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let exit = reported.iter().map(|result| exit_code(result.status)).max().unwrap_or(0);
     let is_recorded = |status: OutcomeStatus| status == OutcomeStatus::Recorded;
     let doubtful = reported.iter().zip(short).find_map(|(result, short)| short.filter(|_| is_recorded(result.status)));
-    let results = reported.into_iter().map(|result| Answer { status: result.status, detail: result.detail }).collect();
+    let billed_micros = reported.iter().fold(0_u64, |sum, result| sum.saturating_add(result.billed_micros));
+    let results = reported
+        .into_iter()
+        .map(|r| Answer { status: r.status, detail: r.detail, billed_micros: r.billed_micros })
+        .collect();
     output.result(&Reported { results }, |reported| {
-        let line = |r: &Answer| match r.detail.as_str() {
-            "" => json::name(r.status),
-            detail => format!("{}: {detail}", json::name(r.status)),
-        };
+        let line = |result: &Answer| json::status_line(result.status, &result.detail);
         reported.results.iter().map(line).collect::<Vec<_>>().join("\n")
     })?;
+    // The amount is a note, because scripts compare standard output with BILLED.
+    if billed_micros > 0 {
+        output.note(format_args!("billed {}", money(billed_micros)));
+    }
     if let Some(ms) = doubtful {
         output.note(format_args!(
             "a stream of {ms} milliseconds was too short to be billed. If you meant seconds, report it again with {} ms",
@@ -101,9 +116,12 @@ impl Args {
             (Some(path), _) => {
                 read_events(read_bounded(path, FILE_BYTES_MAX)?).map_err(|why| format!("{}: {why}", path.display()))
             }
+            (None, Some(kind)) if self.stream_ms.is_none() && needs_length(kind, self.last) => {
+                Err("--last needs the play's total length. Add --stream-ms".to_owned())
+            }
             (None, Some(kind)) => {
                 let (kind, stream_ms) = (kind.into(), self.stream_ms.unwrap_or(0));
-                let event = |token| OutcomeEvent { token, kind, stream_ms };
+                let event = |token| OutcomeEvent { token, kind, stream_ms, last: self.last };
                 let tokens = typed_tokens(&self.tokens).map_err(Failure::usage)?;
                 tokens.iter().map(|token| token_from_text(token).map(event)).collect()
             }
@@ -111,6 +129,11 @@ impl Args {
         };
         events.map_err(|e| Failure::usage(e).into())
     }
+}
+
+/// Whether an event is judged by its length. Without one it would count as a short play, which does not bill a stream.
+fn needs_length(kind: OutcomeKind, last: bool) -> bool {
+    kind == OutcomeKind::Stream || (last && kind != OutcomeKind::NotUsed)
 }
 
 /// Tokens of the command line: `jq` leaves the quotes of JSON, and a variable that is not set leaves nothing.
@@ -150,7 +173,7 @@ fn read_table(text: String) -> Result<Vec<OutcomeEvent>, String> {
         // Some programs number the rows in a column without a name.
         let cells = header.iter().cloned().zip(row.fields);
         let cells = cells.filter(|(name, cell)| !name.is_empty() && !cell.is_empty());
-        let record: Map<String, Value> = cells.map(|(name, cell)| (name, cell.into())).collect();
+        let record: Map<String, Value> = cells.map(|(name, cell)| cell_to_json(name, cell)).collect();
         let record = Value::Object(record).to_string();
         let document = Document::at_line(row.line, &record);
         for node in document.values()? {
@@ -160,10 +183,20 @@ fn read_table(text: String) -> Result<Vec<OutcomeEvent>, String> {
     Ok(events)
 }
 
+/// Every cell is text, but `last` must be a JSON boolean. A cell that is not recognised gets the usual error later.
+fn cell_to_json(column: String, cell: String) -> (String, Value) {
+    let is_flag = column.trim().eq_ignore_ascii_case("last");
+    let value = match cell.trim().to_lowercase().as_str() {
+        "true" | "yes" | "1" | "1.0" if is_flag => true.into(),
+        "false" | "no" | "0" | "0.0" if is_flag => false.into(),
+        _ => cell.into(),
+    };
+    (column, value)
+}
+
 fn read_event(node: Node<'_>) -> Result<OutcomeEvent, String> {
     let (event, given): (OutcomeEvent, _) = json::record("OutcomeEvent", node)?;
-    // Without its length it would be a short one, which never bills.
-    if event.kind() == OutcomeKind::Stream && !given.iter().any(|field| field == "stream_ms") {
+    if needs_length(event.kind(), event.last) && !given.iter().any(|field| field == "stream_ms") {
         let line = node.line();
         return Err(format!("line {line}, stream_ms: the value is missing. Write the stream's length, like 187000"));
     }
@@ -193,7 +226,7 @@ mod tests {
     const TABLE: &str = "token,kind,stream_ms\n-_8AAQ,STREAM,187000\n";
 
     fn event(kind: OutcomeKind, stream_ms: u64) -> OutcomeEvent {
-        OutcomeEvent { token: vec![0xfb, 0xff, 0, 1], kind: kind.into(), stream_ms }
+        OutcomeEvent { token: vec![0xfb, 0xff, 0, 1], kind: kind.into(), stream_ms, last: false }
     }
 
     fn read(bytes: &[u8]) -> Result<Vec<OutcomeEvent>, String> {
@@ -240,6 +273,23 @@ mod tests {
     }
 
     #[test]
+    fn a_last_report_is_read_from_json_and_from_tables() {
+        let table = |cell: &str| format!("token,kind,stream_ms,Last\n-_8AAQ,STREAM,187000,{cell}\n");
+        for (text, last) in [
+            (PLAIN.replace('}', ", \"last\": true}"), true),
+            (PLAIN.replace('}', ", \"last\": null}"), false),
+            (table("TRUE"), true),
+            (table("1"), true),
+            (table("False"), false),
+            (table("0"), false),
+            (table(""), false),
+        ] {
+            let expected = OutcomeEvent { last, ..event(OutcomeKind::Stream, 187_000) };
+            assert_eq!(read(text.as_bytes()), Ok(vec![expected]), "{text}");
+        }
+    }
+
+    #[test]
     fn a_wrong_event_is_refused_with_line_and_field() {
         let without_length = PLAIN.replace(", \"stream_ms\": 187000", "");
         for (text, expected) in [
@@ -248,6 +298,8 @@ mod tests {
                 "line 2, stream_ms: the value is missing. Write the stream's length",
             ),
             (format!("{TABLE}-_8AAQ,STREAM,\n"), "line 3, stream_ms: the value is missing"),
+            ("token,kind,last\nAQID,SKIP,true\n".to_owned(), "line 2, stream_ms: the value is missing"),
+            ("token,kind,last\nAQID,SKIP,maybe\n".to_owned(), "line 2, last: \"maybe\" has the wrong type"),
             (format!("{TABLE}-_8AAQ,BOUGHT,\n"), "line 3, kind: \"BOUGHT\" is unknown. Write one of IMPRESSION, "),
             (format!("{TABLE}-_8AAQ,SKIP\n"), "line 3: expected 3 fields as in the header, got 2"),
             (format!("{TABLE},SKIP,\n"), "line 3, token: the value is missing"),

@@ -1,19 +1,19 @@
 //! `andante score`.
 
-use std::{path::PathBuf, process::ExitCode};
+pub(super) mod view;
+
+use std::{mem::take, path::PathBuf, process::ExitCode};
 
 use super::{
     connect::{Common, new_request_id},
     failure::Failure,
-    json, look,
+    json,
     output::Output,
     spec_args::read_bounded,
-    time, typed,
+    typed,
+    wording::Wording,
 };
-use andante_api::{
-    json::token_to_text,
-    v1::{Candidate, MissingReason, ScoreRequest, ScoreResponse},
-};
+use andante_api::v1::{Candidate, ScoreRequest};
 use andante_files::{json::Document, value};
 
 /// Largest request file.
@@ -24,6 +24,8 @@ const SURFACE: &str = "radio";
 /// Options of `andante score`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers
+  andante score --listener anna --market SE --candidate nl-01:0.9 --offers --explain
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --slots 1
   andante score --file request.json --json")]
 pub(super) struct Args {
@@ -45,12 +47,22 @@ pub(super) struct Args {
         required_unless_present = "file"
     )]
     candidates: Vec<Candidates>,
-    /// The most placements that you want. Each placement has a token for `andante outcome`. Default: 0, which returns
-    /// only scores and bills nothing.
+    /// Request offers, which reserve nothing until you claim them. The table ranks the tracks by `lifted`, which is
+    /// relevance × (1 + score). With --json, the scores are in `offers`.
+    #[arg(long)]
+    offers: bool,
+    /// Show what each campaign decided about its tracks, and why.
+    #[arg(long)]
+    explain: bool,
+    /// The listener's group in your experiment, from 0 to 65535. Default: 0, which means no experiment.
+    #[arg(long)]
+    arm: Option<u16>,
+    /// Let Andante choose up to this many placements, instead of making offers. Each placement has a token for `andante
+    /// outcome`. Default: 0.
     #[arg(long)]
     slots: Option<u32>,
     /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. Default: each
-    /// campaign's hold time.
+    /// campaign's hold time. With --offers, give it to `andante claim` instead.
     #[arg(long, value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
     /// The name of the model that computed the relevances. Default: none.
@@ -80,11 +92,14 @@ fn candidate(text: &str) -> Result<Candidate, String> {
     Ok(Candidate { track_id: value::clean(track_id), relevance: value::decimal(relevance)? })
 }
 
-pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.common.json);
-    let message = args.request()?;
-    let answer = args.common.client()?.score(message).await?;
-    output.result(&answer, describe)?;
+    let request = args.request()?;
+    let answer = args.common.client()?.score(request.clone()).await;
+    let packed = ["track_ids", "relevances"].map(|field| (field.to_owned(), "--candidate".to_owned())).to_vec();
+    let wording = if args.candidates.is_empty() { wording } else { wording.with_file(&packed) };
+    let answer = answer.map_err(|error| Failure::from(error).worded(&wording))?;
+    output.result(&answer, |answer| view::describe(&request, answer))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -107,6 +122,16 @@ impl Args {
         }
         if !self.candidates.is_empty() {
             request.candidates = self.candidates.iter().flat_map(|Candidates(list)| list.clone()).collect();
+            (request.track_ids, request.relevances) = (Vec::new(), Vec::new());
+        }
+        request.offers |= self.offers;
+        request.explain |= self.explain;
+        request.arm = self.arm.map_or(request.arm, u32::from);
+        // A node that is too old for offers refuses packed lists. It would answer `candidates` with a preview, which
+        // can look like a reply without offers.
+        if request.offers && request.track_ids.is_empty() && request.relevances.is_empty() {
+            let candidates = take(&mut request.candidates).into_iter();
+            (request.track_ids, request.relevances) = candidates.map(|one| (one.track_id, one.relevance)).unzip();
         }
         request.slots = self.slots.unwrap_or(request.slots);
         request.hold_ms = self.hold_ms.unwrap_or(request.hold_ms);
@@ -135,44 +160,11 @@ fn read_request(text: &str) -> Result<ScoreRequest, String> {
     }
 }
 
-fn describe(response: &ScoreResponse) -> String {
-    let mut table = look::table(["track", "score", "campaign"]);
-    for score in &response.scores {
-        table.add_row([score.track_id.clone(), format!("{:.4}", score.score), score.campaign.clone()]);
-    }
-    let mut lines = vec![table.to_string()];
-    for p in &response.placements {
-        lines.push(format!(
-            "placement of {} for campaign {}, billable until {}\n  token {}",
-            p.track_id,
-            p.campaign,
-            time::show(p.expires_ms),
-            token_to_text(&p.token)
-        ));
-    }
-    let coverage = response.coverage.clone().unwrap_or_default();
-    lines.push(format!("{} of {} shards answered", coverage.shards_answered, coverage.shards_asked));
-    lines.extend(coverage.missing.iter().map(|m| format!("  shard {}: {}", m.shard, why_missing(m.reason()))));
-    lines.join("\n")
-}
-
-fn why_missing(reason: MissingReason) -> &'static str {
-    match reason {
-        MissingReason::Deadline => "no answer before the deadline",
-        MissingReason::NoLeader => "no leader is known",
-        MissingReason::Catalog => "this node has not caught up with the shard's campaigns yet",
-        MissingReason::Unreachable => "the leader can't be reached",
-        MissingReason::Overloaded => "the leader is overloaded",
-        MissingReason::Unspecified => "the reason is unknown",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use andante_api::v1;
     use andante_files::text;
 
     const PLAIN: &str = concat!(
@@ -184,7 +176,6 @@ mod tests {
     fn plain() -> ScoreRequest {
         let of = |track: &str, relevance| Candidate { track_id: track.into(), relevance };
         ScoreRequest {
-            request_id: String::new(),
             listener_id: "anna".into(),
             surface: "mix".into(),
             market: "SE".into(),
@@ -192,6 +183,7 @@ mod tests {
             slots: 1,
             hold_ms: 60_000,
             model: "tower-3".into(),
+            ..Default::default()
         }
     }
 
@@ -307,32 +299,23 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_described_with_its_coverage() {
-        let answer = ScoreResponse {
-            scores: vec![v1::CandidateScore { track_id: "t1".into(), score: 0.25, campaign: "c".into() }],
-            placements: vec![v1::Placement {
-                track_id: "t1".into(),
-                campaign: "c".into(),
-                score: 0.25,
-                token: vec![1, 2, 3],
-                expires_ms: 0,
-            }],
-            coverage: Some(v1::Coverage {
-                shards_asked: 2,
-                shards_answered: 1,
-                missing: vec![v1::MissingShard { shard: 4, reason: MissingReason::Deadline as i32 }],
-            }),
-        };
-        insta::assert_snapshot!(describe(&answer), @"
-        ┌───────────────────────────┐
-        │ track   score    campaign │
-        ╞═══════════════════════════╡
-        │ t1      0.2500   c        │
-        └───────────────────────────┘
-        placement of t1 for campaign c, billable until 1970-01-01T00:00:00Z
-          token AQID
-        1 of 2 shards answered
-          shard 4: no answer before the deadline
-        ");
+    fn offers_are_requested_with_packed_lists() {
+        let typed = ["--listener", "anna", "--market", "SE", "--candidate", "t-1:0.9,t-2:-0.003"];
+        let asked = request(&[&typed[..], &["--offers", "--explain", "--arm", "7"]].concat());
+        assert_eq!((asked.offers, asked.explain, asked.arm, asked.candidates), (true, true, 7, vec![]));
+        assert_eq!((asked.track_ids.join(","), asked.relevances), ("t-1,t-2".into(), vec![0.9, -0.003]));
+        assert!(Cli::try_parse_from([&["cli"][..], &typed, &["--arm", "65536"]].concat()).is_err());
+    }
+
+    #[test]
+    fn typed_candidates_replace_the_packed_lists_of_a_file() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, r#"{"trackIds": ["t"], "relevances": [0.5], "offers": true, "arm": 2}"#).expect("writes");
+        let path = file.path().to_str().expect("is text");
+        for (more, track, relevance) in [(&[][..], "t", 0.5), (&["--candidate", "x:1"][..], "x", 1.0)] {
+            let asked = request(&[&["--file", path][..], more].concat());
+            assert_eq!((asked.offers, asked.arm, asked.candidates), (true, 2, vec![]));
+            assert_eq!((asked.track_ids.concat(), asked.relevances), (track.into(), vec![relevance]));
+        }
     }
 }

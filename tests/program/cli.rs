@@ -196,6 +196,57 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
 }
 
 #[test]
+fn offers_are_piped_into_claims_and_their_plays_are_billed() {
+    let node = Node::start();
+    node.create("c", &["--track", "t"]);
+    let run = |line: &str| node.andante(&line.split(' ').collect::<Vec<_>>());
+    let show = |line: &str| node.shown(&line.split(' ').collect::<Vec<_>>());
+    let score = "score --listener l --market SE --candidate t:0.9,other:-0.003 --offers --arm 3 --json";
+    let claim = |more: &[&str]| {
+        until("a placement", || {
+            let mut scoring = node.command(&score.split(' ').collect::<Vec<_>>());
+            let mut scoring = scoring.stdout(Stdio::piped()).spawn().expect("starts");
+            let offers = scoring.stdout.take().expect("is piped");
+            let claiming = node.command(&["claim", "--json"]).args(more).stdin(offers).output();
+            assert!(scoring.wait().expect("ends").success());
+            let (code, claimed, error) = read(&claiming.expect("runs"));
+            assert_eq!(code, 0, "{claimed} {error}");
+            Some(claimed["results"][0]["placement"].clone()).filter(Value::is_object)
+        })
+    };
+    let token = |placement: &Value| placement["token"].as_str().expect("a token").to_owned();
+
+    let placement = claim(&[]);
+    assert_eq!((&placement["track_id"], &placement["price_micros"]), (&json!("t"), &json!(2_000)));
+    let played = show(&format!("outcome {} --kind stream --stream-ms 3m --last", token(&placement)));
+    assert_eq!(played, (0, "BILLED\nbilled 0.002\n".to_owned()));
+
+    let [short, long] = [claim(&["--hold", "1m"]), claim(&[])].map(|placement| token(&placement));
+    let rows = format!("{short},skip,4000,true\n{long},stream,{},true\n{long},skip,40000,true\n", u64::MAX);
+    node.write("plays.csv", format!("token,kind,stream_ms,last\n{rows}"));
+    let (code, reported, error) = run("outcome --file plays.csv --json");
+    let results = reported["results"].as_array().expect(&error).iter();
+    let results: Value = results.map(|result| json!([result["status"], result["billed_micros"]])).collect();
+    assert_eq!((code, results), (4, json!([["RELEASED", 0], ["INVALID_EVENT", 0], ["BILLED", 2_000]])));
+
+    let held_out = claim(&["--hold-out"]);
+    assert_eq!((&held_out["hold_out"], &held_out["price_micros"]), (&json!(true), &json!(0)));
+    until("the hold-out to be counted", || {
+        show("campaign get c").1.contains("held out       1 placement,").then_some(())
+    });
+    let (code, watched) = show("campaign watch c --count 1");
+    assert!(code == 0 && watched.contains(" claimed ") && watched.contains("%  RUNNING"), "{watched}");
+
+    let offered = until("an offer", || Some(run(score).1).filter(|reply| reply["offers"][0].is_object()));
+    node.write("offers.json", offered.to_string());
+    assert_eq!(run("campaign pause c").0, 0);
+    let explain = "score --listener l --market SE --candidate t:0.9 --offers --explain";
+    until("the pause to be explained", || show(explain).1.contains("NOT_ACTIVE").then_some(()));
+    let (code, refused) = show("claim --file offers.json");
+    assert!(code == 4 && refused.starts_with("t: NOT_RUNNING"), "{code}: {refused}");
+}
+
+#[test]
 fn errors_and_warnings_use_the_names_and_units_that_were_typed() {
     let node = Node::start();
     node.create("c", &["--track", "t"]);
@@ -231,7 +282,14 @@ fn errors_and_warnings_use_the_names_and_units_that_were_typed() {
             "d: budget_micros: must be at least as high as the price, which is 20 micros",
         ),
         ("campaign import no-end.csv", 4, "line 2, d: end: is required"),
-        ("score --listener l --market SE --candidate t:-1", 4, "--candidate, relevance of entry 1: must be a number"),
+        ("score --listener l --market SE --candidate t:1,:1", 4, "--candidate, track id of entry 2: "),
+        ("score --listener l --market SE --candidate t:1,:1 --offers", 4, "--candidate, entry 2: "),
+        ("score --listener l --market SE --candidate t:1 --offers --slots 1", 4, "--slots: "),
+        ("score --listener l --market SE --candidate t:0.9,u:-0.003", 0, "nothing can be billed. Add --offers"),
+        ("claim AAAA --hold 2h", 4, "--hold: "),
+        ("claim AAAA", 4, "quote 1: INVALID_QUOTE"),
+        ("claim", 2, "no quote was given"),
+        ("outcome AAAA --kind skip --last", 2, "--last needs the play's total length"),
     ] {
         let (code, text) = node.shown(&command.split(' ').collect::<Vec<_>>());
         assert!(code == exit && text.contains(expected) && !text.contains("spec."), "{command}: {code}: {text}");

@@ -45,8 +45,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let decimals = look::decimals([spec.budget_micros, spec.price_micros]);
     let money = |micros| look::money_in_column(micros, decimals);
     output.note(format_args!(
-        "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9}  {:<9} explanation",
-        "time", "settled", "planned", "reserved", "budget", "threshold", "state"
+        "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9} {:>7}  {:<9} explanation",
+        "time", "settled", "planned", "reserved", "budget", "threshold", "claimed", "state"
     ));
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
@@ -58,13 +58,14 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         left -= 1;
         let is_read = output.next(&pacing, |p| {
             format!(
-                "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9.4}  {:<9} {}",
+                "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9.4} {:>7}  {:<9} {}",
                 time::show(p.now_ms),
                 money(p.settled_micros),
                 money(p.planned_micros),
                 money(p.open_micros),
                 money(p.budget_micros),
                 p.mu,
+                claimed(p.claimed_share),
                 standing(p.phase(), p.state()),
                 in_line(&p.explanation)
             )
@@ -76,6 +77,11 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The claimed share in percent. An older node does not measure it and sends 0.
+fn claimed(share: f64) -> String {
+    if share > 0.0 { format!("{:.1}%", share * 100.0) } else { "-".to_owned() }
 }
 
 /// The next line; `None`: the campaign has ended. A stream breaks when its node stops, or while the campaign's shard

@@ -84,7 +84,7 @@ impl PlanView {
         let led = self.steps.iter().filter(|step| step.from.first() != step.to.first()).count();
         let led = match led {
             0 => String::new(),
-            // tests/failover/operations.rs measures it.
+            // tests/program/failover/transfer.rs measures it.
             led => format!(", {} (each pauses its shard for less than 0.1 s)", counted(led as u64, "leader change")),
         };
         let result = if self.result.is_empty() { String::new() } else { format!("\n{}", self.result) };
