@@ -142,6 +142,8 @@ impl RecentLosses {
                 LostReason::Pacing => refused as f64,
                 // A claim may arrive a step later than its offer.
                 LostReason::NotClaimed => step.offered as f64 - step.claimed as f64,
+                // More traffic would not help while no offer is claimed.
+                LostReason::LittleTraffic if step.offered > 0 && step.claimed == 0 => 0.0,
                 LostReason::LittleTraffic => (wanted - step.opportunities as f64).max(0.0),
                 counted => step.lost[counted] as f64,
             };

@@ -103,20 +103,22 @@ pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
 }
 
+/// An outcome as the leaders in a cluster of this level understand it.
+pub fn outcome(level: u32, mut outcome: Outcome) -> Outcome {
+    if level < LAST_REPORTS && std::mem::take(&mut outcome.last) {
+        // Older programs read a length only from a stream, and a long play must bill even if a skip has ended it.
+        if outcome.kind() == OutcomeKind::Skip && outcome.stream_ms > 0 {
+            outcome.set_kind(OutcomeKind::Stream);
+        }
+    }
+    outcome
+}
+
 /// The command for outcomes in a cluster of this level.
 pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64) -> Kind {
     let counts_listeners = level >= LISTENERS;
     if !counts_listeners {
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
-    }
-    if level < LAST_REPORTS {
-        for outcome in outcomes.iter_mut().filter(|outcome| outcome.last) {
-            outcome.last = false;
-            // Older programs read a length only from a stream, and a long play must bill even if a skip has ended it.
-            if outcome.kind() == OutcomeKind::Skip && outcome.stream_ms > 0 {
-                outcome.set_kind(OutcomeKind::Stream);
-            }
-        }
     }
     let now_ms = if counts_listeners { now_ms } else { 0 };
     Kind::Settle(Settle { outcomes, one_play: level >= ONE_PLAY, now_ms })
@@ -221,10 +223,9 @@ mod tests {
 
     #[test]
     fn a_last_report_needs_level_4_but_a_hold_out_is_kept_even_by_a_node_that_has_not_seen_that_level() {
-        let outcome = Outcome { last: true, hold_out: true, ..Outcome::default() };
+        let report = Outcome { last: true, hold_out: true, ..Outcome::default() };
         for (level, last) in [(3, false), (4, true)] {
-            let expected = Settle { outcomes: vec![Outcome { last, ..outcome }], one_play: true, now_ms: 5 };
-            assert_eq!(outcomes(level, vec![outcome], 5), Kind::Settle(expected));
+            assert_eq!(outcome(level, report), Outcome { last, ..report });
         }
     }
 
@@ -232,7 +233,7 @@ mod tests {
     fn before_level_4_a_last_skip_counts_by_its_length() {
         let skip = Outcome { kind: OutcomeKind::Skip.into(), stream_ms: 187_000, last: true, ..Outcome::default() };
         let stream = Outcome { kind: OutcomeKind::Stream.into(), last: false, ..skip };
-        assert_eq!(outcomes(3, vec![skip], 5), outcomes(3, vec![stream], 5));
+        assert_eq!([3, 4].map(|level| outcome(level, skip)), [stream, skip]);
     }
 
     #[test]

@@ -6071,6 +6071,7 @@ pub struct CampaignDecision {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimRequest {
     /// Required. The quotes of 1 to 500 offers, exactly as Score returned them. They may come from different responses.
+    /// A quote that is listed more than once gets the same result each time, with the same token.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub quotes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     /// Claims the offers for a hold-out group, whose listeners do not get the promotion. A hold-out passes the same pacing

@@ -128,6 +128,7 @@ impl Book {
         }
 
         let is_capped = FrequencyLimit::from(spec).is_set();
+        let is_forgotten = outcome.last && outcome.stream_ms < spec.min_stream_ms && mutant!(FinishedPlayForgotten);
         let is_first_play = is_capped && !allowance.is_heard(sequence);
         // The outcomes of hold-outs say nothing about the promotion, so they have counters of their own.
         let note = action.note().filter(|_| !outcome.hold_out);
@@ -199,7 +200,6 @@ impl Book {
         for note in taken_back.into_iter().flatten() {
             *note.counter(&mut delta.taken_back) += 1;
         }
-        let is_forgotten = outcome.last && mutant!(FinishedPlayForgotten);
         if is_capped && (action == Action::Release || is_forgotten) {
             self.count_for_cap(at, outcome, None);
         } else if is_first_play && rules.heard_ms.is_some() {

@@ -377,3 +377,11 @@ fn a_campaign_whose_offers_are_seldom_claimed_offers_for_more_candidates() {
     let (always, seldom) = (mu(20), mu(1));
     assert!(always > 1.4 && (0.9..1.15).contains(&seldom), "{always} {seldom}");
 }
+
+#[test]
+fn offers_that_nobody_claims_are_the_explanation_even_if_traffic_is_scarce_too() {
+    let mut stage = Stage::new(10_000_000, START_MS);
+    let seen = Observation { traffic: StepInput { offered: 3, ..traffic(3) }, ..Observation::default() };
+    let last = (0..10).map(|second| stage.step(START_MS + second * 1_000, &seen)).last().expect("it has stepped");
+    assert_eq!(last.status.map(|status| status.explanation), Some(LostReason::NotClaimed.text()));
+}

@@ -7,7 +7,7 @@ use crate::quote::QUOTE_LIFE_MS;
 
 /// The offers that count as claimed before the first one. The share starts at 1, so a new campaign is too slow at
 /// first and never too fast.
-const PRIOR: f64 = 2.0;
+const PRIOR: f64 = 1.0;
 /// The claims after which older counts have a third of their weight.
 const MEMORY: f64 = 25.0;
 /// In a short flight, the memory lasts at least this part of the flight instead of the life of a quote.

@@ -49,7 +49,14 @@ impl Router {
         let terms = Terms { hold_out: request.hold_out, hold_ms: request.hold_ms };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
+        let (mut first_positions, mut repeats) = (BTreeMap::new(), Vec::new());
         for (position, quote) in request.quotes.iter().enumerate() {
+            // A quote that is listed twice gets one token, because two tokens could bill one play twice.
+            let first = *first_positions.entry(quote).or_insert(position);
+            if first != position {
+                repeats.push((position, first));
+                continue;
+            }
             match self.open_quote(quote) {
                 Ok(quote) => open.push((position, quote)),
                 Err(status) => results[position] = refused(status),
@@ -86,7 +93,8 @@ impl Router {
             self.cell_of(&quote).inspect(|cell| cell.claim_timed_out(self.topology.clock.monotonic_ms()));
             results[position] = refused(ClaimStatus::Unavailable);
         }
-        results.iter().for_each(|result| self.topology.metrics.claim(result.status()));
+        first_positions.into_values().for_each(|position| self.topology.metrics.claim(results[position].status()));
+        repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
         results
     }
 

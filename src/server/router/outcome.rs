@@ -9,7 +9,10 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Router;
-use crate::shard::{SettleResult, Settled};
+use crate::{
+    feature,
+    shard::{SettleResult, Settled},
+};
 use andante_api::{
     STREAM_MAX_MS,
     v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus},
@@ -31,7 +34,7 @@ impl Router {
     pub async fn report(&self, request: &v1::ReportRequest, deadline: Instant) -> Vec<OutcomeResult> {
         let mut results = vec![OutcomeResult::default(); request.events.len()];
         let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
-        let keys = self.keys.load();
+        let (keys, level) = (self.keys.load(), self.feature_level());
         for (i, event) in request.events.iter().enumerate() {
             let Some(kind) = billing_kind(event.kind()) else {
                 results[i] = result(OutcomeStatus::InvalidEvent, "kind: must be a known kind of outcome");
@@ -48,7 +51,7 @@ impl Router {
                 Ok(token) => {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
-                    group.outcomes.push(proto::Outcome {
+                    let outcome = proto::Outcome {
                         campaign: token.campaign,
                         incarnation: token.incarnation,
                         number: token.number,
@@ -58,7 +61,8 @@ impl Router {
                         listener: token.listener,
                         last: event.last,
                         hold_out: token.is_hold_out(),
-                    });
+                    };
+                    group.outcomes.push(feature::outcome(level, outcome));
                 }
                 // Most likely the keys were rotated and this node has not received the new one yet.
                 Err(error @ TokenError::KeyAhead) => results[i] = result(OutcomeStatus::Unavailable, error.to_string()),

@@ -107,7 +107,12 @@ impl Placing {
 
     /// Why an offer was lost.
     pub(super) fn why_lost(&self, loser: &Offer) -> LostReason {
-        if self.selection.is_shared(loser) { LostReason::SharedTrack } else { self.lost }
+        match (self.selection.is_shared(loser), self.selection.is_taken(loser)) {
+            (true, _) => LostReason::SharedTrack,
+            // A cheaper campaign has won the track with a much higher score.
+            (false, true) => LostReason::NoSlot,
+            (false, false) => self.lost,
+        }
     }
 }
 

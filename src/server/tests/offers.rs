@@ -100,7 +100,9 @@ async fn the_first_request_gets_an_offer_whose_claim_bills_its_price() {
     assert_eq!((&*offer.owner, offer.price_micros), ("label", 1_000));
     assert!(offer.score > 0.0 && offer.score <= 1.0 && response.scores.is_empty() && response.placements.is_empty());
 
-    let placement = place(&served, &offer.quote, false).await;
+    let results = claim_as(&served, &[&offer.quote, &offer.quote], false).await;
+    assert_eq!(results[0], results[1], "a quote that is listed twice gets one token");
+    let placement = results[0].placement.clone().expect("a placement");
     assert_eq!((&*placement.track_id, &*placement.campaign), ("track-a", "a"));
     assert_eq!((placement.score, placement.price_micros, placement.hold_out), (offer.score, 1_000, false));
     let token = &placement.token;
