@@ -16,6 +16,7 @@ use andante_tools::{
     load::{CancellationToken, Flow, closed_loop},
 };
 use anyhow::ensure;
+use futures::future::try_join_all;
 use prost::{Message as _, bytes::Bytes};
 use tonic::transport::Channel;
 
@@ -24,15 +25,16 @@ use super::{
     cluster::{Cluster, Setup},
     encoded::{CLAIM, SCORE, call},
     figures::{Figure, Meter, Row},
-    scores::{Scored, mix},
+    scores::{DEADLINE, Scored, mix},
 };
 
 /// The number of different requests. They repeat.
 const REQUESTS: u64 = 2_048;
 /// The requests of one turn. Shorter turns would begin with cold caches too often.
 const TURN: u64 = 512;
-/// After this time all campaigns are active and have allowances.
+/// The length of a round of warm-up. Such rounds repeat until the campaigns are active and have allowances.
 const WARM_UP: Duration = Duration::from_secs(5);
+const WARM_UPS_MAX: usize = 12;
 /// The requests whose replies are checked after each round.
 const SAMPLE: u64 = 32;
 /// A node must give this share of the offers and placements that the requests could get. A node that gives fewer would
@@ -71,12 +73,15 @@ pub(crate) async fn slots(args: &Args) -> anyhow::Result<Vec<Row>> {
 /// Returns one row for each side except the first, which is the baseline. `name` gets the position of the side.
 async fn measure(args: &Args, sides: &[Side], name: impl Fn(usize) -> String) -> anyhow::Result<Vec<Row>> {
     let mut rows: Vec<Row> = (1..sides.len()).map(|side| Row::new(name(side))).collect();
-    round(sides, args.clients, WARM_UP).await?;
+    for _ in 0..WARM_UPS_MAX {
+        round(sides, args.clients, WARM_UP).await?;
+        if try_join_all(sides.iter().map(Side::check)).await.is_ok() {
+            break;
+        }
+    }
     for _ in 0..args.rounds {
         let figures = round(sides, args.clients, Duration::from_secs(args.seconds.into())).await?;
-        for side in sides {
-            side.check().await?;
-        }
+        try_join_all(sides.iter().map(Side::check)).await?;
         rows.iter_mut().zip(&figures[1..]).for_each(|(row, figure)| row.add(*figure, figures[0]));
     }
     Ok(rows)
@@ -123,7 +128,9 @@ struct Sample {
 
 impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
-        let node = Cluster::start(Setup::new(program, 1, 16));
+        // A node refuses scores as overloaded when its queue takes half of the deadline that it expects.
+        let deadline = format!("settings.score_deadline_ms={}", DEADLINE.as_millis());
+        let node = Cluster::start(Setup::new(program, 1, 16).with_args(&["--set", &deadline]));
         let Scored { mut channels, pids } = Scored::with_campaigns(&node).await?;
         let requests = (0..REQUESTS).map(|number| mix.request(number).encode_to_vec().into()).collect();
         let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };
