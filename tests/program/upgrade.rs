@@ -11,7 +11,7 @@ use std::{
     process::Command,
 };
 
-use andante_api::v1::{self, OutcomeStatus};
+use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_campaign::{
     proto::{Refusal, State},
     token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES},
@@ -29,7 +29,7 @@ use andante_testkit::{
     cluster::{Cluster, PATIENCE, until},
     served::why,
 };
-use andante_tools::verify::{Event, MIN_STREAM_MS};
+use andante_tools::verify::MIN_STREAM_MS;
 use serde_json::Value;
 use tokio::{runtime::Runtime, time::Instant};
 use tonic::Code;
@@ -177,6 +177,12 @@ fn unpack(commit: &str, dir: &Path) -> Result<PathBuf, String> {
     Ok(program)
 }
 
+/// The kind of a play's last report, and the play's length in milliseconds.
+type Play = (OutcomeKind, u64);
+const PLAYED: Play = (OutcomeKind::Stream, MIN_STREAM_MS);
+const SKIPPED_LATE: Play = (OutcomeKind::Skip, MIN_STREAM_MS);
+const SKIPPED_EARLY: Play = (OutcomeKind::Skip, 1_000);
+
 /// A ranker with a campaign of its own, which uses the features of level 4 before and after the cluster has them.
 struct Ranker {
     /// One client for each node.
@@ -221,24 +227,26 @@ impl Ranker {
 
     /// Sends the last report of a play. A DUPLICATE that stems from a retry of this call counts as `expected`.
     #[track_caller]
-    fn end_play(&self, node: usize, token: &[u8], length_ms: u64, expected: OutcomeStatus) -> Reported {
-        let events = vec![Event::end_of_play(length_ms).for_token(token)];
+    fn end_play(&self, node: usize, token: &[u8], (kind, stream_ms): Play, expected: OutcomeStatus) -> Reported {
+        let events = vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: true }];
         let reported = self.runtime.block_on(self.clients[node].report(events)).expect("reports").remove(0);
         let was_retried = reported.status == OutcomeStatus::Duplicate && reported.maybe_applied;
         assert!(reported.status == expected || was_retried, "expected {expected:?}, but got {reported:?}");
         reported
     }
 
-    /// Uses a new node while old nodes remain. It bills one token.
+    /// Uses a new node while old nodes remain. It bills two tokens.
     fn use_mixed_cluster(&self, node: usize) {
         for error in [self.offers(node).expect_err("no offers"), self.claim(node, vec![0]).expect_err("no claims")] {
             let CallError::Refused(status) = error else { panic!("{error}") };
             assert!(status.message().contains(&format!("level {OFFERS}")), "{status}");
             assert_eq!(why::<()>(Err(status)), (Code::FailedPrecondition, "UNSUPPORTED".into()));
         }
-        self.end_play(node, &self.old_token(node), MIN_STREAM_MS, OutcomeStatus::Billed);
+        for play in [PLAYED, SKIPPED_LATE] {
+            self.end_play(node, &self.old_token(node), play, OutcomeStatus::Billed);
+        }
         // An old replica would not free the token's money, so no replica may.
-        self.end_play(node, &self.old_token(node), 1_000, OutcomeStatus::Recorded);
+        self.end_play(node, &self.old_token(node), SKIPPED_EARLY, OutcomeStatus::Recorded);
     }
 
     /// Uses offers in the upgraded cluster, and bills a token from before the upgrade.
@@ -252,15 +260,15 @@ impl Ranker {
         };
         let price_micros = Self::spec().price_micros;
         for token in [old_token, &new_token()] {
-            let reported = self.end_play(2, token, MIN_STREAM_MS, OutcomeStatus::Billed);
+            let reported = self.end_play(2, token, PLAYED, OutcomeStatus::Billed);
             assert!(reported.billed_micros == price_micros || reported.maybe_applied, "{reported:?}");
         }
-        self.end_play(2, &new_token(), 1_000, OutcomeStatus::Released);
+        self.end_play(2, &new_token(), SKIPPED_EARLY, OutcomeStatus::Released);
         let campaign = self.runtime.block_on(self.clients[0].get_campaign(&Self::spec().name)).expect("is there");
         let ledger = campaign.ledger.expect("a ledger");
         assert_eq!(
             (ledger.billed, ledger.settled_micros, ledger.short_streams),
-            (4, 4 * price_micros, 3),
+            (6, 6 * price_micros, 3),
             "{ledger:?}"
         );
     }
