@@ -1,4 +1,4 @@
-//! One allowance: a numbered block of tokens whose money is set aside, with the outcomes of each token.
+//! One allowance: a numbered block of tokens whose money is reserved, with the outcomes of each token.
 //!
 //! The bitmaps are exact: settling and releasing are idempotent by sequence number, without a window.
 

@@ -1,4 +1,4 @@
-//! The money of one campaign: what is billed, what is set aside, what is free.
+//! The money of one campaign: what is billed, what is reserved, what is free.
 //!
 //! `settled + open <= budget` holds before and after every call (invariant 1). Callers pass amounts that follow from
 //! exact bitmaps. An amount that does not fit means that a bitmap and the ledger disagree, which stops the process.
@@ -20,7 +20,7 @@ pub struct Ledger {
 pub struct Totals {
     /// Billed.
     pub settled_micros: u128,
-    /// Set aside.
+    /// Reserved.
     pub open_micros: u128,
 }
 
@@ -37,7 +37,7 @@ impl Totals {
 }
 
 impl Ledger {
-    /// Nothing billed, nothing set aside.
+    /// Nothing billed, nothing reserved.
     ///
     /// # Panics
     /// If the budget is above [`MICROS_MAX`].
@@ -61,12 +61,12 @@ impl Ledger {
         self.settled
     }
 
-    /// Set aside and neither settled nor released.
+    /// Reserved and neither settled nor released.
     pub fn open_micros(&self) -> u64 {
         self.open
     }
 
-    /// What can still be set aside.
+    /// What can still be reserved.
     pub fn free_micros(&self) -> u64 {
         if mutant!(GrantNotReserved) {
             return self.budget.saturating_sub(self.settled);
@@ -98,7 +98,7 @@ impl Ledger {
         n as u32
     }
 
-    /// Bills one token whose money was set aside.
+    /// Bills one token whose money was reserved.
     pub fn settle(&mut self, price_micros: u64) {
         self.take_open(price_micros);
         self.settled += price_micros;
@@ -107,7 +107,7 @@ impl Ledger {
 
     /// Frees the money of `n` tokens: released, shrunk away, or unused at the closing.
     pub fn give_back(&mut self, n: u32, price_micros: u64) {
-        let amount = price_micros.checked_mul(u64::from(n)).expect("no more was set aside than the budget");
+        let amount = price_micros.checked_mul(u64::from(n)).expect("no more was reserved than the budget");
         self.take_open(amount);
         self.verify();
     }
@@ -127,7 +127,7 @@ impl Ledger {
     }
 
     fn take_open(&mut self, amount: u64) {
-        self.open = self.open.checked_sub(amount).expect("only money that was set aside is settled or given back");
+        self.open = self.open.checked_sub(amount).expect("only money that was reserved is settled or given back");
     }
 
     fn verify(&self) {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "only money that was set aside")]
+    #[should_panic(expected = "only money that was reserved")]
     fn settling_what_was_not_set_aside_stops_the_process() {
         Ledger::new(1_000).settle(1);
     }

@@ -121,7 +121,7 @@ impl Served {
         answer.campaign.expect("a campaign")
     }
 
-    /// Requests scores until there is a placement: the first requests only wake the campaign.
+    /// Requests scores until there is a placement. A slot needs an allowance, which takes a tick to arrive.
     pub async fn place(&self, track: &str) -> v1::Placement {
         let placed = async {
             loop {

@@ -219,7 +219,7 @@ async fn a_node_that_stops_gives_back_what_it_holds() {
     };
     let before = held(&trio);
     trio.stop(other).await;
-    trio.until("only what was handed out is set aside", |trio| held(trio) < 100).await;
+    trio.until("only what was handed out is reserved", |trio| held(trio) < 100).await;
     assert!(before > 1_000, "{before}");
 }
 

@@ -56,7 +56,7 @@ async fn until_equal(trio: &Trio) {
     tokio::time::timeout(andante_testkit::trio::PATIENCE, equal).await.expect("equal digests");
 }
 
-/// Waits until only these tokens are set aside for the campaign.
+/// Waits until only these tokens are reserved for the campaign.
 async fn until_set_aside(trio: &Trio, i: Position, tokens: u64) {
     // The leader of a paused campaign gives back what it holds itself.
     trio.node(i)
@@ -64,7 +64,7 @@ async fn until_set_aside(trio: &Trio, i: Position, tokens: u64) {
         .set_state("", CAMPAIGN, State::Paused, Version::ANY, trio.deadline())
         .await
         .expect("pauses");
-    trio.until("only what was handed out is set aside", |trio| {
+    trio.until("only what was handed out is reserved", |trio| {
         let view = trio.node(i).campaigns().campaign_here(CAMPAIGN).expect("it is there");
         view.campaign.open_micros == tokens * PRICE_MICROS
     })

@@ -119,7 +119,7 @@ async fn a_graceful_restart_changes_nothing_and_strands_nothing() {
     assert_eq!(fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
     let next = fixture.place(&request("track-c1", 1)).await;
     fixture.set_state("c1", State::Paused).await.expect("pauses");
-    fixture.until("only the next token is set aside", |_| fixture.open_micros("c1") == 1_000).await;
+    fixture.until("only the next token is reserved", |_| fixture.open_micros("c1") == 1_000).await;
     assert_eq!(fixture.report(&next.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
 }
 
@@ -499,5 +499,5 @@ async fn a_pause_gives_back_what_was_not_handed_out() {
     fixture.create(spec("c1")).await;
     fixture.place(&request("track-c1", 1)).await;
     fixture.set_state("c1", State::Paused).await.expect("pauses");
-    fixture.until("only the token handed out is set aside", |_| fixture.open_micros("c1") == 1_000).await;
+    fixture.until("only the token handed out is reserved", |_| fixture.open_micros("c1") == 1_000).await;
 }

@@ -25,7 +25,7 @@ struct Allowance {
 /// Why no token was issued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// All unbilled money is set aside.
+    /// All unbilled money is reserved.
     NothingFree,
     /// The limit of open allowances is reached.
     TooManyOpen,
@@ -79,7 +79,7 @@ impl Escrow {
         self.ledger.settled_micros()
     }
 
-    /// Money set aside and not settled.
+    /// Money reserved and not settled.
     pub fn open_micros(&self) -> u64 {
         self.ledger.open_micros()
     }

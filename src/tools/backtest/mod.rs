@@ -160,7 +160,7 @@ pub struct Report {
     pub budget_micros: u64,
     /// Money billed.
     pub spent_micros: u64,
-    /// Most money billed and set aside beyond the budget at any time: must be 0.
+    /// Most money billed and reserved beyond the budget at any time: must be 0.
     pub overspend_micros: u64,
     /// Billed over budget.
     pub utilisation: f64,
@@ -194,7 +194,7 @@ pub struct Report {
 pub struct Refused {
     /// A rival had a higher score.
     pub lost_slot: u64,
-    /// All unbilled money was set aside.
+    /// All unbilled money was reserved.
     pub nothing_free: u64,
     /// The limit of open allowances was reached.
     pub allowance_cap: u64,

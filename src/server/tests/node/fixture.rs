@@ -128,7 +128,7 @@ impl Fixture {
         self.node.router().score(request, self.deadline()).await
     }
 
-    /// Requests scores until there is a placement: the first requests only wake the campaign.
+    /// Requests scores until there is a placement. A slot needs an allowance, which takes a tick to arrive.
     pub(crate) async fn place(&self, request: &v1::ScoreRequest) -> v1::Placement {
         let placed = async {
             loop {
@@ -151,7 +151,7 @@ impl Fixture {
         self.until(what, passes).await;
     }
 
-    /// Money set aside in open allowances.
+    /// Money reserved in open allowances.
     pub(crate) fn open_micros(&self, name: &str) -> u64 {
         self.node.campaigns().campaign_here(name).expect("it is there").campaign.open_micros
     }

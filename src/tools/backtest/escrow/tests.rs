@@ -1,4 +1,4 @@
-//! The model and a shard's book have the same money set aside and billed after every step.
+//! The model and a shard's book have the same money reserved and billed after every step.
 
 use proptest::prelude::*;
 
