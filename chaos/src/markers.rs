@@ -30,6 +30,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("claimed-on-another-node", "a quote was placed by another node than the one that had offered it"),
     ("claimed-late", "a quote was placed in the last third of its life"),
     ("claimed-again", "a quote that had been placed was claimed again and got another token"),
+    ("quote-listed-twice", "one claim listed a quote twice and got the same result both times"),
     ("claimed-token-billed", "the token of a claim billed"),
     ("expired-quote-refused", "a quote was claimed after its expiry and was refused"),
     ("claim-after-edit-refused", "a quote was claimed after its campaign had been edited and was refused"),

@@ -97,8 +97,16 @@ impl Claims {
         if let Some(reply) = claimed.reply.filter(|reply| reply.results.len() != quotes) {
             return Err(format!("a claim of {quotes} quotes got {} results", reply.results.len()));
         }
+        let mut earlier = BTreeMap::new();
         for (quote, result) in claimed.results() {
             let status = result.status();
+            if let Some(first) = earlier.insert(quote, result) {
+                if first != result {
+                    return Err(format!("a quote that one claim lists twice got both {first:?} and {result:?}"));
+                }
+                self.markers.hit("quote-listed-twice");
+                continue;
+            }
             if result.placement.is_some() != (status == ClaimStatus::Placed) {
                 return Err(format!("the status of a claim's result contradicts its placement: {result:?}"));
             }

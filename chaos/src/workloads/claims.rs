@@ -1,7 +1,7 @@
 //! A ranker claims some of the offers that it has received. It does so at once or late, at any node, and sometimes
 //! twice. Other clients edit and pause the campaigns meanwhile.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use andante_api::v1::{self, score_service_client::ScoreServiceClient};
 use andante_campaign::quote::QUOTE_LIFE_MS;
@@ -21,6 +21,8 @@ use crate::{
 const HOLD_OUT_ONE_IN: u64 = 12;
 /// One claim in this many has a forged quote among the authentic ones.
 const FORGED_ONE_IN: u64 = 10;
+/// One claim in this many lists a quote twice.
+const LISTED_TWICE_ONE_IN: u64 = 20;
 /// One ranker in this many reports a quote as a token, and one token in this many is claimed as a quote.
 const CONFUSED_ONE_IN: u64 = 60;
 /// After the play of a campaign with a frequency cap, one quote in this many is claimed again.
@@ -44,6 +46,9 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
     }
     let _under_way = client.begin();
     let mut quotes: Vec<_> = dice.several(&offers, load.slots as usize).into_iter().map(|offer| offer.quote).collect();
+    if dice.one_in(LISTED_TWICE_ONE_IN) {
+        quotes.push(dice.pick(&quotes).clone());
+    }
     if dice.one_in(FORGED_ONE_IN) {
         quotes.insert(dice.below(quotes.len() + 1), forger::quote(&client, dice.pick(&offers)));
     }
@@ -101,6 +106,7 @@ impl Ranker {
     }
 
     /// Makes one call, and tells the witness about it. Returns the placement of each quote, or nothing after an error.
+    /// A quote that is listed twice has only one token, which is returned at its first position.
     async fn claim(&self, request: &v1::ClaimRequest) -> Vec<Option<v1::Placement>> {
         let (client, node, listener_id) = (&self.client, self.node, &*self.listener_id);
         let (call, called_ms) = (client.next_call(), client.true_ms());
@@ -111,7 +117,10 @@ impl Ranker {
         let claimed =
             Claimed { client: position, node, listener_id, request, reply: reply.as_ref(), called_ms, returned_ms };
         client.witness.client_event(&ClientEvent::Claimed(claimed));
-        let placements: Vec<_> = reply.unwrap_or_default().results.into_iter().map(|result| result.placement).collect();
+        let mut seen = BTreeSet::new();
+        let results = request.quotes.iter().zip(reply.unwrap_or_default().results);
+        let placements: Vec<_> =
+            results.map(|(quote, result)| result.placement.filter(|_| seen.insert(quote))).collect();
         for placement in placements.iter().flatten() {
             let placed = Placed { listener_id, call, placement, called_ms, returned_ms };
             client.witness.client_event(&ClientEvent::Placed(placed));
