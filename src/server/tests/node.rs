@@ -5,6 +5,7 @@ mod market_weeks;
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_campaign::{
+    explain::LostReason,
     proto::{self, State},
     version::Version,
 };
@@ -63,7 +64,7 @@ async fn a_paused_campaign_places_nothing_from_the_answer_on() {
 }
 
 #[tokio::test]
-async fn scores_alone_hand_out_nothing_and_wake_nobody() {
+async fn previews_hand_out_nothing_and_reserve_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
     fixture.create(spec("c2")).await;
@@ -72,8 +73,11 @@ async fn scores_alone_hand_out_nothing_and_wake_nobody() {
     assert!(response.scores[0].score > 0.0, "{response:?}");
     assert!(response.placements.is_empty());
     let unknown = fixture.score(&request("track-c2", 0)).await;
-    assert_eq!(unknown.scores[0].score, 0.0, "a campaign that has met no traffic yet can't tell what is above average");
-    assert_eq!(fixture.node.metrics().actors_alive.get(), 1);
+    assert!(unknown.scores[0].score > 0.0, "a campaign that has met no traffic yet would make an offer");
+    let explanation =
+        |node: &andante_server::node::Node| node.campaigns().campaign_here("c2").expect("it is there").explanation;
+    fixture.until("its actor has seen the preview", |node| explanation(node) == LostReason::OnlyPreviews.text()).await;
+    assert_eq!(fixture.open_micros("c2"), 0);
 }
 
 #[tokio::test]
@@ -153,7 +157,10 @@ async fn the_budget_is_never_exceeded_however_many_ask() {
                 billed += 1;
             }
         }
-        fixture.tick_after(ticks).await;
+        // Requests for an exhausted campaign cause no tick.
+        if billed < 10 {
+            fixture.tick_after(ticks).await;
+        }
         let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
         assert!(campaign.settled_micros + campaign.open_micros <= 10_000);
     }
@@ -437,7 +444,10 @@ async fn a_tight_budget_survives_crashes_without_overspend() {
                     assert!(billed.insert(placement.token), "billed twice");
                 }
             }
-            fixture.tick_after(ticks).await;
+            // Requests for an exhausted campaign cause no tick.
+            if billed.len() as u64 * 1_000 < BUDGET {
+                fixture.tick_after(ticks).await;
+            }
             let campaign = fixture.node.campaigns().campaign_here("c1").expect("it is there").campaign;
             assert!(campaign.settled_micros + campaign.open_micros <= BUDGET, "round {round}");
         }

@@ -16,8 +16,8 @@ use crate::{NodeId, host::error::StartError, proto::NodeIdentity, raft::codec::d
 ///
 /// - 1: a single node.
 /// - 2: a node that joined a cluster or announced level 2 to the directory: its logs may contain newer commands.
-/// - 3: a node that announced level 3: its logs and records may contain what came with it.
-const FORMAT_VERSION: u32 = 3;
+/// - 3 and 4: a node that announced that level: its logs and records may contain what came with it.
+const FORMAT_VERSION: u32 = 4;
 
 /// The newest format that programs of a feature level read, and that they write once the directory knows their level.
 pub(crate) fn format_of(feature_level: u32) -> u32 {
