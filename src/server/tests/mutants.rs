@@ -75,6 +75,7 @@ impl Stage {
             kind: kind.into(),
             stream_ms: 60_000,
             listener: 1,
+            ..proto::Outcome::default()
         };
         let settle = proto::Settle { outcomes: vec![outcome], one_play: true, now_ms: 1 };
         self.apply(Command::Settle(settle)).outcomes().next().unwrap()
