@@ -1,6 +1,9 @@
 //! Issues a token for a quote. Unlike a request with slots, a claim can wait for the next allowance.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+};
 
 use andante_api::v1::ClaimStatus;
 use andante_campaign::{book::CampaignState, explain::LostReason};
@@ -17,6 +20,28 @@ pub(super) struct State {
     waits: AtomicBool,
     /// Until this monotonic time, free money alone is no reason to make an offer.
     paused_until_ms: AtomicU64,
+    /// The number of [`WaitingClaim`]s.
+    waiting: AtomicU32,
+}
+
+/// A claim on this node that waits for a token. While one exists, the cell makes offers only from its own tokens.
+///
+/// Pacing counts a claim only when it gets its token. Without this brake, slow allowances would look like a ranker that
+/// claims little, and the campaign would answer with even more offers.
+pub struct WaitingClaim(Arc<Cell>);
+
+impl WaitingClaim {
+    /// The claim waits until this value is dropped.
+    pub fn new(cell: Arc<Cell>) -> Self {
+        cell.activity().claims.waiting.fetch_add(1, Ordering::Relaxed);
+        Self(cell)
+    }
+}
+
+impl Drop for WaitingClaim {
+    fn drop(&mut self) {
+        self.0.activity().claims.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// Why a claim got no token.
@@ -98,6 +123,11 @@ impl Cell {
         !self.funds.is_nothing_free()
             && matches!(self.state(), HolderState::Dormant | HolderState::Running)
             && monotonic_ms >= self.activity().claims.paused_until_ms.load(Ordering::Relaxed)
+    }
+
+    /// Whether earlier claims on this node are first in line for the next tokens.
+    pub(super) fn has_claims_in_line(&self) -> bool {
+        self.activity().claims.waiting.load(Ordering::Relaxed) > 0
     }
 
     /// Whether a claim waits for an allowance.

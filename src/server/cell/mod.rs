@@ -42,7 +42,7 @@ use parking_lot::Mutex;
 
 pub use self::{
     block::{Block, Granted},
-    claiming::ClaimRefused,
+    claiming::{ClaimRefused, WaitingClaim},
     follower::Follower,
     frequency_cap::FrequencyCap,
     funds::Funds,

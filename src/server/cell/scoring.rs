@@ -126,9 +126,14 @@ impl Cell {
         if settings.frequency.cap > 0 && !self.frequency_cap().allows(query) {
             return lost(LostReason::FrequencyCap, DecisionReason::FrequencyCap);
         }
-        let has_token =
-            self.tokens().can_issue(query.monotonic_ms) || !is_leader && self.follower().leader_has_tokens();
-        if has_token || query.intent != Intent::Slots && self.can_get_allowance(query.monotonic_ms) {
+        let can_get_token = || {
+            let at_leader = !is_leader && self.follower().leader_has_tokens();
+            match query.intent {
+                Intent::Slots => at_leader,
+                _ => !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query.monotonic_ms)),
+            }
+        };
+        if self.tokens().can_issue(query.monotonic_ms) || can_get_token() {
             return Ok(Bid { score, price_micros });
         }
         let is_reserved = self.funds.is_nothing_free();

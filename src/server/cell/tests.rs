@@ -381,3 +381,12 @@ fn a_claim_needs_the_revision_and_the_price_of_its_offer() {
     let counts = cell.traffic().drain();
     assert_eq!((counts.claimed, counts.takes), (1, 1));
 }
+
+#[test]
+fn a_cell_without_tokens_makes_no_offer_while_a_claim_waits() {
+    let cell = Arc::new(cell(0));
+    let waiting = WaitingClaim::new(cell.clone());
+    assert_eq!(bid(&cell, Intent::Offers, 0), Err(DecisionReason::NoAllowance));
+    drop(waiting);
+    assert_eq!(bid(&cell, Intent::Offers, 0), Ok(()));
+}

@@ -12,7 +12,7 @@ use tokio::time::{Duration, Instant};
 
 use super::{Router, mint::Token};
 use crate::{
-    cell::{Cell, ClaimRefused, track_key},
+    cell::{Cell, ClaimRefused, WaitingClaim, track_key},
     peer::v1 as peer,
 };
 use andante_api::v1::{self, ClaimStatus};
@@ -24,9 +24,9 @@ use andante_campaign::{
 };
 
 /// The pause between two attempts. An allowance takes about one tick to arrive.
-const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(20));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(40));
 /// No further attempt starts this close to the deadline, because its token could be lost.
-const LAST_ATTEMPT: Duration = Duration::from_millis(30);
+const LAST_ATTEMPT: Duration = Duration::from_millis(50);
 /// How long the node tries to free the money of a hold-out. Otherwise its first outcome or its expiry frees it.
 const HOLD_OUT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -62,7 +62,7 @@ impl Router {
                 Err(status) => results[position] = refused(status),
             }
         }
-        let mut backoff = RETRY;
+        let (mut backoff, mut in_line) = (RETRY, Vec::new());
         loop {
             let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
             open.retain(|&(position, quote)| {
@@ -87,6 +87,8 @@ impl Router {
             if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
                 break;
             }
+            in_line.clear();
+            in_line.extend(open.iter().filter_map(|(_, quote)| self.cell_of(quote)).map(WaitingClaim::new));
             backoff.sleep().await;
         }
         for (position, quote) in open {
