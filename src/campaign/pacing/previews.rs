@@ -1,4 +1,4 @@
-//! The threshold of a campaign whose only traffic is previews.
+//! Computes the pacing threshold for a campaign that gets previews but no requests for offers or slots.
 //!
 //! Previews must not change what the pacer has learned from offers and slots. This estimator is therefore separate, and
 //! is dropped as soon as other traffic arrives. It lets as many previews pass as the budget could pay for.

@@ -34,7 +34,8 @@ impl Router {
     /// request's own hold time, or 0.
     pub(super) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
         let expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
-        // Only a cluster of that level has hold-outs, even if this node has not seen the level yet.
+        // Version 1 has no hold-out flag, so a hold-out always gets version 2. That is safe, because a hold-out comes
+        // from a claim, and claims exist only in a cluster whose nodes can all read version 2.
         let details = if origin.hold_out || self.feature_level() >= feature::OFFERS {
             let issued_s = u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX);
             TokenDetails::V2(Origin { market: query.market, issued_s, own_hold: hold_ms > 0, ..origin })
