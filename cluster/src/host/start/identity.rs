@@ -11,17 +11,14 @@ use prost::Message;
 
 use crate::{NodeId, host::error::StartError, proto::NodeIdentity, raft::codec::damaged};
 
-/// Newest format of the data directory. Programs of feature level N and above read format N; older programs refuse it,
-/// because they would misread its logs and records.
+/// The newest format of the data directory that programs of a feature level read. They write it once the directory knows
+/// their level. Older programs refuse it, because they would misread its logs and records.
 ///
 /// - 1: a single node.
 /// - 2: a node that joined a cluster or announced level 2 to the directory: its logs may contain newer commands.
-/// - 3 and 4: a node that announced that level: its logs and records may contain what came with it.
-const FORMAT_VERSION: u32 = 4;
-
-/// The newest format that programs of a feature level read, and that they write once the directory knows their level.
+/// - From 3 on: a node that announced that level: its logs and records may contain what came with it.
 pub(crate) fn format_of(feature_level: u32) -> u32 {
-    feature_level.clamp(1, FORMAT_VERSION)
+    feature_level.max(1)
 }
 
 const LOCK_FILE: &str = "LOCK";
