@@ -124,7 +124,7 @@ impl Cluster {
     }
 
     /// A campaign's cell on one node.
-    pub(super) fn cell(&self, node: usize, campaign: usize) -> &Cell {
+    pub(super) fn cell(&self, node: usize, campaign: usize) -> &Arc<Cell> {
         &self.nodes[node].cells[campaign]
     }
 
@@ -240,7 +240,7 @@ impl Cluster {
         while self.outcomes.peek().is_some_and(|Reverse(outcome)| outcome.due_ms <= self.now_ms)
             && let Some(Reverse(PendingOutcome { campaign, number, sequence, kind, last, .. })) = self.outcomes.pop()
         {
-            let Cell { key, incarnation, .. } = *self.cell(LEADER, campaign);
+            let Cell { key, incarnation, .. } = **self.cell(LEADER, campaign);
             outcomes.push(Outcome {
                 campaign: key,
                 incarnation,

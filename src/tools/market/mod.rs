@@ -21,7 +21,7 @@ use andante_campaign::{
     score::Intent,
     traffic::HOUR_MS,
 };
-use andante_server::cell::{Bid, ClaimRefused, ScoreQuery, Taken, track_key};
+use andante_server::cell::{Bid, ClaimRefused, ScoreQuery, Taken, WaitingClaim, track_key};
 
 use crate::{
     backtest::KnownWeek,
@@ -112,7 +112,7 @@ struct Market<'a> {
     /// The requests in each hour.
     hours: Vec<u64>,
     /// The claims that wait for an allowance, and the time of their next attempt.
-    waiting: Vec<Winner>,
+    waiting: Vec<(Winner, WaitingClaim)>,
     retry_ms: u64,
 }
 
@@ -171,7 +171,7 @@ impl<'a> Market<'a> {
         while !self.waiting.is_empty() && self.retry_ms <= until_ms {
             let now_ms = self.retry_ms;
             self.cluster.advance(now_ms);
-            std::mem::take(&mut self.waiting).into_iter().for_each(|winner| self.claim(winner, now_ms));
+            std::mem::take(&mut self.waiting).into_iter().for_each(|(winner, _)| self.claim(winner, now_ms));
         }
         self.cluster.advance(until_ms);
     }
@@ -246,7 +246,7 @@ impl<'a> Market<'a> {
                 if self.waiting.is_empty() {
                     self.retry_ms = now_ms + CLAIM_RETRY_MS;
                 }
-                self.waiting.push(winner);
+                self.waiting.push((winner, WaitingClaim::new(self.cluster.cell(winner.node, winner.campaign).clone())));
             }
         }
     }
