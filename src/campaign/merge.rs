@@ -92,7 +92,7 @@ impl Selection {
     /// The best offers for the free slots, highest first, at most one per candidate. Each counts as a winner unless
     /// refused. Empty: the selection is complete.
     pub fn winners(&mut self) -> Vec<Offer> {
-        let mut winners = Vec::with_capacity(self.free);
+        let mut winners = Vec::with_capacity(self.free.min(self.offers.len() - self.next));
         let mut skipped = Vec::new();
         while self.free > 0 && self.next < self.offers.len() {
             let offer = self.offers[self.next];

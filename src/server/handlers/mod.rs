@@ -11,6 +11,7 @@
 //!   another cluster.
 //! - `score`, `outcome`, `campaign`, `import`, `watch`, `server`, `cluster`, `access`, `backup`: the handlers.
 //!   `operation`: validation and errors of operations, for `cluster`.
+//! - `codec`: the encoding of `score`'s messages.
 //! - `error`, `details`: errors as gRPC statuses.
 
 mod access;
@@ -19,6 +20,7 @@ mod backup;
 mod call;
 mod campaign;
 mod cluster;
+mod codec;
 mod connections;
 mod contract;
 mod details;

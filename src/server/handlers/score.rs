@@ -1,45 +1,100 @@
-//! `ScoreService`.
+//! `ScoreService`. It is a layer in front of the other services, so that it needs no routing and can have its own codec.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
 
-use tonic::{Request, Response, Status};
+use futures::future::{BoxFuture, Either};
+use prost::{DecodeError, Message};
+use tonic::{Request, Response, Status, body::Body, codec::CompressionEncoding::Gzip, server::Grpc};
+use tower::{Layer, Service, service_fn};
 
-use super::{call::Api, error::ApiError, validate};
-use crate::{feature, rpc::Method};
-use andante_api::v1;
+use super::{call::Api, codec::SliceCodec, error::ApiError, validate};
+use crate::{feature, router::ScoreCall, rpc::Method};
+use andante_api::{MESSAGE_BYTES_MAX, v1};
 
-pub(crate) struct ScoreHandler(pub(crate) Arc<Api>);
+#[derive(Clone)]
+pub(super) struct ScoreLayer(pub(super) Arc<Api>);
 
-#[tonic::async_trait]
-impl v1::score_service_server::ScoreService for ScoreHandler {
-    async fn score(&self, request: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
-        let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
-        let request = &request;
-        api.answer(Method::Score, &metadata, &request.request_id, |deadline| async move {
-            // Admission comes first: under overload even validation costs too much.
-            let _permit = api.admit_score()?;
-            validate::score(request).map_err(ApiError::Invalid)?;
-            if request.offers {
-                require_offers(api)?;
-            }
-            Ok(api.node.router().score(request, deadline).await)
-        })
-        .await
+impl<S> Layer<S> for ScoreLayer {
+    type Service = ScoreService<S>;
+
+    fn layer(&self, others: S) -> ScoreService<S> {
+        ScoreService { api: self.0.clone(), others }
+    }
+}
+
+/// Answers `Score` and `Claim`, and passes all other calls on.
+#[derive(Clone)]
+pub(super) struct ScoreService<S> {
+    api: Arc<Api>,
+    others: S,
+}
+
+impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<http::Request<Body>>
+    for ScoreService<S>
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Either<BoxFuture<'static, Result<S::Response, S::Error>>, S::Future>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.others.poll_ready(cx)
     }
 
-    async fn claim(&self, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
-        let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
-        let request = &request;
-        api.answer(Method::Claim, &metadata, &request.request_id, |deadline| async move {
-            let _permit = api.admit_claim()?;
-            validate::claim(request).map_err(ApiError::Invalid)?;
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let path = request.uri().path();
+        if path == Method::Score.path() {
+            let api = self.api.clone();
+            Either::Left(Box::pin(async move {
+                Ok(grpc(ScoreCall::decode).unary(service_fn(|call| score(&api, call)), request).await)
+            }))
+        } else if path == Method::Claim.path() {
+            let api = self.api.clone();
+            Either::Left(Box::pin(async move {
+                Ok(grpc(decode_claim).unary(service_fn(|call| claim(&api, call)), request).await)
+            }))
+        } else {
+            Either::Right(self.others.call(request))
+        }
+    }
+}
+
+fn decode_claim(bytes: &[u8]) -> Result<v1::ClaimRequest, DecodeError> {
+    v1::ClaimRequest::decode(bytes)
+}
+
+fn grpc<Call: Send + 'static, Reply: Message + 'static>(
+    decode: fn(&[u8]) -> Result<Call, DecodeError>,
+) -> Grpc<SliceCodec<Call, Reply>> {
+    let grpc = Grpc::new(SliceCodec::new(decode));
+    grpc.max_decoding_message_size(MESSAGE_BYTES_MAX).accept_compressed(Gzip).send_compressed(Gzip)
+}
+
+async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::ScoreResponse>, Status> {
+    let call = request.get_ref();
+    api.answer(Method::Score, request.metadata(), &call.fields.request_id, |deadline| async move {
+        // Admission comes first: under overload even validation costs too much.
+        let _permit = api.admit_score()?;
+        validate::score(call).map_err(ApiError::Invalid)?;
+        if call.fields.offers {
             require_offers(api)?;
-            Ok(v1::ClaimResponse { results: api.node.router().claim(request, deadline).await })
-        })
-        .await
-    }
+        }
+        Ok(api.node.router().score_call(call, deadline).await)
+    })
+    .await
+}
+
+async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
+    let claim = request.get_ref();
+    api.answer(Method::Claim, request.metadata(), &claim.request_id, |deadline| async move {
+        let _permit = api.admit_claim()?;
+        validate::claim(claim).map_err(ApiError::Invalid)?;
+        require_offers(api)?;
+        Ok(v1::ClaimResponse { results: api.node.router().claim(claim, deadline).await })
+    })
+    .await
 }
 
 fn require_offers(api: &Api) -> Result<(), ApiError> {

@@ -27,7 +27,7 @@ use super::{
     http,
     incoming::{Connection, connections},
     outcome::OutcomeHandler,
-    score::ScoreHandler,
+    score::ScoreLayer,
     server::ServerHandler,
 };
 use crate::{access::ServerTls, node::Node, rpc::Method};
@@ -36,8 +36,7 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        outcome_service_server::OutcomeServiceServer, score_service_server::ScoreServiceServer,
-        server_service_server::ServerServiceServer,
+        outcome_service_server::OutcomeServiceServer, server_service_server::ServerServiceServer,
     },
 };
 
@@ -165,7 +164,7 @@ pub async fn serve<'a>(
         .layer(HomeLayer::new(&node.info().cluster_id))
         .layer(DetailsLayer)
         .layer(AuthLayer::new(Arc::clone(&node), config.auth))
-        .add_service(service!(ScoreServiceServer::new(ScoreHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
+        .layer(ScoreLayer(Arc::clone(&api)))
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(ClusterServiceServer::new(ClusterHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))

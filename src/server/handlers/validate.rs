@@ -2,6 +2,7 @@
 
 use tonic_types::FieldViolation;
 
+use crate::router::ScoreCall;
 use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, QUOTES_MAX, v1};
 use andante_campaign::{
     limits::{
@@ -51,8 +52,9 @@ impl Violations {
 }
 
 /// Checks a score request. Allocates nothing if it is valid.
-pub(crate) fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation>> {
-    let v1::ScoreRequest { request_id, listener_id, surface, market, slots, hold_ms, model, offers, arm, .. } = request;
+pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
+    let v1::ScoreRequest { request_id, listener_id, surface, market, slots, hold_ms, model, offers, arm, .. } =
+        &call.fields;
     let mut bad = Violations::default();
     bad.bytes("request_id", request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.bytes("listener_id", listener_id, 1, LISTENER_BYTES_MAX);
@@ -69,7 +71,7 @@ pub(crate) fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation
     check_hold(&mut bad, *hold_ms);
     bad.bytes("model", model, 0, MODEL_BYTES_MAX);
     bad.check(*arm <= ARM_MAX, || "arm".into(), || format!("must be at most {ARM_MAX}, but is {arm}"));
-    let count = check_candidates(&mut bad, request);
+    let count = check_candidates(&mut bad, call);
     if *offers {
         let why = "must be 0 in a request for offers, because the caller chooses and claims the placements";
         bad.check(*slots == 0, || "slots".into(), || why.into());
@@ -87,36 +89,33 @@ pub(crate) fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation
 
 /// Checks the candidates in either form, and returns their number. Any relevance is valid here, because the router
 /// gives no lift to a candidate whose relevance is out of range.
-fn check_candidates(bad: &mut Violations, request: &v1::ScoreRequest) -> usize {
-    let v1::ScoreRequest { candidates, track_ids, relevances, .. } = request;
-    let is_packed = !track_ids.is_empty() || !relevances.is_empty();
-    let (field, count) = if is_packed { ("track_ids", track_ids.len()) } else { ("candidates", candidates.len()) };
+fn check_candidates(bad: &mut Violations, call: &ScoreCall) -> usize {
+    let (is_packed, messages) = (call.is_packed(), call.messages);
+    let (track_ids, relevances) = (call.len() - messages, call.relevances.len() - messages);
+    let (field, count) = if is_packed { ("track_ids", track_ids) } else { ("candidates", messages) };
     bad.check(
         (1..=CANDIDATES_MAX).contains(&count),
         || field.into(),
         || format!("must have 1 to {CANDIDATES_MAX} entries, but has {count}"),
     );
     bad.check(
-        !is_packed || candidates.is_empty(),
+        !is_packed || messages == 0,
         || "candidates".into(),
         || "must be empty if the request has `track_ids` or `relevances`".into(),
     );
     bad.check(
-        relevances.len() == track_ids.len(),
+        relevances == track_ids,
         || "relevances".into(),
-        || format!("must have as many entries as `track_ids` ({}), but has {}", track_ids.len(), relevances.len()),
+        || format!("must have as many entries as `track_ids` ({track_ids}), but has {relevances}"),
     );
-    let mut check_track = |i: usize, track_id: &str| {
-        bad.check(
-            (1..=TRACK_BYTES_MAX).contains(&track_id.len()),
-            || if is_packed { format!("track_ids[{i}]") } else { format!("candidates[{i}].track_id") },
-            || format!("must have 1 to {TRACK_BYTES_MAX} bytes, but has {}", track_id.len()),
-        );
-    };
-    match count {
-        0..=CANDIDATES_MAX if is_packed => track_ids.iter().enumerate().for_each(|(i, id)| check_track(i, id)),
-        0..=CANDIDATES_MAX => candidates.iter().enumerate().for_each(|(i, each)| check_track(i, &each.track_id)),
-        _ => {}
+    if count <= CANDIDATES_MAX && count == call.len() {
+        for (i, track_id) in call.track_ids().enumerate().filter(|(_, id)| !(1..=TRACK_BYTES_MAX).contains(&id.len())) {
+            bad.check(
+                false,
+                || if is_packed { format!("track_ids[{i}]") } else { format!("candidates[{i}].track_id") },
+                || format!("must have 1 to {TRACK_BYTES_MAX} bytes, but has {}", track_id.len()),
+            );
+        }
     }
     count
 }
@@ -272,6 +271,10 @@ mod tests {
 
     fn candidate(track_id: &str, relevance: f64) -> v1::Candidate {
         v1::Candidate { track_id: track_id.into(), relevance }
+    }
+
+    fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation>> {
+        super::score(&request.into())
     }
 
     fn request() -> v1::ScoreRequest {

@@ -3,14 +3,15 @@
 //! A request may name a track more than once, as when two generators feed one ranker. The first mention then stands for
 //! the track with its highest relevance, and the later ones are not scored.
 
-use andante_api::{CANDIDATES_MAX, v1};
+use andante_api::CANDIDATES_MAX;
 use andante_campaign::limits::RELEVANCE_MAX;
 
+use super::ScoreCall;
 use crate::cell::track_key;
 
 /// The candidates of a valid request, in its order.
 pub(super) struct Candidates<'a> {
-    request: &'a v1::ScoreRequest,
+    call: &'a ScoreCall,
     /// The hash of each track.
     pub(super) tracks: Vec<u64>,
     /// The relevance of each track. It is NaN for a repeat, and where the caller's value is out of range.
@@ -20,20 +21,16 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn of(request: &'a v1::ScoreRequest) -> Self {
+    pub(super) fn of(call: &'a ScoreCall) -> Self {
         let usable = |relevance: f64| if (0.0..=RELEVANCE_MAX).contains(&relevance) { relevance } else { f64::NAN };
-        let (tracks, mut relevances): (Vec<u64>, Vec<f64>) = if request.candidates.is_empty() {
-            let packed = request.track_ids.iter().zip(&request.relevances);
-            packed.map(|(track_id, relevance)| (track_key(track_id), usable(*relevance))).unzip()
-        } else {
-            request.candidates.iter().map(|each| (track_key(&each.track_id), usable(each.relevance))).unzip()
-        };
+        let tracks: Vec<u64> = call.track_ids().map(track_key).collect();
+        let mut relevances: Vec<f64> = call.relevances.iter().copied().map(usable).collect();
         let repeats = repeats(&tracks);
         for &(repeat, first) in &repeats {
             // `max` ignores NaN.
             relevances[first] = relevances[first].max(std::mem::replace(&mut relevances[repeat], f64::NAN));
         }
-        Self { request, tracks, relevances, repeats }
+        Self { call, tracks, relevances, repeats }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -46,11 +43,11 @@ impl<'a> Candidates<'a> {
     }
 
     pub(super) fn is_packed(&self) -> bool {
-        self.request.candidates.is_empty()
+        self.call.is_packed()
     }
 
     pub(super) fn track_id(&self, position: usize) -> &'a str {
-        if self.is_packed() { &self.request.track_ids[position] } else { &self.request.candidates[position].track_id }
+        self.call.track_id(position)
     }
 
     /// The position of each repeat with the position of its track's first mention.
@@ -80,9 +77,11 @@ fn repeats(tracks: &[u64]) -> Vec<(usize, usize)> {
 
 #[cfg(test)]
 mod tests {
+    use andante_api::v1;
+
     use super::*;
 
-    fn both_forms(candidates: &[(&str, f64)]) -> [v1::ScoreRequest; 2] {
+    fn both_forms(candidates: &[(&str, f64)]) -> [ScoreCall; 2] {
         let (track_ids, relevances): (Vec<String>, Vec<f64>) =
             candidates.iter().map(|(track_id, relevance)| (String::from(*track_id), *relevance)).unzip();
         let message =
@@ -91,6 +90,7 @@ mod tests {
             v1::ScoreRequest { candidates: candidates.iter().map(message).collect(), ..Default::default() },
             v1::ScoreRequest { track_ids, relevances, ..Default::default() },
         ]
+        .map(|request| ScoreCall::from(&request))
     }
 
     fn usable(candidates: &Candidates) -> Vec<Option<f64>> {

@@ -2,6 +2,7 @@
 //!
 //! The handlers have validated the requests. Replies name what is missing or unknown.
 //!
+//! - `call` decodes a score request.
 //! - `score` collects the bids of this node's cells for the `candidates`, and `place` picks the winners. `reply` makes
 //!   the response, with its `coverage` and its `decisions`.
 //! - `claim` exchanges quotes for tokens, and `mint` signs each token.
@@ -10,6 +11,7 @@
 //! - `demand` counts requests by market, `sources` learns the scale of their relevance, and `surfaces` numbers their
 //!   surfaces.
 
+mod call;
 mod candidates;
 mod claim;
 mod coverage;
@@ -35,6 +37,7 @@ use andante_cluster::ShardId;
 use arc_swap::ArcSwap;
 use tokio::{task::JoinHandle, time::Instant};
 
+pub(crate) use self::call::ScoreCall;
 use self::{
     demand::Demand,
     score::{LocalScore, Surface, intent},
@@ -114,6 +117,12 @@ impl Router {
     /// Scores the candidates of a valid request before `deadline`, and makes offers or takes tokens for the winners.
     /// Always replies. The coverage names missing shards: all of them, if the deadline has passed already.
     pub async fn score(&self, request: &v1::ScoreRequest, deadline: Instant) -> v1::ScoreResponse {
+        self.score_call(&request.into(), deadline).await
+    }
+
+    /// Like [`Router::score`], for a request as the handler decodes it.
+    pub(crate) async fn score_call(&self, call: &ScoreCall, deadline: Instant) -> v1::ScoreResponse {
+        let request = &call.fields;
         let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
         if intent(request) != Intent::Preview {
             self.demand.count(&request.market);
@@ -123,7 +132,7 @@ impl Router {
                 None => surface.number = Box::pin(self.surfaces.assign(&request.surface, deadline)).await,
             }
         }
-        match self.score_locally(request, surface, deadline) {
+        match self.score_locally(call, surface, deadline) {
             LocalScore::Complete(response) => response,
             // Boxed, so that requests without a remote part have small futures.
             LocalScore::Partial(part) => Box::pin(self.score_remotely(part.0, part.1, deadline)).await,

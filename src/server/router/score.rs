@@ -6,7 +6,7 @@ use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
 
-use super::{Router, candidates::Candidates, coverage::ShardCoverage, place::Placing};
+use super::{Router, ScoreCall, candidates::Candidates, coverage::ShardCoverage, place::Placing};
 use crate::{
     cell::{Bid, Cell, ScoreQuery},
     topology::{Entry, Route, TrackEntries},
@@ -47,6 +47,7 @@ pub(super) struct Surface {
 
 /// A request in progress. `L` borrows the catalog's lists, or owns them once other nodes must be asked.
 pub(super) struct Scoring<'a, L> {
+    /// The request without its candidates.
     pub(super) request: &'a v1::ScoreRequest,
     pub(super) query: ScoreQuery,
     pub(super) surface: Surface,
@@ -102,14 +103,10 @@ impl<'a> Scoring<'a, &TrackEntries> {
 
 impl Router {
     /// Scores the campaigns of this node; the reply, if these are all.
-    pub(super) fn score_locally<'a>(
-        &self,
-        request: &'a v1::ScoreRequest,
-        surface: Surface,
-        deadline: Instant,
-    ) -> LocalScore<'a> {
+    pub(super) fn score_locally<'a>(&self, call: &'a ScoreCall, surface: Surface, deadline: Instant) -> LocalScore<'a> {
+        let request = &call.fields;
         let in_time = Instant::now() < deadline;
-        let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(request));
+        let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(call));
         let query = ScoreQuery {
             typical_relevance: self.sources.typical(
                 surface.hash,
@@ -126,11 +123,13 @@ impl Router {
         }
         let mut lists: Vec<_> = candidates.tracks.iter().map(|track| catalog.entries(*track)).collect();
         candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
+        let promoted = lists.iter().flatten().count();
         if self.topology.catalog.campaigns() > CACHED_CAMPAIGNS {
-            let entries = lists.iter().flatten().flat_map(|list| list.as_ref());
-            Cell::preload(&entries.map(|entry| &*entry.cell).collect::<Vec<_>>());
+            let mut cells = Vec::with_capacity(promoted);
+            cells.extend(lists.iter().flatten().flat_map(|list| list.as_ref()).map(|entry| &*entry.cell));
+            Cell::preload(&cells);
         }
-        let mut offers = Vec::with_capacity(lists.iter().flatten().count());
+        let mut offers = Vec::with_capacity(promoted);
         let mut scoring = Scoring { request, query, surface, candidates, lists, coverage, refusals: Vec::new() };
         scoring.collect_bids(&mut offers, |coverage, shard| {
             let route =
