@@ -297,8 +297,10 @@ impl Pacer {
     /// Learns from opportunities.
     fn learn(&mut self, input: &StepInput) {
         let count = input.opportunities as f64;
+        if self.ratios.observe(input.samples(), count, input.price_sum_micros / count) {
+            self.means = Means::default();
+        }
         self.means.observe(count, input.value_sum, input.price_sum_micros);
-        self.ratios.observe(input.samples(), count, input.price_sum_micros / count);
         self.contests.observe(input.wins(), input.lost.contests());
         self.previews = None;
         if self.last_seen_ms > 0 {
@@ -536,5 +538,7 @@ fn positive(mean: f64) -> f64 {
     if mean > 0.0 && mean.is_finite() { mean } else { 1.0 }
 }
 
+#[cfg(test)]
+mod odd_input;
 #[cfg(test)]
 mod tests;

@@ -4,89 +4,123 @@
 //! training. A campaign compares candidates of all surfaces, so their relevance is divided by what is typical for its
 //! source: a surface, and a model if the caller names one.
 
+use std::collections::VecDeque;
+
 /// Candidates of a request that are looked at: the median of more hardly differs.
 const SAMPLES: usize = 32;
 
 /// Requests after which older ones have a third of their weight: a day's ups and downs are not a new scale.
 const MEMORY: f64 = 20_000.0;
 
-/// The latest requests, which tell that the scale has changed.
-const LATEST: usize = 8;
+/// The number of latest requests whose median shows that the scale has changed.
+const LATEST: usize = 16;
 
-/// A change of scale is at least this factor...
+/// A change of scale is at least this factor, and this many standard deviations of the requests' levels. That is five
+/// standard errors of the latest requests' median.
 const CHANGE: f64 = 1.5;
+const CHANGE_DEVIATIONS: f64 = 1.6;
 
-/// ... and this many standard deviations of the latest requests' mean.
-const SURE: f64 = 5.0;
+/// A request is an outlier if its level differs from the typical one by this factor and by this many standard deviations.
+const OUTLIER: f64 = 3.0;
+const OUTLIER_DEVIATIONS: f64 = 4.0;
 
-/// The typical relevance of one source.
+/// Levels that deviate more than this come from several scales.
+const DEVIATION_MAX: f64 = 1.0;
+
+/// The level of a request with fewer relevant candidates says more about its tracks than about its scale.
+const OWN_SCALE_CANDIDATES: usize = 5;
+
+/// The standard deviation of a normal distribution, in median absolute deviations.
+const MAD_TO_DEVIATION: f64 = 1.4826;
+
+/// The typical relevance of one source. A request's *level* is the logarithm of its median relevance.
+///
+/// Outliers teach it nothing. A request far below the typical level is a weak one, such as for a listener whom the model
+/// hardly knows. A request far above it is judged on its own scale, because it would otherwise win every campaign.
 #[derive(Clone, Debug, Default)]
 pub struct SourceScale {
-    /// Requests (decayed).
+    /// Requests (decayed). It is 0 until `latest` is full.
     count: f64,
-    /// Mean logarithm of the requests' medians, and the sum of its squared deviations.
+    /// The mean level, and the sum of its squared deviations.
     mean: f64,
     squares: f64,
-    /// Logarithms of the latest medians, and where the next one goes.
-    latest: [f64; LATEST],
-    next: usize,
+    /// The levels of the latest requests on the current scale, oldest first.
+    latest: VecDeque<f64>,
 }
 
 impl SourceScale {
-    /// Learns from a request's candidates, and returns the source's typical relevance: what theirs is to be divided by.
-    /// 1 while no candidate was relevant at all.
+    /// Learns from a request's candidates, and returns the typical relevance that theirs is to be divided by. It is 1
+    /// while no candidate was relevant at all.
     pub fn learn(&mut self, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
-        if let Some(median) = median(relevances) {
-            self.observe(median.ln());
-        }
-        if self.count > 0.0 { self.mean.exp() } else { 1.0 }
+        let step = relevances.len().div_ceil(SAMPLES).max(1);
+        let relevant = relevances.step_by(step).filter(|relevance| relevance.is_finite() && *relevance > 0.0);
+        let Some((own, samples)) = median(relevant) else { return self.mean.exp() };
+        let level = own.ln();
+        self.observe(level);
+        if samples >= OWN_SCALE_CANDIDATES && level - self.mean > self.reach() { own } else { self.mean.exp() }
     }
 
-    fn observe(&mut self, logarithm: f64) {
-        self.latest[self.next % LATEST] = logarithm;
-        self.next += 1;
-        if self.count >= LATEST as f64 && self.next >= LATEST && self.has_changed() {
-            *self = Self { latest: self.latest, next: self.next, ..Self::default() };
+    fn observe(&mut self, level: f64) {
+        if self.latest.len() == LATEST {
+            self.latest.pop_front();
+        }
+        self.latest.push_back(level);
+        if self.count > 0.0 && self.has_changed() {
             // The older half may still be on the old scale.
-            for back in (1..=LATEST / 2).rev() {
-                self.add(self.latest[(self.next - back) % LATEST]);
-            }
-        } else {
-            self.add(logarithm);
+            self.latest.drain(..LATEST / 2);
+            (self.count, self.squares) = (0.0, 0.0);
+        }
+        if self.count == 0.0 {
+            self.estimate_from_latest();
+        } else if (level - self.mean).abs() <= self.reach() {
+            self.add(level);
         }
     }
 
-    fn add(&mut self, logarithm: f64) {
-        if self.count > MEMORY {
-            self.squares *= MEMORY / self.count;
-            self.count = MEMORY;
+    /// Estimates a new scale with medians, which a few odd requests cannot move.
+    fn estimate_from_latest(&mut self) {
+        let median_of = |of: &dyn Fn(&f64) -> f64| median(self.latest.iter().map(of)).map_or(0.0, |(median, _)| median);
+        let mean = median_of(&|level| *level);
+        let deviation = MAD_TO_DEVIATION * median_of(&|level| (level - mean).abs());
+        self.mean = mean;
+        if self.latest.len() == LATEST {
+            (self.count, self.squares) = (LATEST as f64, LATEST as f64 * deviation * deviation);
         }
-        self.count += 1.0;
-        let off = logarithm - self.mean;
+    }
+
+    fn add(&mut self, level: f64) {
+        // The count grows by only a half, so that the first requests soon lose their weight.
+        let kept = (self.count - 0.5).min(MEMORY);
+        self.squares *= kept / self.count;
+        self.count = kept + 1.0;
+        let off = level - self.mean;
         self.mean += off / self.count;
-        self.squares += off * (logarithm - self.mean);
+        self.squares += off * (level - self.mean);
     }
 
-    /// Whether the latest half of the latest requests is on another scale.
+    fn deviation(&self) -> f64 {
+        (self.squares / self.count.max(1.0)).sqrt().min(DEVIATION_MAX)
+    }
+
+    /// How far a level may be from the mean without being an outlier.
+    fn reach(&self) -> f64 {
+        OUTLIER.ln().max(OUTLIER_DEVIATIONS * self.deviation())
+    }
+
+    /// Whether more than half of the latest requests are on a higher scale, or on a lower one.
     fn has_changed(&self) -> bool {
-        let half = LATEST / 2;
-        let mean = (1..=half).map(|back| self.latest[(self.next - back) % LATEST]).sum::<f64>() / half as f64;
-        let deviation = (self.squares / self.count / half as f64).sqrt();
-        (mean - self.mean).abs() > CHANGE.ln().max(SURE * deviation)
+        let change = CHANGE.ln().max(CHANGE_DEVIATIONS * self.deviation());
+        let beyond = |sign: f64| self.latest.iter().filter(|level| sign * (**level - self.mean) > change).count();
+        beyond(1.0).max(beyond(-1.0)) > LATEST / 2
     }
 }
 
-/// The median of the relevant ones among some candidates; `None` if none is.
-fn median(relevances: impl ExactSizeIterator<Item = f64>) -> Option<f64> {
-    let step = relevances.len().div_ceil(SAMPLES).max(1);
+/// The lower median of at most [`SAMPLES`] numbers, and how many there are. It is `None` if there are none.
+fn median(numbers: impl Iterator<Item = f64>) -> Option<(f64, usize)> {
     let mut samples = [0.0; SAMPLES];
-    let mut len = 0;
-    for relevance in relevances.step_by(step).filter(|relevance| relevance.is_finite() && *relevance > 0.0) {
-        samples[len] = relevance;
-        len += 1;
-    }
+    let len = samples.iter_mut().zip(numbers).map(|(sample, number)| *sample = number).count();
     let (_, median, _) = samples[..len].select_nth_unstable_by(len.checked_sub(1)? / 2, f64::total_cmp);
-    Some(*median)
+    Some((*median, len))
 }
 
 #[cfg(test)]
@@ -127,6 +161,19 @@ mod tests {
             let scale = source.learn(request(1.0, i));
             assert!(i < 100 || (scale / last).ln().abs() < 0.02, "request {i}: {last} {scale}");
             last = scale;
+        }
+    }
+
+    #[test]
+    fn a_few_weak_requests_stay_weak_and_a_few_strong_ones_get_their_own_scale() {
+        for factor in [1e-6, 0.1, 10.0, 1e6] {
+            let mut source = SourceScale::default();
+            let before = (0..5_000).map(|i| source.learn(request(1.0, i))).last().expect("there were some");
+            for i in 0..4 {
+                let off = source.learn(request(factor, 50 + 100 * i)) / (before * f64::max(factor, 1.0));
+                assert!((0.9..1.1).contains(&off), "{factor}: {off}");
+            }
+            assert!((source.learn(request(1.0, 0)) / before - 1.0).abs() < 1e-3, "{factor}");
         }
     }
 

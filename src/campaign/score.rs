@@ -55,6 +55,20 @@ impl Verdict {
 /// none; so it takes the share that the plan needs, and of two equal campaigns neither is always ahead.
 pub const SCATTER: f64 = 0.1;
 
+/// Up to this multiple of the typical relevance, a value is proportional to the relevance.
+const LINEAR_VALUE_MAX: f64 = 16.0;
+
+/// The value of a candidate whose relevance is this multiple of the typical one. Very high multiples keep their order
+/// but grow only logarithmically, so that one of them cannot dominate a campaign's mean value.
+#[inline]
+pub fn bounded(multiple: f64) -> f64 {
+    if multiple > LINEAR_VALUE_MAX {
+        LINEAR_VALUE_MAX * (1.0 + (multiple.min(f64::MAX) / LINEAR_VALUE_MAX).ln())
+    } else {
+        multiple
+    }
+}
+
 /// A value, scattered by a random number in [0, 1).
 #[inline]
 pub fn scattered(value: f64, chance: f64) -> f64 {

@@ -4,14 +4,27 @@
 /// that opportunities of one and the same value spread over two neighbours, and fill only the near parts of them.
 const WIDTH: f64 = crate::score::SCATTER;
 
-/// Bins around the first ratio that was seen: a factor of 3,000 to both sides.
+/// The most bins. They span a factor of nine million below the highest ratio, and the lowest bin takes all below that.
 const BINS: usize = 160;
+
+/// The highest bin is dropped when its share of the money has faded below this.
+const FADED: f32 = 1e-7;
 
 /// Takes after which older opportunities have a third of their weight: enough of the best ones to tell where these begin.
 const TAKES: f64 = 50.0;
 
 /// The shortest and the longest such memory, opportunities.
 const MEMORY: (f64, f64) = (400.0, 20_000.0);
+
+/// The histogram is outdated when this many more opportunities should have passed its threshold than really did.
+const SHORTFALL_MAX: f64 = 12.0;
+
+/// One opportunity that passes makes up for this many expected ones. By chance alone, the shortfall then reaches its
+/// limit once in many thousand placements.
+const PASS_WEIGHT: f64 = 2.0;
+
+/// One opportunity adds at most this much to the shortfall, so that a hundred weak requests never reach the limit.
+const SHORTFALL_STEP_MAX: f64 = 0.05;
 
 /// What was seen of the ratios in one bin.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -25,50 +38,71 @@ pub(super) struct Bin {
 /// Opportunities by their ratio of value to price.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Ratios {
-    /// Logarithm of the lowest ratio of bin 0.
+    /// Logarithm of the lowest ratio of the first bin.
     from: f64,
-    /// The number of the first of the bins below.
-    first: usize,
-    /// From the lowest to the highest ratio that was seen. Empty before the first one.
+    /// From the lowest to the highest ratio that was seen. Empty before the first ratio above 0.
     bins: Vec<Bin>,
     /// Opportunities (decayed).
     count: f64,
-    /// What the latest threshold let pass, of all.
+    /// The latest threshold, and the share of the opportunities that it should let pass.
+    threshold: f64,
     share: f64,
+    /// A cumulative sum (CUSUM) of the opportunities that should have passed the threshold and did not.
+    shortfall: f64,
 }
 
 impl Ratios {
     /// Counts opportunities of this mean price; `ratios` are samples of their value per micro.
-    pub(super) fn observe(&mut self, ratios: &[f32], count: f64, price_micros: f64) {
-        let Some(first) = ratios.first() else { return };
-        if self.bins.is_empty() {
-            self.from = logarithm(*first) - WIDTH * BINS as f64 / 2.0;
-            self.first = BINS / 2;
+    ///
+    /// Returns whether it has discarded all earlier opportunities. That happens when far too few pass the threshold, as
+    /// after some requests with unusually high relevance. Their memory would otherwise stop delivery for a long time.
+    pub(super) fn observe(&mut self, ratios: &[f32], count: f64, price_micros: f64) -> bool {
+        if ratios.is_empty() {
+            return false;
+        }
+        // An opportunity without value never passes, so it belongs in no bin.
+        let valued = || ratios.iter().filter(|ratio| **ratio > 0.0).map(|ratio| f64::from(ratio.min(f32::MAX)));
+        for ratio in valued() {
+            let passed = if ratio > self.threshold { PASS_WEIGHT } else { 0.0 };
+            self.shortfall = (self.shortfall + self.share.min(SHORTFALL_STEP_MAX) - passed).max(0.0);
+        }
+        let is_outdated = self.shortfall > SHORTFALL_MAX;
+        if is_outdated {
+            *self = Self::default();
         }
         let keep = (-count / (TAKES / self.share).clamp(MEMORY.0, MEMORY.1)).exp();
         self.scale(keep as f32);
         self.count = self.count * keep + count;
         let each = (count * price_micros / ratios.len() as f64) as f32;
-        for ratio in ratios {
-            let at = ((logarithm(*ratio) - self.from) / WIDTH).clamp(0.0, BINS as f64 - 1e-6);
-            let bin = self.bin(at as usize);
-            bin.micros += each;
-            bin.places += each * at.fract() as f32;
-        }
+        valued().for_each(|ratio| self.add(ratio.ln(), each));
+        let faded = FADED * self.bins.iter().map(|bin| bin.micros).sum::<f32>();
+        while self.bins.pop_if(|bin| bin.micros <= faded).is_some() {}
+        is_outdated
     }
 
-    /// A bin by its number, added if it is new.
-    fn bin(&mut self, number: usize) -> &mut Bin {
-        let missing = self.first.saturating_sub(number);
-        // Every campaign with traffic has bins, and few are added after the first steps.
-        self.bins.reserve_exact(missing + (number + 1).saturating_sub(self.first + self.bins.len()));
-        self.bins.splice(..0, std::iter::repeat_n(Bin::default(), missing));
-        self.first -= missing;
-        let at = number - self.first;
-        if at >= self.bins.len() {
-            self.bins.resize(at + 1, Bin::default());
+    /// Adds money at this logarithm of a ratio. The bins grow and move so that they always contain the highest ratio.
+    fn add(&mut self, logarithm: f64, micros: f32) {
+        if self.bins.is_empty() {
+            self.from = logarithm;
         }
-        &mut self.bins[at]
+        let number = ((logarithm - self.from) / WIDTH).floor();
+        let below = (-number as usize).min(BINS - self.bins.len());
+        let above = (number as usize + 1).saturating_sub(self.bins.len());
+        if below + above > 0 {
+            // Every campaign with traffic has bins, and few are added after the first steps.
+            self.bins.reserve_exact(below + above);
+            self.bins.splice(..0, std::iter::repeat_n(Bin::default(), below));
+            self.bins.resize(self.bins.len() + above, Bin::default());
+            let excess = self.bins.len().saturating_sub(BINS);
+            let folded: f32 = self.bins.drain(..excess).map(|bin| bin.micros).sum();
+            self.bins[0].micros += folded;
+            self.bins.shrink_to(BINS);
+            self.from += WIDTH * (excess as f64 - below as f64);
+        }
+        let at = ((logarithm - self.from) / WIDTH).clamp(0.0, self.bins.len() as f64 - 1e-6);
+        let bin = &mut self.bins[at as usize];
+        bin.micros += micros;
+        bin.places += micros * at.fract() as f32;
     }
 
     fn scale(&mut self, factor: f32) {
@@ -80,11 +114,17 @@ impl Ratios {
     /// The ratio above which opportunities cost `rho_micros` per opportunity, all counted; 0 if all of them together cost
     /// less. `None` before the first one.
     pub(super) fn threshold(&mut self, rho_micros: f64) -> Option<f64> {
-        if self.count <= 0.0 {
+        if self.bins.is_empty() {
             return None;
         }
         let wanted = rho_micros * self.count;
         self.share = (wanted / self.bins.iter().map(|bin| f64::from(bin.micros)).sum::<f64>()).min(1.0);
+        self.threshold = self.ratio_with_above(wanted);
+        Some(self.threshold)
+    }
+
+    /// The ratio above which this much money lies.
+    fn ratio_with_above(&self, wanted: f64) -> f64 {
         let mut above = 0.0;
         for (at, bin) in self.bins.iter().enumerate().rev() {
             let micros = f64::from(bin.micros);
@@ -93,22 +133,23 @@ impl Ratios {
                 let middle = (f64::from(bin.places) / micros).clamp(0.0, 1.0);
                 let (from, to) = ((2.0 * middle - 1.0).max(0.0), (2.0 * middle).min(1.0));
                 let part = (wanted - above) / micros;
-                return Some((self.from + WIDTH * ((self.first + at) as f64 + to - part * (to - from))).exp());
+                return (self.from + WIDTH * (at as f64 + to - part * (to - from))).exp();
             }
             above += micros;
         }
-        Some(0.0)
+        0.0
     }
 
     /// The price of all opportunities changed by this factor.
     pub(super) fn reprice(&mut self, factor: f64) {
         self.from -= factor.ln();
+        self.threshold /= factor;
         self.scale(factor as f32);
     }
 
     /// To be stored.
     pub(super) fn parts(&self) -> Parts {
-        Parts { from: self.from, first: self.first, bins: self.bins.clone(), count: self.count }
+        Parts { from: self.from, first: 0, bins: self.bins.clone(), count: self.count }
     }
 
     /// Continues from stored parts; `None` if they make no sense.
@@ -116,7 +157,14 @@ impl Ratios {
         let sound = from.is_finite() && count.is_finite() && count > 0.0;
         let fits = !bins.is_empty() && first.checked_add(bins.len()).is_some_and(|end| end <= BINS);
         let all = bins.iter().flat_map(|bin| [bin.micros, bin.places]).all(|sum| sum.is_finite() && sum >= 0.0);
-        (sound && fits && all).then_some(Ratios { from, first, bins, count, share: 1.0 })
+        // Programs before feature level 4 never moved their bins. After an extreme first ratio, they put all later ones
+        // into one of the outermost bins.
+        let half = bins.iter().map(|bin| bin.micros).sum::<f32>() / 2.0;
+        let is_at_top = first.checked_add(bins.len()) == Some(BINS);
+        let ends = [bins.first().filter(|_| first == 0 && bins.len() > 2), bins.last().filter(|_| is_at_top)];
+        let is_stuck = ends.into_iter().flatten().any(|bin| bin.micros > half);
+        let from = from + WIDTH * first as f64;
+        (sound && fits && all && !is_stuck).then_some(Ratios { from, bins, count, share: 1.0, ..Self::default() })
     }
 }
 
@@ -130,10 +178,6 @@ pub(super) struct Parts {
     pub(super) bins: Vec<Bin>,
     /// Opportunities (decayed).
     pub(super) count: f64,
-}
-
-fn logarithm(ratio: f32) -> f64 {
-    f64::from(ratio.clamp(f32::MIN_POSITIVE, f32::MAX)).ln()
 }
 
 #[cfg(test)]
@@ -164,7 +208,9 @@ mod tests {
             let scattered = |chance: f64| scattered(3.0, chance) as f32;
             ratios.observe(&[scattered(f64::from(first) / 20.0)], 1.0, 10.0);
             // Evenly, in a jumbled order.
-            (0..5_000u32).for_each(|i| ratios.observe(&[scattered(f64::from(i * 37 % 100) / 100.0)], 1.0, 10.0));
+            for i in 0..5_000u32 {
+                ratios.observe(&[scattered(f64::from(i * 37 % 100) / 100.0)], 1.0, 10.0);
+            }
             for wanted in [0.03, 0.2, 0.5, 0.9] {
                 let threshold = ratios.threshold(10.0 * wanted).expect("there were some");
                 let passing = 1.0 - (threshold / scattered(0.0) as f64 - 1.0) / (1.05 / 0.95 - 1.0);
@@ -176,7 +222,9 @@ mod tests {
     #[test]
     fn a_new_price_moves_the_threshold_with_it() {
         let mut ratios = Ratios::default();
-        (0..1_000u16).for_each(|i| ratios.observe(&[f32::from(i % 50 + 1)], 1.0, 10.0));
+        for i in 0..1_000u16 {
+            ratios.observe(&[f32::from(i % 50 + 1)], 1.0, 10.0);
+        }
         let before = ratios.threshold(3.0).expect("there were some");
         ratios.reprice(2.0);
         let after = ratios.threshold(6.0).expect("there were some");
@@ -184,9 +232,21 @@ mod tests {
     }
 
     #[test]
+    fn a_histogram_that_an_older_program_left_in_an_outermost_bin_is_not_restored() {
+        let with = |first, micros: [f32; 2]| {
+            let mut bins = vec![Bin::default(); BINS / 2 + 1];
+            (bins[0].micros, bins[BINS / 2].micros) = micros.into();
+            Ratios::restore(Parts { from: -90.0, first, bins, count: 400.0 })
+        };
+        // The first ratio lay in the middle bin, and all others far above it or far below it.
+        assert_eq!((with(BINS / 2 - 1, [0.1, 4_000.0]), with(0, [4_000.0, 0.1])), (None, None));
+        assert!(with(1, [4_000.0, 0.1]).is_some());
+    }
+
+    #[test]
     fn any_ratio_is_counted_and_only_sound_parts_are_restored() {
         let mut ratios = Ratios::default();
-        for ratio in [1.0, 0.0, f32::INFINITY, f32::MIN_POSITIVE] {
+        for ratio in [1.0, 0.0, f32::INFINITY, f32::MAX, f32::MAX / 2.0, f32::MIN_POSITIVE] {
             ratios.observe(&[ratio], 1.0, 5.0);
         }
         assert!(ratios.threshold(1.0).is_some_and(f64::is_finite));

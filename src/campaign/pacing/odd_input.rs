@@ -1,0 +1,103 @@
+//! No few requests can upset pacing. A campaign that gets odd requests spends like its undisturbed twin afterwards.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    merge::chance,
+    relevance::SourceScale,
+    score::{bounded, scattered},
+    traffic::HOUR_MS,
+};
+
+const START_MS: u64 = 1_704_067_200_000;
+const PRICE_MICROS: u64 = 1_000;
+const REQUESTS_PER_S: u64 = 50;
+const CANDIDATES: u64 = 9;
+
+/// A run of odd requests.
+#[derive(Clone, Copy, Debug)]
+struct Odd {
+    /// The number of the first one, and how many there are.
+    first: u64,
+    count: u64,
+    /// The distance from one odd request to the next.
+    every: u64,
+    /// The factors of the promoted track's relevance and of the other candidates' relevance.
+    own_factor: f64,
+    others_factor: f64,
+}
+
+impl Odd {
+    fn end(&self) -> u64 {
+        self.first + self.count * self.every
+    }
+
+    fn factors(&self, request: u64) -> (f64, f64) {
+        let is_odd = (self.first..self.end()).contains(&request) && (request - self.first).is_multiple_of(self.every);
+        if is_odd { (self.own_factor, self.others_factor) } else { (1.0, 1.0) }
+    }
+}
+
+/// The placements in the minute that begins 30 seconds after the odd requests. Every placement bills at once.
+fn placements_after(odd: Odd, planned_per_s: u64) -> u64 {
+    let settings = Settings {
+        start_ms: START_MS,
+        end_ms: START_MS + 24 * HOUR_MS,
+        budget_micros: 86_400 * planned_per_s * PRICE_MICROS,
+        price_micros: PRICE_MICROS,
+        hold_ms: 300_000,
+        relevance_floor: 0.0,
+        boost_cap: 1.0,
+        expected_billable_share: 1.0,
+        plan_from_ms: 0,
+        plan_from_micros: 0,
+    };
+    let (mut pacer, mut source) = (Pacer::new(settings, Arc::new(Shape::flat())), SourceScale::default());
+    let measured = odd.end() + 30 * REQUESTS_PER_S..odd.end() + 90 * REQUESTS_PER_S;
+    let (mut input, mut placements) = (StepInput::default(), 0);
+    for request in 0..measured.end {
+        let random = |salt: u64| chance(request, salt) as f64 / 2f64.powi(64);
+        let (own_factor, others_factor) = odd.factors(request);
+        let relevances: Vec<f64> =
+            (0..CANDIDATES).map(|i| random(i) * if i == 0 { own_factor } else { others_factor }).collect();
+        let value = scattered(bounded(relevances[0] / source.learn(relevances.iter().copied())), random(CANDIDATES));
+        input.ratios[input.opportunities as usize] = (value / PRICE_MICROS as f64) as f32;
+        input.opportunities += 1;
+        input.value_sum += value;
+        input.price_sum_micros += PRICE_MICROS as f64;
+        if pacer.weights().evaluate(relevances[0], value, PRICE_MICROS).score() > 0.0 {
+            (input.takes, input.billed) = (input.takes + 1, input.billed + 1);
+            input.taken_micros += PRICE_MICROS;
+            input.settled_micros += PRICE_MICROS;
+            placements += u64::from(measured.contains(&request));
+        }
+        if request == 0 || input.opportunities == SAMPLES as u64 {
+            pacer.step(&StepInput { now_ms: START_MS + request * 1_000 / REQUESTS_PER_S, ..input });
+            input = StepInput { settled_micros: input.settled_micros, ..StepInput::default() };
+        }
+    }
+    placements
+}
+
+fn odd() -> impl Strategy<Value = Odd> {
+    let factor = || prop_oneof![Just(0.0), (-6.0..6.0f64).prop_map(|exponent| 10f64.powf(exponent))];
+    let factors =
+        prop_oneof![factor().prop_map(|own| (own, 1.0)), factor().prop_map(|all| (all, all)), (factor(), factor())];
+    (prop_oneof![Just(0), 0..6_000u64], 1..=100u64, 1..=3u64, factors).prop_map(
+        |(first, count, every, (own_factor, others_factor))| Odd { first, count, every, own_factor, others_factor },
+    )
+}
+
+proptest! {
+    #[test]
+    fn up_to_a_hundred_odd_requests_change_the_later_spend_by_at_most_a_quarter(
+        odd in odd(),
+        planned_per_s in prop::sample::select(vec![3, 5, 10, 25]),
+    ) {
+        let twin = placements_after(Odd { own_factor: 1.0, others_factor: 1.0, ..odd }, planned_per_s);
+        let disturbed = placements_after(odd, planned_per_s);
+        prop_assert!(twin.abs_diff(60 * planned_per_s) <= 15 * planned_per_s, "the twin placed {twin}");
+        prop_assert!(4 * disturbed.abs_diff(twin) <= twin, "{disturbed} against {twin}");
+    }
+}
