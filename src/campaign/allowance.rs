@@ -114,6 +114,12 @@ impl Allowance {
         self.n - self.settled_count - self.released_count
     }
 
+    /// The outstanding tokens with a skip or a short stream. They can still bill, but they seldom do.
+    pub fn skipped(&self) -> u32 {
+        let skips = [Note::Skip, Note::ShortStream].map(|note| &self.notes[note as usize]);
+        Bitmap::count_where(skips, [&self.settled, &self.released])
+    }
+
     /// Money of the outstanding tokens.
     pub fn outstanding_micros(&self) -> u64 {
         u64::from(self.outstanding()) * self.price_micros
@@ -385,6 +391,19 @@ mod tests {
         assert_eq!((a.n, a.outstanding()), (41, 40));
         assert_eq!(a.shrink(80), 0, "never raised");
         assert_eq!(a.check(), Ok(()));
+    }
+
+    #[test]
+    fn a_token_counts_as_skipped_once_and_only_while_it_is_outstanding() {
+        let mut a = allowance(100);
+        for (note, sequence) in [(Note::Skip, 1), (Note::ShortStream, 1), (Note::ShortStream, 70), (Note::Skip, 2)] {
+            a.note(note, sequence);
+        }
+        a.note(Note::Save, 3);
+        assert_eq!(a.skipped(), 3);
+        a.settle(2);
+        a.finish(70);
+        assert_eq!(a.skipped(), 1);
     }
 
     #[test]

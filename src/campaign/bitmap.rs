@@ -55,6 +55,15 @@ impl Bitmap {
         self.bytes.len() <= other.bytes.len() && self.bytes.iter().zip(&other.bytes).all(|(a, b)| a & !b == 0)
     }
 
+    /// The number of bits that are set in one of `any` and in none of `none`.
+    pub fn count_where(any: [&Self; 2], none: [&Self; 2]) -> u32 {
+        let union = |bitmaps: [&Self; 2], at: usize| {
+            bitmaps.iter().filter_map(|bitmap| bitmap.bytes.get(at)).fold(0u8, |union, byte| union | byte)
+        };
+        let bytes = any[0].bytes.len().max(any[1].bytes.len());
+        (0..bytes).map(|at| (union(any, at) & !union(none, at)).count_ones()).sum()
+    }
+
     /// Whether no bit is set in both.
     pub fn is_disjoint(&self, other: &Self) -> bool {
         self.bytes.iter().zip(&other.bytes).all(|(a, b)| a & b == 0)

@@ -30,8 +30,8 @@ pub fn quality(counters: &Counters) -> f64 {
 
 /// Learned probability that a placement becomes billable.
 ///
-/// Counts placements whose outcome is known. Billed ones are known sooner than those that never bill, so the share errs
-/// upwards until the first allowances have closed: the pace is too slow then, never too fast.
+/// Counts placements whose outcome is known. A placement without any report is known only when its allowance closes,
+/// so the share is too high until then.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BillableShare {
     prior: f64,
@@ -55,7 +55,7 @@ impl BillableShare {
         share
     }
 
-    /// Placements that were billed, and others whose token was released or came back unused.
+    /// Placements that were billed, and others that were skipped, released or never reported.
     pub fn observe(&mut self, billed: u64, unbilled: u64) {
         self.billed += billed as f64;
         self.known += (billed + unbilled) as f64;

@@ -26,6 +26,7 @@ pub(super) fn holds(campaign: &CampaignState, currents: impl Iterator<Item = Cur
         let issued = current.map_or(allowance.n, |current| current.issued);
         holds.issued_micros += u64::from(issued) * allowance.price_micros;
         holds.settled_micros += u64::from(allowance.settled_count) * allowance.price_micros;
+        holds.skipped_micros += u64::from(allowance.skipped()) * allowance.price_micros;
         holds.released_micros += u64::from(allowance.released_count) * allowance.price_micros;
     }
     holds

@@ -152,6 +152,8 @@ pub struct Controller {
     counters: Counters,
     /// The pacer has learned from the allowances that closed up to this shard time.
     closed_until_ms: u64,
+    /// The skipped tokens that the pacer has counted as unbilled, and that were not released or closed since.
+    skips_counted: u64,
     /// Grants were returned, and their entry is not done yet.
     grants_in_flight: bool,
     last_traffic_ms: u64,
@@ -178,6 +180,7 @@ impl Controller {
             // The first step learns from the outcomes since the checkpoint.
             counters: control.and_then(|control| control.learned).unwrap_or(campaign.counters),
             closed_until_ms: time.shard_time_ms,
+            skips_counted: skipped(campaign),
             grants_in_flight: false,
             last_traffic_ms: time.now_ms,
             last_preview_ms: 0,
@@ -270,11 +273,17 @@ impl Controller {
             // The pacer must not take the silence before the flight for low traffic.
             return self.pacer.weights();
         }
+        // A skipped token counts as unbilled at once. It must not count again when it is released or expires. If it
+        // bills after all, the next unbilled token is not counted instead.
+        let skipped = skipped(campaign);
+        let not_billing = after.released.saturating_sub(before.released) + expired + skipped;
+        let unbilled = not_billing.saturating_sub(self.skips_counted);
+        self.skips_counted = skipped + self.skips_counted.saturating_sub(not_billing);
         let currents = own.map(|own| own.current).into_iter().chain(self.sharing.currents());
         self.pacer.step(&StepInput {
             now_ms: time.now_ms,
             billed: after.billed.saturating_sub(before.billed),
-            unbilled: after.released.saturating_sub(before.released) + expired,
+            unbilled,
             settled_micros: campaign.ledger.settled_micros(),
             open_micros: campaign.ledger.open_micros(),
             holds: holds(campaign, currents),
@@ -284,14 +293,14 @@ impl Controller {
 
     /// Counts the issued tokens that expired since the previous step.
     ///
-    /// Only allowances of running processes count, because these returned their unissued tokens before the closing. An
-    /// allowance of a lost process closes with all its tokens, whether they were issued or not.
+    /// Running processes have returned their unissued tokens before the closing. An allowance of a lost process closes
+    /// with all its tokens, whether they were issued or not, so only its skipped tokens count.
     fn expired(&self, campaign: &CampaignState) -> u64 {
         let Holder { node_id, boot_id, .. } = self.holder;
         let runs =
             |holder: &Holder| (holder.node_id, holder.boot_id) == (node_id, boot_id) || self.sharing.knows(holder);
-        let closed = campaign.closed.values().filter(|a| a.closed_ms > self.closed_until_ms && runs(&a.holder));
-        closed.map(|allowance| u64::from(allowance.outstanding())).sum()
+        let closed = campaign.closed.values().filter(|a| a.closed_ms > self.closed_until_ms);
+        closed.map(|a| u64::from(if runs(&a.holder) { a.outstanding() } else { a.skipped() })).sum()
     }
 
     fn plan_grants(&mut self, time: StepTime, campaign: &CampaignState, need: Need) -> Vec<Grant> {
@@ -353,6 +362,11 @@ impl Controller {
             at_ms: now_ms,
         }
     }
+}
+
+/// The skipped tokens whose money is still reserved.
+fn skipped(campaign: &CampaignState) -> u64 {
+    campaign.open.values().map(|allowance| u64::from(allowance.skipped())).sum()
 }
 
 /// The facts that decide whether the leader's cell needs a grant.

@@ -385,3 +385,26 @@ fn offers_that_nobody_claims_are_the_explanation_even_if_traffic_is_scarce_too()
     let last = (0..10).map(|second| stage.step(START_MS + second * 1_000, &seen)).last().expect("it has stepped");
     assert_eq!(last.status.map(|status| status.explanation), Some(LostReason::NotClaimed.text()));
 }
+
+#[test]
+fn a_skipped_token_counts_as_unbilled_at_once_and_only_once() {
+    let mut stage = Stage::new(1_000_000, START_MS);
+    let granted = stage.step(START_MS, &empty_cell(10));
+    stage.commit(START_MS, &granted);
+    let Grant { campaign, incarnation, issue_until_ms, .. } = granted.grants[0];
+    let allowance = OwnAllowance { current: Current { number: 1, issued: 180 }, issue_until_ms, is_sealed: false };
+    let seen = Observation { allowance: Some(allowance), ..Observation::default() };
+    let mut status_after = |sequences: std::ops::Range<u32>, kind: Kind| {
+        let token = Outcome { campaign, incarnation, number: 1, stream_ms: 60_000, ..Outcome::default() };
+        let outcomes = sequences.map(|sequence| Outcome { sequence, kind: kind.into(), ..token }).collect();
+        stage.apply(command::Kind::Settle(Settle { outcomes, one_play: true, now_ms: 0 }));
+        let status = stage.step(START_MS + 1_000, &seen).status.expect("a status is due");
+        (status.billable_share, stage.campaign().ledger.open_micros() - status.stranded_micros)
+    };
+    status_after(0..50, Kind::Stream);
+    // The prior counts as 10 billed tokens of 20. No reserved money is expected to bill any more.
+    assert_eq!(status_after(50..180, Kind::Skip), (0.3, 0));
+    assert_eq!(status_after(50..100, Kind::NotUsed), (0.3, 0));
+    // A skipped token still bills.
+    assert_eq!(status_after(100..180, Kind::Stream), (0.5, 0));
+}

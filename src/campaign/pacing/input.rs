@@ -32,7 +32,7 @@ pub struct StepInput {
     pub lost: Losses,
     /// Tokens that were billed.
     pub billed: u64,
-    /// Tokens that will never be billed: released, or handed out and unsettled when their allowance closed.
+    /// Tokens that are no longer expected to bill: skipped, released, or issued and unsettled at their closing.
     pub unbilled: u64,
     /// Billed so far, in total.
     pub settled_micros: u64,
@@ -92,13 +92,16 @@ pub struct Holds {
     pub settled_micros: u64,
     /// Of these, released.
     pub released_micros: u64,
+    /// Of these, neither settled nor released, and reported as skipped.
+    pub skipped_micros: u64,
 }
 
 impl Holds {
     /// What is still expected to settle, if `share` of the tokens become billable. Tokens settle once, so this falls to
     /// zero although unbilled tokens stay open until their allowance closes.
     pub(super) fn expected_micros(&self, share: f64) -> f64 {
-        (self.issued_micros as f64 * share - self.settled_micros as f64).clamp(0.0, self.pending_micros())
+        let undecided_micros = (self.pending_micros() - self.skipped_micros as f64).max(0.0);
+        (self.issued_micros as f64 * share - self.settled_micros as f64).clamp(0.0, undecided_micros)
     }
 
     /// Neither settled nor released.

@@ -139,7 +139,8 @@ fn after_an_outage_the_plan_makes_up_for_it() {
 fn what_open_holds_are_expected_to_bill_is_not_planned_again() {
     let mut pacer = warm();
     let before = pacer.left_micros();
-    let holds = Holds { issued_micros: 10_000_000, settled_micros: 4_000_000, released_micros: 1_000_000 };
+    let holds =
+        Holds { issued_micros: 10_000_000, settled_micros: 4_000_000, released_micros: 1_000_000, skipped_micros: 0 };
     pacer.step(&StepInput { settled_micros: 4_000_000, holds, ..idle(60, 10) });
     assert!((before - pacer.left_micros() - 9_000_000.0).abs() < 1.0, "{before} {}", pacer.left_micros());
 }
@@ -303,7 +304,7 @@ fn step() -> impl Strategy<Value = StepInput> {
         unbilled: r.1,
         settled_micros: m.0,
         open_micros: m.1,
-        holds: Holds { issued_micros: m.2, settled_micros: m.3, released_micros: m.4 },
+        holds: Holds { issued_micros: m.2, settled_micros: m.3, released_micros: m.4, skipped_micros: m.1 },
         ratios: std::array::from_fn(|i| (c.2 * i as f64) as f32),
     })
 }

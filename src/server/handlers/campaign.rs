@@ -8,7 +8,13 @@ use futures::Stream;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{call::Api, error::ApiError, import, mask, page, spec, validate, warnings::warnings, watch};
+use super::{
+    call::Api,
+    error::ApiError,
+    import, mask, page, spec, validate,
+    warnings::{update_warnings, warnings},
+    watch,
+};
 use crate::{
     campaigns::{CampaignView, ListFilter, WriteError},
     rpc::Method,
@@ -236,7 +242,8 @@ async fn update(
         let merged = mask::merge(spec::to_wire(old), new, paths);
         let spec = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
         validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-        let (warnings, changes) = (warnings(&spec), mask::changes(&spec::to_wire(old), &spec::to_wire(&spec)));
+        let warnings = update_warnings(old, &spec, view.campaign.next_allowance > 1);
+        let changes = mask::changes(&spec::to_wire(old), &spec::to_wire(&spec));
         let from = if expected == Version::ANY { Version::of(&view.campaign) } else { expected };
         match api.node.campaigns().update(asked, spec, from, deadline).await {
             Ok((view, true)) => return Ok(repeated(api, &view)),

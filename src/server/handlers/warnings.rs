@@ -8,6 +8,8 @@ use andante_campaign::{
 
 /// Campaigns that can deliver less than this share of their budget get a warning.
 const DELIVERABLE: f64 = 0.99;
+/// The same limit for the share that a campaign delivers if no skipped placement is released.
+const DELIVERABLE_IF_HELD: f64 = 0.75;
 /// A stream that counts earlier than this does so at any tap on play.
 const SHORT_STREAM_MS: u64 = 1_000;
 /// A day in seconds. In milliseconds nobody counts in multiples of it.
@@ -21,16 +23,15 @@ const SMALL_PRICE_MICROS: u64 = 10;
 /// The warnings, as text for the campaign's owner.
 pub(crate) fn warnings(spec: &Spec) -> Vec<String> {
     let mut warnings = wrong_units(spec);
-    warnings.extend([unspent(spec), short_hold(spec)].into_iter().flatten());
-    let share = deliverable_share(spec);
-    if share < DELIVERABLE {
-        warnings.push(format!(
-            "only about {:.0}% of the budget can be spent. With an expected billable share of {}, a flight of {} \
-             seconds is too short to reuse the money of unbilled placements. A longer flight helps",
-            (share * 100.0).floor(),
-            spec.expected_billable_share,
-            spec.end_ms.saturating_sub(spec.start_ms) / 1_000,
-        ));
+    warnings.extend([unspent(spec), short_hold(spec), short_flight(spec)].into_iter().flatten());
+    warnings
+}
+
+/// The warnings about new settings. `has_run` says whether the campaign may have made placements.
+pub(super) fn update_warnings(old: &Spec, new: &Spec, has_run: bool) -> Vec<String> {
+    let mut warnings = warnings(new);
+    if has_run && old.frequency_cap == 0 && new.frequency_cap > 0 {
+        warnings.push("the frequency cap does not count the placements that were made while there was no cap".into());
     }
     warnings
 }
@@ -120,14 +121,33 @@ fn short_hold(spec: &Spec) -> Option<String> {
     }
 }
 
-/// Largest share of the budget that can be billed in the flight. Of the reserved money, the expected share is billed.
-/// The rest is reserved again, as often as the flight allows: clients know soon that a placement will not bill, and
-/// release it long before its hold time is over.
-fn deliverable_share(spec: &Spec) -> f64 {
+/// A flight that is too short to reuse the money of placements that do not bill.
+fn short_flight(spec: &Spec) -> Option<String> {
     let flight_ms = spec.end_ms.saturating_sub(spec.start_ms);
-    // The first round needs no returned money.
-    let rounds = flight_ms / shortest_hold_ms(spec) + 1;
-    1.0 - (1.0 - spec.expected_billable_share).powf(rounds as f64)
+    // Each round bills the expected share of the reserved money, and the first round needs no returned money.
+    let spent = |round_ms: u64| 1.0 - (1.0 - spec.expected_billable_share).powf((flight_ms / round_ms + 1) as f64);
+    let (if_released, if_held) = (spent(shortest_hold_ms(spec)), spent(spec.hold_ms));
+    let percent = |share: f64| (share * 100.0).floor();
+    if if_released < DELIVERABLE {
+        Some(format!(
+            "only about {}% of the budget can be spent. With an expected billable share of {}, a flight of {} \
+             seconds is too short to reuse the money of unbilled placements. A longer flight helps",
+            percent(if_released),
+            spec.expected_billable_share,
+            flight_ms / 1_000,
+        ))
+    } else if if_held < DELIVERABLE_IF_HELD {
+        Some(format!(
+            "only about {}% of the budget can be spent unless the ranker marks the last report of each play. The money \
+             of a skipped placement otherwise stays reserved for the hold time of {} seconds, and the flight lasts {} \
+             seconds. A shorter hold time also helps",
+            percent(if_held),
+            spec.hold_ms / 1_000,
+            flight_ms / 1_000,
+        ))
+    } else {
+        None
+    }
 }
 
 #[cfg(test)]
@@ -203,6 +223,25 @@ mod tests {
             [""; 0],
             "a billable share of one needs no money back"
         );
+    }
+
+    #[test]
+    fn a_flight_shorter_than_the_hold_time_needs_last_reports() {
+        let text = warnings(&spec(600_000, HOLD_DEFAULT_MS, 0.5)).concat();
+        assert!(text.starts_with("only about 50% of the budget can be spent unless the ranker marks"), "{text}");
+        assert_eq!(warnings(&spec(600_000, 300_000, 0.5)), [""; 0]);
+    }
+
+    #[test]
+    fn a_new_frequency_cap_of_a_running_campaign_says_what_it_does_not_count() {
+        let with_cap = |frequency_cap| Spec {
+            frequency_cap,
+            frequency_window_ms: 86_400_000,
+            ..spec(3_600_000, HOLD_DEFAULT_MS, 0.5)
+        };
+        for (old, new, has_run, count) in [(0, 1, true, 1), (0, 1, false, 0), (2, 1, true, 0), (1, 0, true, 0)] {
+            assert_eq!(update_warnings(&with_cap(old), &with_cap(new), has_run).len(), count, "{old} to {new}");
+        }
     }
 
     #[test]
