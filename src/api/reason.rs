@@ -48,7 +48,7 @@ reasons! {
     /// settings, the metadata `etag` has the current etag.
     STALE_ETAG: Aborted;
     /// The new budget is lower than the money that is billed or reserved. Use at least the amount in the metadata
-    /// `lowest_budget_micros`, or pause the campaign to free unused reservations and try again.
+    /// `lowest_budget_micros`, or try again when more outcomes are known.
     BUDGET_TOO_LOW: FailedPrecondition;
     /// The campaign has been ended or is being deleted, so it cannot be changed in this way. The metadata `state` has
     /// its state. Do not retry.

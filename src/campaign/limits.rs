@@ -87,6 +87,8 @@ pub const CLOSED_ALLOWANCES_MAX: usize = 4_096;
 pub const ALLOWANCE_LIFE_MIN_MS: u64 = 5_000;
 /// Longest life of an allowance.
 pub const ALLOWANCE_LIFE_MAX_MS: u64 = 3_600_000;
+/// How long a campaign gets no allowance after a recall. Holders need some ticks to return their tokens.
+pub const RECALL_MS: u64 = 3_000;
 /// Campaigns per shard: what one snapshot copies and one catalog feed carries.
 pub const CAMPAIGNS_PER_SHARD_MAX: usize = 100_000;
 /// Outcomes per command: some milliseconds of applying at most.

@@ -32,6 +32,7 @@
 //!     would learn anew.
 //! - **4** Offers and claims ([`OFFERS`]), with tokens of version 2 and the directory's numbers of surfaces. In the book:
 //!   - Last reports ([`LAST_REPORTS`]): a play that is over and has not billed frees its money.
+//!   - Recalls ([`RECALLS`]): holders return their unissued tokens after a change of terms and before a budget cut.
 //!   - Hold-outs. They need no check of their own, because only a claim creates such a token.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
@@ -98,6 +99,9 @@ pub const OFFERS: u32 = 4;
 /// From this level on the last report of a play finishes its token.
 pub const LAST_REPORTS: u32 = 4;
 
+/// From this level on the book can recall the unissued tokens of a campaign.
+pub const RECALLS: u32 = 4;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -127,7 +131,7 @@ pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64) -> Kind {
 /// The command for a change of settings in a cluster of this level.
 pub fn settings_change(level: u32, update: Update) -> Kind {
     let expected_incarnation = if level < EXACT_CHANGES { 0 } else { update.expected_incarnation };
-    Kind::Update(Update { expected_incarnation, replans: level >= PLANS, ..update })
+    Kind::Update(Update { expected_incarnation, replans: level >= PLANS, recalls: level >= RECALLS, ..update })
 }
 
 /// The command for a change of state in a cluster of this level.

@@ -52,6 +52,7 @@ impl Book {
             Some(Kind::Update(update)) => self.update(update, None),
             Some(Kind::SetState(set)) => self.set_state(set, None),
             Some(Kind::Tick(tick)) => self.tick(tick),
+            Some(Kind::Recall(recall)) => self.recall(recall),
             Some(Kind::Settle(settle)) => self.settle(settle),
             Some(Kind::CloseExpired(close)) => self.close_expired(close),
             Some(Kind::SetShardTime(set)) => self.set_shard_time(set.now_ms),
@@ -109,6 +110,8 @@ impl Book {
             plan_from_micros: 0,
             ledger: Ledger::new(spec.budget_micros),
             next_allowance: 1,
+            recalled_below: 0,
+            recall_ms: 0,
             counters: Counters::default(),
             control: None,
             open: BTreeMap::new(),
@@ -169,6 +172,11 @@ impl Book {
         let now_ms = self.time(update.now_ms);
         self.change_indexed(at, |state| {
             state.ledger.set_budget(spec.budget_micros).expect("checked above");
+            let terms = |spec: &Spec| (spec.price_micros, spec.hold_ms, spec.min_stream_ms);
+            if update.recalls && terms(spec) != terms(&state.spec) {
+                state.recalled_below = state.next_allowance;
+            }
+            state.recall_ms = 0;
             state.spec = Arc::new(spec.clone());
             state.changed(asked, Operation::Update, now_ms);
             if update.replans {

@@ -6,7 +6,7 @@ use super::super::{
     allowance::{Allowance, TokenState},
     guardrails::Heard,
     ledger::Ledger,
-    limits::REQUESTS_REMEMBERED,
+    limits::{RECALL_MS, REQUESTS_REMEMBERED},
     proto::{self, Control, Counters, Operation, Request, Spec, State},
     request::{Asked, Known},
 };
@@ -39,6 +39,10 @@ pub struct CampaignState {
     pub ledger: Ledger,
     /// Number the next allowance gets, from 1.
     pub next_allowance: u32,
+    /// Holders must return the unissued tokens of all allowances with a lower number.
+    pub recalled_below: u32,
+    /// The time of the recall that a budget cut waits for, or 0.
+    pub(super) recall_ms: u64,
     /// The numbers of tokens and outcomes.
     pub counters: Counters,
     /// The pacing state of the latest checkpoint.
@@ -65,7 +69,9 @@ impl CampaignState {
 
     /// Whether it may get allowances.
     pub fn is_eligible(&self, now_ms: u64) -> bool {
-        self.state == State::Active && self.is_in_flight(now_ms)
+        // The distance counts in both directions, so that a clock that was far ahead does not stop the campaign.
+        let awaits_recall = self.recall_ms > 0 && now_ms.abs_diff(self.recall_ms) < RECALL_MS;
+        self.state == State::Active && self.is_in_flight(now_ms) && !awaits_recall
     }
 
     /// Whether it may get allowances now, or will within `ahead_ms`, when its flight begins.
@@ -163,6 +169,8 @@ impl CampaignState {
             plan_from_micros: self.plan_from_micros,
             leaves_ledger: self.leaves_ledger,
             deleted_ms: 0,
+            recalled_below: self.recalled_below,
+            recall_ms: self.recall_ms,
         }
     }
 }

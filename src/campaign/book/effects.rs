@@ -21,7 +21,7 @@ pub struct Effects {
 /// One change to a campaign.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// The campaign is new, or its settings or state changed.
+    /// The campaign is new, its settings or state changed, or its allowances were recalled.
     Changed {
         /// The key of the campaign.
         key: u64,

@@ -231,6 +231,8 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         plan_from_micros: record.plan_from_micros,
         ledger: ledger.ok_or("it is overspent")?,
         next_allowance: record.next_allowance,
+        recalled_below: record.recalled_below,
+        recall_ms: record.recall_ms,
         counters: record.counters.unwrap_or_default(),
         control: None,
         open: BTreeMap::new(),

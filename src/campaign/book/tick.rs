@@ -1,4 +1,5 @@
-//! Applies a shard's tick. Shrinks come first because they free money, then grants, then checkpoints.
+//! Applies a shard's tick. Shrinks come first because they free money, then grants, then checkpoints. Also applies
+//! recalls, which ask the holders for shrinks.
 
 use std::sync::Arc;
 
@@ -6,9 +7,10 @@ use super::{
     super::{
         allowance::{Allowance, Terms, Times},
         limits::*,
-        proto::{Checkpoint, Grant, GrantReply, GrantStatus, Reply, Shrink, Tick},
+        proto::{Checkpoint, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Tick},
     },
     Book, Due, Effect,
+    apply::refused,
     records::Part,
 };
 
@@ -23,6 +25,18 @@ impl Book {
             self.checkpoint(checkpoint);
         }
         Reply { grants, ..Reply::default() }
+    }
+
+    pub(super) fn recall(&mut self, recall: &Recall) -> Reply {
+        let Some(at) = self.position(recall.campaign, recall.incarnation) else {
+            return refused(Refusal::NotFound, "no campaign of this name");
+        };
+        let now_ms = self.time(recall.now_ms);
+        let state = self.state_mut(at);
+        (state.recalled_below, state.recall_ms) = (state.next_allowance, now_ms);
+        self.mark(at, Part::Ledger);
+        self.effects.events.push(Effect::Changed { key: recall.campaign, incarnation: recall.incarnation });
+        Reply::default()
     }
 
     fn grant(&mut self, grant: &Grant, now_ms: u64, tick: &Tick) -> GrantReply {

@@ -92,7 +92,7 @@ pub struct Control {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
     /// Exactly one.
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -133,7 +133,24 @@ pub mod command {
         /// Several new campaigns. Feature level 3.
         #[prost(message, tag = "11")]
         CreateMany(super::CreateMany),
+        /// Recalls a campaign's unissued tokens before a budget cut. Feature level 4.
+        #[prost(message, tag = "12")]
+        Recall(super::Recall),
     }
+}
+/// Recalls all allowances that a campaign has, and refuses new grants for three seconds or until its next update. The
+/// holders then return their unissued tokens by Shrink. The command frees no money by itself. Feature level 4.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Recall {
+    /// The key of the campaign, which is the hash of its name.
+    #[prost(uint64, tag = "1")]
+    pub campaign: u64,
+    /// The incarnation of the campaign.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// The proposer's time.
+    #[prost(uint64, tag = "3")]
+    pub now_ms: u64,
 }
 /// Creates several campaigns. Each is handled as if it had its own Create command.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -224,6 +241,10 @@ pub struct Update {
     /// Whether the spending plan restarts from the time of this change and the money settled by then. Feature level 3.
     #[prost(bool, tag = "6")]
     pub replans: bool,
+    /// Whether a change of the price, the hold time or the minimum stream length recalls the existing allowances. Feature
+    /// level 4.
+    #[prost(bool, tag = "7")]
+    pub recalls: bool,
 }
 /// Changes a campaign's state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -625,6 +646,12 @@ pub struct Campaign {
     /// Feature level 3.
     #[prost(uint64, tag = "19")]
     pub deleted_ms: u64,
+    /// Holders must return the unissued tokens of all allowances with a lower number. Feature level 4.
+    #[prost(uint32, tag = "20")]
+    pub recalled_below: u32,
+    /// The time of the latest Recall, or 0 if an update has followed it. Feature level 4.
+    #[prost(uint64, tag = "21")]
+    pub recall_ms: u64,
 }
 /// Counts of outcomes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1059,7 +1086,8 @@ pub enum GrantStatus {
     NothingFree = 3,
     /// The campaign has 64 open allowances, or 4,096 closed ones that are not forgotten yet. Retry later.
     TooManyOpen = 4,
-    /// The campaign is unknown, not active, outside its flight or being restored, or it has another incarnation.
+    /// The campaign is unknown, not active, outside its flight, being restored or waiting for a Recall, or it has another
+    /// incarnation.
     NotEligible = 5,
     /// n is 0, the holder is missing, or the time for issuing tokens has already passed.
     Invalid = 6,

@@ -234,8 +234,9 @@ impl Model {
                 Answer::default()
             }
             Some(command::Kind::Delete(d)) => self.delete(d),
-            // Separate properties cover these commands.
+            // Separate properties and stories cover these commands.
             Some(command::Kind::CreateMany(_)) => refused(Refusal::UnknownCommand),
+            Some(command::Kind::Recall(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Owner(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Restore(_)) => refused(Refusal::UnknownCommand),
         };

@@ -225,6 +225,7 @@ impl Maker {
                     now_ms,
                     expected_incarnation,
                     replans: request % 2 == 1,
+                    recalls: request % 2 == 1,
                 })
             }
             Op::SetState { name, request, state, revision } => {

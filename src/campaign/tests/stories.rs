@@ -9,12 +9,13 @@
 //!     [request=ID]
 //! update NAME [budget=N] [price=N] [hold=T] [end=T] [min-stream=T] [request=ID] [revision=N] [incarnation=N]
 //! pause|resume|end|delete|delete-once NAME [request=ID] [revision=N] [incarnation=N] [remember=1]
+//! recall NAME [incarnation=N]
 //! grant NAME[#INCARNATION]/NUMBER n=N holder=hN until=T
 //! shrink NAME[#INCARNATION]/NUMBER issued=N holder=hN
 //! impression|stream|skip|save|not-used NAME[#INCARNATION]/NUMBER.SEQUENCE[-SEQUENCE] [length=T] [by=LISTENER]
 //! close [margin=T] [retry=T] [purge=T]
 //! set-time
-//! show|counts|plan NAME
+//! show|counts|plan|recalled NAME
 //! heard NAME by=LISTENER
 //! restart
 //! back-up
@@ -32,8 +33,8 @@ use andante_campaign::{
     guardrails::FrequencyLimit,
     proto::{
         CloseExpired, Command, Content, Create, Delete, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus,
-        OwnerCommand, Refusal, Reply, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, SetShardTime, SetState,
-        Settle, Shrink, Spec, State, Tick, Update, command, owner_command, restore::Step,
+        OwnerCommand, Recall, Refusal, Reply, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, SetShardTime,
+        SetState, Settle, Shrink, Spec, State, Tick, Update, command, owner_command, restore::Step,
     },
     token::{campaign_key, listener_hash},
 };
@@ -162,6 +163,11 @@ impl Stage {
                 now_ms: self.now_ms,
                 expected_incarnation: line.number("incarnation", 0) as u32,
             }),
+            "recall" => command::Kind::Recall(Recall {
+                campaign: campaign_key(line.target),
+                incarnation: line.number("incarnation", 1) as u32,
+                now_ms: self.now_ms,
+            }),
             "grant" => self.grant(&line),
             "shrink" => self.shrink(&line),
             "impression" => self.settle(&line, Kind::Impression),
@@ -177,7 +183,7 @@ impl Stage {
             }),
             "set-time" => command::Kind::SetShardTime(SetShardTime { now_ms: self.now_ms }),
             "show" => return self.show(line.target),
-            "counts" | "plan" | "heard" => return self.tell(verb, &line),
+            "counts" | "plan" | "recalled" | "heard" => return self.tell(verb, &line),
             "restart" => return self.restart(),
             "back-up" => {
                 self.backup = self.book.back_up();
@@ -257,6 +263,7 @@ impl Stage {
             now_ms: self.now_ms,
             expected_incarnation: line.number("incarnation", 0) as u32,
             replans: self.level >= 3,
+            recalls: self.level >= 4,
         })
     }
 
@@ -415,6 +422,7 @@ impl Stage {
                 let (streams, short, skips) = (counters.streams, counters.short_streams, counters.skips);
                 format!("{streams} streams, {short} short, {skips} skipped")
             }
+            "recalled" => format!("allowances below {} are recalled", state.recalled_below),
             "plan" => format!("from {} with {} settled", told_time(state.plan_from_ms), state.plan_from_micros),
             _ => {
                 let by = line.text("by");

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use andante_cluster::{ShardId, host::ProposeError};
+use andante_cluster::{ShardId, env::Backoff, host::ProposeError};
 use andante_machine::mutant;
 use bytes::Bytes;
 use futures::{StreamExt as _, future::join_all, stream};
 use prost::Message;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 use super::{
     CampaignView, Campaigns, WriteError,
@@ -15,6 +15,7 @@ use super::{
 };
 use crate::feature;
 use andante_campaign::{
+    limits::RECALL_MS,
     proto::{self, Content, Refusal, command::Kind},
     request::Asked,
     version::Version,
@@ -27,6 +28,8 @@ const WRITES_AT_ONCE: usize = 64;
 const COMMAND_BYTES: usize = 256 << 10;
 /// Clients may retry after this time: there may be a leader again, or a shorter queue.
 const RETRY_AFTER_MS: u64 = 200;
+/// The pause between two attempts of a budget cut that waits for recalled tokens.
+const RECALL_RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(400));
 
 impl Campaigns {
     /// Creates a campaign from normalised, valid settings. Idempotent by the request's id.
@@ -119,7 +122,8 @@ impl Campaigns {
     }
 
     /// Replaces a campaign's settings, from the version that is `expected`. Returns it as it is then, and whether this
-    /// request was applied before, so that nothing changed now.
+    /// request was applied before, so that nothing changed now. A budget cut that needs the money of unissued tokens
+    /// waits until their holders have returned them.
     ///
     /// # Errors
     /// See [`WriteError`].
@@ -131,19 +135,47 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<(CampaignView, bool), WriteError> {
         let asked = request.into();
-        let shard = self.shard_of(&spec.name);
-        let update = proto::Update {
-            request_id: asked.id.into(),
-            spec: Some(spec),
-            expected_revision: expected.revision,
-            now_ms: self.topology.clock.now_ms(),
-            expected_incarnation: expected.incarnation,
-            ..Default::default()
+        let (shard, budget_micros) = (self.shard_of(&spec.name), spec.budget_micros);
+        let (mut backoff, mut recall_until) = (RECALL_RETRY, None);
+        let reply = loop {
+            let update = proto::Update {
+                request_id: asked.id.into(),
+                spec: Some(spec.clone()),
+                expected_revision: expected.revision,
+                now_ms: self.topology.clock.now_ms(),
+                expected_incarnation: expected.incarnation,
+                ..Default::default()
+            };
+            let change = feature::settings_change(self.feature_level(), update);
+            let written = self.write_for_owner(shard, asked, change, deadline).await;
+            let Err(WriteError::Refused { refusal: Refusal::BudgetTooLow, campaign: Some(campaign), .. }) = &written
+            else {
+                break written?;
+            };
+            let may_fit = budget_micros >= campaign.settled_micros;
+            if may_fit && recall_until.is_none() {
+                recall_until = self.recall(shard, campaign, deadline).await;
+            }
+            match recall_until {
+                Some(until) if may_fit && pause(&mut backoff, until).await => {}
+                _ => break written?,
+            }
         };
-        let change = feature::settings_change(self.feature_level(), update);
-        let reply = self.write_for_owner(shard, asked, change, deadline).await?;
         let view = self.view_after(reply.campaign.ok_or(WriteError::Gone)?, deadline).await;
         Ok((view, reply.repeated))
+    }
+
+    /// Recalls a campaign's unissued tokens. Returns until when to wait for them, or `None` if the recall has failed.
+    /// A quarter of the time is left, so that the caller gets a refusal and not an unknown result.
+    async fn recall(&self, shard: ShardId, campaign: &proto::Campaign, deadline: Instant) -> Option<Instant> {
+        if self.feature_level() < feature::RECALLS {
+            return None;
+        }
+        let now = Instant::now();
+        let until = now + (deadline.saturating_duration_since(now) * 3 / 4).min(Duration::from_millis(RECALL_MS));
+        let (incarnation, now_ms) = (campaign.incarnation, self.topology.clock.now_ms());
+        let recall = proto::Recall { campaign: campaign.key, incarnation, now_ms };
+        self.write(shard, Kind::Recall(recall), "", until).await.ok().map(|_| until)
     }
 
     /// Pauses, resumes, ends or deletes a campaign of the `expected` version. `None`: it was deleted and removed.

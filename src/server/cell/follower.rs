@@ -69,17 +69,16 @@ impl<'a> Follower<'a> {
             self.0.funds.set_nothing_free(answer.nothing_free);
         }
         self.0.publish_weights(answer.weights);
+        let tokens = self.0.tokens();
         match answer.actor {
-            HolderState::Running | HolderState::Dormant => {
-                if self.0.state() != HolderState::Running {
-                    // The next report starts a new holder.
-                    self.0.tokens().set_state(HolderState::Dormant);
-                }
-                for granted in answer.granted {
-                    self.0.tokens().install(Block::granted(report.holder, granted));
-                }
-            }
+            // If the cell has no holder, its next report starts one.
+            HolderState::Running | HolderState::Dormant => tokens.set_state(HolderState::Dormant),
             failed => self.actor_failed(failed),
+        }
+        // If the holder has ended, the installation returns the whole allowance.
+        answer.granted.into_iter().for_each(|granted| tokens.install(Block::granted(report.holder, granted)));
+        if tokens.has_shrinks() {
+            self.0.schedule().wake_now();
         }
     }
 

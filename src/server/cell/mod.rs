@@ -200,14 +200,17 @@ impl Cell {
     /// Replaces the settings and keeps the frequency-cap counts. Any change lifts a quarantine, so the next score
     /// starts the actor again.
     pub(crate) fn set_settings(&self, settings: Arc<CellSettings>) {
-        self.view.rcu(|view| View { settings: settings.clone(), weights: view.weights });
+        let before = self.view.rcu(|view| View { settings: settings.clone(), weights: view.weights });
         if self.state() == HolderState::Quarantined {
             self.tokens().set_state(HolderState::Failed);
         }
-        if !settings.active && self.tokens().block().is_some() {
-            // The next tick returns the unissued tokens, so that their money need not wait for the closing.
-            self.tokens().seal();
-            self.schedule().wake_now();
+        if self.tokens().block().is_some_and(|block| !settings.active || block.number < settings.recalled_below) {
+            self.tokens().give_back();
+        }
+        let is_recall = settings.recalled_below > before.settings.recalled_below;
+        if is_recall && self.state() == HolderState::Running && !self.shard.hosts_actors() {
+            // The cell must also return an allowance that was granted to it and that it has not fetched yet.
+            self.schedule().request_step();
         }
     }
 

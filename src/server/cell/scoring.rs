@@ -8,7 +8,7 @@ use andante_campaign::{
     explain::LostReason,
     markets::served_as,
     merge::chance,
-    score::{Intent, Verdict, scattered},
+    score::{Intent, Verdict, bounded, scattered},
     token::is_same_surface,
 };
 
@@ -38,7 +38,7 @@ impl ScoreQuery {
     #[inline]
     pub fn value(&self, campaign: u64, track: u64, relevance: f64) -> f64 {
         let random = chance(self.seed ^ track, campaign) as f64 / 2f64.powi(64);
-        scattered(relevance / self.typical_relevance, random)
+        scattered(bounded(relevance / self.typical_relevance), random)
     }
 }
 
@@ -200,10 +200,10 @@ impl Cell {
         }
         let block = self.tokens().borrow_block();
         let block = block.as_ref().ok_or(TakeRefused::NoAllowance)?;
-        if query.intent == Intent::Offers && block.price_micros != settings.price_micros {
-            // The offer has promised the current price, and this allowance was granted at another one.
-            self.tokens().seal();
-            self.schedule().wake_now();
+        // An offer has promised the current price, and the allowance may have been granted at another one.
+        let has_other_price = query.intent == Intent::Offers && block.price_micros != settings.price_micros;
+        if has_other_price || block.number < settings.recalled_below {
+            self.tokens().give_back();
             return Err(TakeRefused::NoAllowance);
         }
         let sequence = if settings.frequency.is_set() {

@@ -11,6 +11,8 @@ pub struct CellSettings {
     pub owner: Box<str>,
     /// The revision of its settings and state.
     pub revision: u64,
+    /// Allowances with a lower number are recalled.
+    pub recalled_below: u32,
     /// Hashes of its tracks, sorted.
     pub tracks: Box<[u64]>,
     /// Hashes of its surfaces; empty: all.
@@ -42,6 +44,7 @@ impl CellSettings {
             name: spec.name.as_str().into(),
             owner: spec.owner.as_str().into(),
             revision: campaign.revision,
+            recalled_below: campaign.recalled_below,
             tracks: tracks.into(),
             surfaces: spec.surfaces.iter().map(|surface| token::surface_hash(surface)).collect(),
             markets: markets.into(),
@@ -64,6 +67,7 @@ impl CellSettings {
 }
 
 /// The key of a track in catalog and cells.
+#[inline]
 pub fn track_key(track_id: &str) -> u64 {
     xxhash_rust::xxh3::xxh3_64(track_id.as_bytes())
 }

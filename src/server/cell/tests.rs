@@ -383,6 +383,19 @@ fn a_claim_needs_the_revision_and_the_price_of_its_offer() {
 }
 
 #[test]
+fn a_recalled_allowance_is_returned_whether_it_arrives_before_or_after_the_recall() {
+    let cell = served(0);
+    let campaign = book_of(Spec::default()).campaigns().next().expect("it was created").clone();
+    cell.set_settings(CellSettings { recalled_below: 3, ..CellSettings::new(&campaign) }.into());
+    for number in [2, 3] {
+        assert!(cell.tokens().block().is_none());
+        cell.tokens().install(Block::with_tokens(3).numbered(number));
+    }
+    let returned: Vec<_> = cell.tokens().take_shrinks().iter().map(|shrink| (shrink.number, shrink.issued)).collect();
+    assert_eq!((returned, cell.tokens().block().map(|block| block.number)), (vec![(1, 0), (2, 0)], Some(3)));
+}
+
+#[test]
 fn a_cell_without_tokens_makes_no_offer_while_a_claim_waits() {
     let cell = Arc::new(cell(0));
     let waiting = WaitingClaim::new(cell.clone());

@@ -175,8 +175,8 @@ impl<'a> Tokens<'a> {
 
     /// Issues tokens from this applied allowance from now on, and seals the previous one.
     ///
-    /// If the allowance's holder has ended, the new allowance is sealed instead. An allowance that was installed before
-    /// is ignored, so that no token is issued twice.
+    /// If the allowance is recalled or its holder has ended, the new allowance is sealed instead. An allowance that was
+    /// installed before is ignored, so that no token is issued twice.
     pub fn install(self, block: Block) {
         let current = self.state().epoch.lock();
         let newest = (block.holder.cell_epoch, block.number);
@@ -187,11 +187,20 @@ impl<'a> Tokens<'a> {
         *installed = newest;
         drop(installed);
         let block = Arc::new(block);
-        if *current == block.holder.cell_epoch && self.is_running() {
+        if block.number < self.0.view().settings.recalled_below {
+            self.retire(Some(block));
+            self.0.schedule().wake_now();
+        } else if *current == block.holder.cell_epoch && self.is_running() {
             self.retire(self.state().block.swap(Some(block)));
         } else {
             self.retire(Some(block));
         }
+    }
+
+    /// Seals the current allowance, and has the next tick return its unissued tokens.
+    pub(super) fn give_back(self) {
+        self.seal();
+        self.0.schedule().wake_now();
     }
 
     /// Permanently stops issuing tokens from the current allowance.

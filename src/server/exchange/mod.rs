@@ -219,6 +219,8 @@ impl Exchange {
                 } else {
                     cell.follower().report(node, at, || shard.next_epoch())
                 };
+                // A former leader holds an allowance that no answer has brought.
+                self.wake_at_expiry(&cell);
                 reports.push(Sent { cell, report, shrinks });
             }
         }
@@ -264,9 +266,14 @@ impl Exchange {
 
     fn apply(&self, Sent { cell, report, shrinks }: Sent, answer: v1::CellAnswer) {
         let Some(answer) = wire::answer_from_wire(answer) else { return cell.tokens().add_shrinks(shrinks) };
-        for granted in &answer.granted {
-            self.expiries.lock().insert((granted.issue_until_ms, cell.shard.id, cell.key));
-        }
         cell.follower().apply(&report, answer);
+        self.wake_at_expiry(&cell);
+    }
+
+    /// Has a cell return its unissued tokens when its current allowance expires, even if it gets no more traffic.
+    fn wake_at_expiry(&self, cell: &Cell) {
+        if let Some(block) = cell.tokens().block() {
+            self.expiries.lock().insert((block.issue_until_ms, cell.shard.id, cell.key));
+        }
     }
 }

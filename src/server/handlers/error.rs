@@ -215,8 +215,8 @@ fn deleted(name: &str, deleted_ms: u64) -> String {
 /// Why a budget cannot be cut further, and what helps.
 pub(super) fn budget_too_low(lowest_micros: u64) -> String {
     format!(
-        "`budget_micros` can't be lower than {lowest_micros} micros now, because that much is billed or reserved. \
-         Pausing the campaign frees the money that is reserved for placements it has not handed out yet"
+        "`budget_micros` can't be lower than {lowest_micros} micros now, because that much is billed, is reserved for \
+         placements whose outcome is not known yet, or is held by a node that did not answer"
     )
 }
 

@@ -433,9 +433,9 @@ fn compare(
         return refused(&format!("its settings differ: {differences}. Import with --update to change them"));
     }
     validate_update(old, &new, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-    let used_micros = there.campaign.settled_micros + there.campaign.open_micros;
-    if new.budget_micros < used_micros {
-        return Ok(Compared::Refused(budget_too_low(used_micros)));
+    // Only the update itself finds out how much of the reserved money can be recalled.
+    if new.budget_micros < there.campaign.settled_micros {
+        return Ok(Compared::Refused(budget_too_low(there.campaign.settled_micros + there.campaign.open_micros)));
     }
     Ok(Compared::Changed(Box::new(new), changes))
 }

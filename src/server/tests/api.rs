@@ -229,27 +229,24 @@ async fn an_outcome_that_is_repeated_after_its_campaign_went_learns_its_fate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_budget_below_what_is_set_aside_is_refused_with_the_lowest_possible() {
+async fn a_budget_below_the_issued_tokens_is_refused_with_the_lowest_possible() {
     let served = Served::start().await;
-    served.create(spec("c1")).await;
-    served.place("track-c1").await;
-    let request = v1::UpdateCampaignRequest {
-        spec: Some(v1::CampaignSpec { name: "c1".into(), budget_micros: 1_000, ..Default::default() }),
-        update_mask: Some(prost_types::FieldMask { paths: vec!["budget_micros".into()] }),
-        ..Default::default()
-    };
-    // An allowance of one token may be all there is: then this budget is possible.
-    match served.campaign().update_campaign(request).await {
-        Ok(changed) => {
-            let ledger = changed.into_inner().campaign.unwrap().ledger.unwrap();
-            assert!(ledger.settled_micros + ledger.open_micros <= 1_000);
-        }
-        Err(status) => {
-            let lowest = status.get_details_error_info().unwrap().metadata["lowest_budget_micros"].clone();
-            assert!(lowest.parse::<u64>().unwrap() > 1_000);
-            assert_eq!(why::<()>(Err(status)), (Code::FailedPrecondition, reason::BUDGET_TOO_LOW.into()));
-        }
+    served.create(v1::CampaignSpec { hold_ms: 3_600_000, ..spec("c1") }).await;
+    for _ in 0..2 {
+        served.place("track-c1").await;
     }
+    let cut = async |budget_micros| {
+        let request = v1::UpdateCampaignRequest {
+            spec: Some(v1::CampaignSpec { name: "c1".into(), budget_micros, ..Default::default() }),
+            update_mask: Some(prost_types::FieldMask { paths: vec!["budget_micros".into()] }),
+            ..Default::default()
+        };
+        served.campaign().update_campaign(request).await
+    };
+    let status = cut(1_999).await.unwrap_err();
+    assert_eq!(status.get_details_error_info().unwrap().metadata["lowest_budget_micros"], "2000");
+    assert_eq!(why::<()>(Err(status)), (Code::FailedPrecondition, reason::BUDGET_TOO_LOW.into()));
+    assert_eq!(cut(2_000).await.unwrap().into_inner().campaign.unwrap().ledger.unwrap().open_micros, 2_000);
     served.stop().await;
 }
 

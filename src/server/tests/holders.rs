@@ -223,6 +223,59 @@ async fn a_node_that_stops_gives_back_what_it_holds() {
     assert!(before > 1_000, "{before}");
 }
 
+/// The money that the campaign has reserved, according to this node's book.
+fn open_micros(trio: &Trio, node: Position) -> u64 {
+    let key = campaign_key(CAMPAIGN);
+    let book = trio.node(node).shard(trio.node(node).host().shard_of(key)).expect("all shards are there").book();
+    book.campaign(key).expect("it is there").ledger.open_micros()
+}
+
+/// Three nodes that all hold allowances, with the campaign's settings and the leader of its shard.
+async fn all_holding(settings: Settings) -> (Trio, Spec, Position) {
+    let spec = Spec { hold_ms: 3_600_000, ..spec(CAMPAIGN) };
+    let trio = Trio::with(SHARDS, settings).await;
+    let (trio, leader) = with_campaign(trio, |created| *created = spec.clone()).await;
+    for node in 0..NODES {
+        until_it_holds_some(&trio, node).await;
+    }
+    (trio, spec, leader)
+}
+
+/// The price of all placements that the nodes have made at the campaign's first price.
+fn placed_micros(trio: &Trio) -> u64 {
+    let placed = (0..NODES).map(|node| trio.node(node).metrics().placements.get());
+    placed.sum::<u64>() * spec(CAMPAIGN).price_micros
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_price_recalls_the_unissued_tokens_of_all_nodes() {
+    let (trio, spec, leader) = all_holding(Settings::default()).await;
+    let cheaper = Spec { price_micros: 7, ..spec };
+    trio.node(leader).campaigns().update("price", cheaper, Version::ANY, trio.deadline()).await.expect("updates");
+    let key = campaign_key(CAMPAIGN);
+    trio.until("only the issued tokens keep the old price", |trio| {
+        let book = trio.node(leader).shard(trio.node(leader).host().shard_of(key)).expect("it is there").book();
+        let old = book.campaign(key).expect("it is there").open.values().filter(|open| open.price_micros != 7);
+        old.map(|allowance| allowance.outstanding_micros()).sum::<u64>() == placed_micros(trio)
+    })
+    .await;
+    for node in 0..NODES {
+        assert_eq!(trio.place(node, CAMPAIGN).await.price_micros, 7);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_budget_can_be_cut_to_the_issued_tokens_without_a_pause() {
+    let (trio, spec, leader) = all_holding(Settings::default()).await;
+    let cut = Spec { budget_micros: placed_micros(&trio), ..spec };
+    assert!(open_micros(&trio, leader) > 10 * cut.budget_micros);
+    let campaigns = trio.node((leader + 1) % NODES).campaigns();
+    // On a very slow machine, the tokens may return only after the first cut has given up.
+    let cuts = async { while campaigns.update("cut", cut.clone(), Version::ANY, trio.deadline()).await.is_err() {} };
+    timeout(PATIENCE, cuts).await.expect("the cut is applied");
+    assert_eq!(open_micros(&trio, leader), cut.budget_micros);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
     let settings = Settings { tick_ms: 20, close_grace_ms: 0, ..Settings::default() };

@@ -27,6 +27,7 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         active: settings.active,
         owner: settings.owner.to_string(),
         revision: settings.revision,
+        recalled_below: settings.recalled_below,
         exhausted: cell.funds().is_exhausted(),
         weights: Some(to_wire(&cell.view().weights)),
     }
@@ -45,6 +46,7 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
         name: campaign.name.into(),
         owner: campaign.owner.into(),
         revision: campaign.revision,
+        recalled_below: campaign.recalled_below,
         tracks: tracks.into(),
         surfaces: surfaces.into(),
         markets: markets.into(),

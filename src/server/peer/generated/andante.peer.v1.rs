@@ -318,6 +318,9 @@ pub struct ListedCampaign {
     /// Whether its whole budget is billed. A campaign is listed again when this changes. Feature level 4.
     #[prost(bool, tag = "16")]
     pub exhausted: bool,
+    /// Holders must return the unissued tokens of all allowances with a lower number. Feature level 4.
+    #[prost(uint32, tag = "17")]
+    pub recalled_below: u32,
 }
 /// The parameters for scoring a campaign's candidates.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
