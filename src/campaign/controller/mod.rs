@@ -35,6 +35,8 @@ use grants::{Current, grant, holds};
 use schedule::FIRST_STEP_THRESHOLD;
 use sharing::{Report, Sharing};
 
+const DAY_MS: u64 = 86_400_000;
+
 /// A campaign may get an allowance this long before its flight, so that its first request finds tokens. The time is
 /// long enough for a full shard whose flights all begin at once.
 pub const GRANT_AHEAD_MS: u64 = 60_000;
@@ -47,13 +49,16 @@ const FIRST_CHECKPOINT_MS: u64 = 1_000;
 const CHECKPOINT_OPPORTUNITIES: u64 = 100;
 /// The same limit for a campaign's first checkpoint.
 const FIRST_CHECKPOINT_OPPORTUNITIES: u64 = FIRST_STEP_THRESHOLD;
+/// Both limits are multiplied by the days of the flight, up to this many. A long flight loses little by relearning, and
+/// the checkpoints of many quiet campaigns are a large part of a node's work.
+const CHECKPOINT_DAYS_MAX: u64 = 16;
 /// Longest time between two checkpoints of a campaign that has traffic.
 const CHECKPOINT_MAX_MS: u64 = 900_000;
 /// After an opportunity, the next one is expected for this many times the usual gap between two. During that time a
 /// campaign with rare traffic keeps its actor and a standby allowance.
 const EXPECTED_GAPS: f64 = 10.0;
-/// Upper limit of that time: one day.
-const EXPECTED_MAX_MS: u64 = 86_400_000;
+/// Upper limit of that time.
+const EXPECTED_MAX_MS: u64 = DAY_MS;
 /// Size limit of a standby allowance, so that a large budget is not reserved for a few candidates.
 const STANDBY_TOKENS: u32 = 20;
 /// An actor is idle after this time without an opportunity, unless one is still expected.
@@ -342,7 +347,8 @@ impl Controller {
 
     fn is_checkpoint_due(&self, now_ms: u64, campaign: &CampaignState) -> bool {
         let enough = if campaign.control.is_some() { CHECKPOINT_OPPORTUNITIES } else { FIRST_CHECKPOINT_OPPORTUNITIES };
-        let interval_ms = if self.unsaved >= enough { CHECKPOINT_EVERY_MS } else { CHECKPOINT_MAX_MS };
+        let days = (campaign.spec.end_ms.saturating_sub(campaign.spec.start_ms) / DAY_MS).clamp(1, CHECKPOINT_DAYS_MAX);
+        let interval_ms = if self.unsaved >= enough * days { CHECKPOINT_EVERY_MS } else { CHECKPOINT_MAX_MS };
         now_ms >= self.last_checkpoint_ms + interval_ms
     }
 

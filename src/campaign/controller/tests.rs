@@ -5,7 +5,8 @@ use crate::{
     book::Book,
     limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_TOKENS_MAX},
     proto::{
-        CloseExpired, Command, Create, GrantStatus, Kind, Outcome, Reply, SetState, Settle, Spec, State, Tick, command,
+        CloseExpired, Command, Create, GrantStatus, Kind, Outcome, Reply, SetState, Settle, Spec, State, Tick, Update,
+        command,
     },
     score::Intent,
 };
@@ -202,6 +203,17 @@ fn checkpoints_come_early_at_first_and_then_by_the_amount_of_traffic() {
     assert_eq!(stage.controller.final_checkpoint(END_MS), None, "nothing new was learned");
     stage.step(START_MS + second_ms + CHECKPOINT_MAX_MS + 1, &empty_cell(1));
     assert!(stage.controller.final_checkpoint(END_MS).is_some());
+}
+
+#[test]
+fn a_long_flight_needs_more_traffic_for_a_checkpoint() {
+    let mut stage = Stage::new(1_000_000, START_MS);
+    let spec = Spec { end_ms: START_MS + 30 * DAY_MS, ..(*stage.campaign().spec).clone() };
+    stage.apply(command::Kind::Update(Update { spec: Some(spec), ..Update::default() }));
+    for (opportunities, expected) in [(CHECKPOINT_DAYS_MAX * FIRST_CHECKPOINT_OPPORTUNITIES - 1, false), (1, true)] {
+        let decision = stage.step(START_MS + FIRST_CHECKPOINT_MS, &stocked_cell(opportunities, END_MS, false));
+        assert_eq!(decision.checkpoint.is_some(), expected);
+    }
 }
 
 #[test]
