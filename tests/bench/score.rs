@@ -111,7 +111,7 @@ fn evaluate(c: &mut Criterion) {
 fn offer(c: &mut Criterion) {
     let (mut book, campaign) = book();
     let cell = cell(&mut book, campaign);
-    let tracks: Vec<u64> = (0..TRACKS).map(|i| track_key(&format!("track-{i:03}"))).collect();
+    let tracks: Vec<u64> = (0..TRACKS).map(|i| track_key(format!("track-{i:03}"))).collect();
     let mut i = 0;
     c.bench_function("score/cell", |b| {
         b.iter(|| {

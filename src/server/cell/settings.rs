@@ -35,7 +35,7 @@ impl CellSettings {
     /// From the campaign's state in the book.
     pub fn new(campaign: &CampaignState) -> Self {
         let spec = &campaign.spec;
-        let mut tracks: Vec<u64> = spec.tracks.iter().map(|track| track_key(track)).collect();
+        let mut tracks: Vec<u64> = spec.tracks.iter().map(track_key).collect();
         tracks.sort_unstable();
         let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
         let mut markets: Vec<[u8; 2]> = markets.map(served_as).collect();
@@ -68,6 +68,6 @@ impl CellSettings {
 
 /// The key of a track in catalog and cells.
 #[inline]
-pub fn track_key(track_id: &str) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(track_id.as_bytes())
+pub fn track_key(track_id: impl AsRef<[u8]>) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(track_id.as_ref())
 }

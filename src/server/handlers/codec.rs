@@ -3,7 +3,7 @@
 
 use std::marker::PhantomData;
 
-use bytes::{Buf as _, BufMut as _};
+use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::{DecodeError, Message};
 use tonic::{
     Status,
@@ -13,14 +13,14 @@ use tonic::{
 /// The first size of a buffer. It grows once, to the length of the message.
 const BUFFER_BYTES: usize = 256;
 
-/// Decodes requests from a slice with this function, and encodes replies into a vector.
+/// Decodes requests from one contiguous buffer with this function, and encodes replies into a vector.
 pub(super) struct SliceCodec<Request, Reply> {
-    decode: fn(&[u8]) -> Result<Request, DecodeError>,
+    decode: fn(Bytes) -> Result<Request, DecodeError>,
     reply: PhantomData<fn(Reply)>,
 }
 
 impl<Request, Reply> SliceCodec<Request, Reply> {
-    pub(super) fn new(decode: fn(&[u8]) -> Result<Request, DecodeError>) -> Self {
+    pub(super) fn new(decode: fn(Bytes) -> Result<Request, DecodeError>) -> Self {
         Self { decode, reply: PhantomData }
     }
 }
@@ -61,7 +61,7 @@ impl<Request, Reply> Decoder for SliceCodec<Request, Reply> {
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Request>, Status> {
         let bytes = buffer.copy_to_bytes(buffer.remaining());
         // gRPC prescribes INTERNAL for a message that cannot be parsed.
-        (self.decode)(&bytes).map(Some).map_err(|error| Status::internal(error.to_string()))
+        (self.decode)(bytes).map(Some).map_err(|error| Status::internal(error.to_string()))
     }
 
     fn buffer_settings(&self) -> BufferSettings {

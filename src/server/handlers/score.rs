@@ -5,6 +5,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use bytes::Bytes;
 use futures::future::{BoxFuture, Either};
 use prost::{DecodeError, Message};
 use tonic::{Request, Response, Status, body::Body, codec::CompressionEncoding::Gzip, server::Grpc};
@@ -61,12 +62,12 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
     }
 }
 
-fn decode_claim(bytes: &[u8]) -> Result<v1::ClaimRequest, DecodeError> {
-    v1::ClaimRequest::decode(bytes)
+fn decode_claim(message: Bytes) -> Result<v1::ClaimRequest, DecodeError> {
+    v1::ClaimRequest::decode(&*message)
 }
 
 fn grpc<Call: Send + 'static, Reply: Message + 'static>(
-    decode: fn(&[u8]) -> Result<Call, DecodeError>,
+    decode: fn(Bytes) -> Result<Call, DecodeError>,
 ) -> Grpc<SliceCodec<Call, Reply>> {
     let grpc = Grpc::new(SliceCodec::new(decode));
     grpc.max_decoding_message_size(MESSAGE_BYTES_MAX).accept_compressed(Gzip).send_compressed(Gzip)

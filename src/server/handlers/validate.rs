@@ -91,7 +91,7 @@ pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
 /// gives no lift to a candidate whose relevance is out of range.
 fn check_candidates(bad: &mut Violations, call: &ScoreCall) -> usize {
     let (is_packed, messages) = (call.is_packed(), call.messages);
-    let (track_ids, relevances) = (call.len() - messages, call.relevances.len() - messages);
+    let (track_ids, relevances) = (call.ids.len() - messages, call.relevances.len() - messages);
     let (field, count) = if is_packed { ("track_ids", track_ids) } else { ("candidates", messages) };
     bad.check(
         (1..=CANDIDATES_MAX).contains(&count),
@@ -108,8 +108,8 @@ fn check_candidates(bad: &mut Violations, call: &ScoreCall) -> usize {
         || "relevances".into(),
         || format!("must have as many entries as `track_ids` ({track_ids}), but has {relevances}"),
     );
-    if count <= CANDIDATES_MAX && count == call.len() {
-        for (i, track_id) in call.track_ids().enumerate().filter(|(_, id)| !(1..=TRACK_BYTES_MAX).contains(&id.len())) {
+    if count <= CANDIDATES_MAX && count == call.ids.len() {
+        for (i, track_id) in call.ids.iter().enumerate().filter(|(_, id)| !(1..=TRACK_BYTES_MAX).contains(&id.len())) {
             bad.check(
                 false,
                 || if is_packed { format!("track_ids[{i}]") } else { format!("candidates[{i}].track_id") },

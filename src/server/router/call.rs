@@ -1,13 +1,16 @@
 //! A score request in the form that the router reads.
 //!
 //! The generated decoder allocates a string for each track, which takes a third of the time of a large request. This
-//! file reads the lists of candidates into one buffer instead. It knows only their usual encoding, and leaves any other
+//! file leaves the track ids in the message's buffer instead. It knows only their usual encoding, and leaves any other
 //! encoding and all errors to the generated decoder.
 
-use std::iter::once;
+use std::ops::Range;
 
 use andante_api::v1;
+use bytes::Bytes;
 use prost::{DecodeError, Message as _, decode_length_delimiter};
+
+use crate::cell::track_key;
 
 /// The first byte of a field on the wire, which holds its number and its wire type.
 const fn key(number: u8, wire_type: u8) -> u8 {
@@ -26,14 +29,19 @@ const RELEVANCES: u8 = key(11, DELIMITED);
 const TRACK_ID: u8 = key(1, DELIMITED);
 const RELEVANCE: u8 = key(2, DOUBLE);
 
+/// Few candidates take fewer bytes than this on the wire.
+const CANDIDATE_BYTES: usize = 20;
+
 /// A score request whose candidates are in flat lists. It is not validated yet.
 #[derive(Debug, Default)]
 pub(crate) struct ScoreCall {
     /// All fields except `candidates`, `track_ids` and `relevances`, which are empty here.
     pub(crate) fields: v1::ScoreRequest,
-    /// The track ids of both forms, one after the other, and where each one ends.
-    ids: String,
-    ends: Vec<usize>,
+    /// A buffer with the track ids of both forms, and the place of each one in it.
+    buffer: Bytes,
+    pub(crate) ids: Vec<Range<usize>>,
+    /// The hash of each track id.
+    pub(super) tracks: Vec<u64>,
     /// The relevances of both forms.
     pub(crate) relevances: Vec<f64>,
     /// The number of entries in `candidates`.
@@ -42,14 +50,23 @@ pub(crate) struct ScoreCall {
 
 impl ScoreCall {
     /// Decodes a `ScoreRequest`.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Self::decode_usual(bytes).map_or_else(|| Ok(Self::from(&v1::ScoreRequest::decode(bytes)?)), Ok)
+    pub(crate) fn decode(message: Bytes) -> Result<Self, DecodeError> {
+        match Self::decode_usual(&message) {
+            Some(call) => Ok(Self { buffer: message, ..call }),
+            None => Ok(Self::from(&v1::ScoreRequest::decode(&*message)?)),
+        }
     }
 
-    /// Returns `None` if the message is invalid or its encoding is unusual.
-    fn decode_usual(mut rest: &[u8]) -> Option<Self> {
-        let mut call = Self { ends: Vec::with_capacity(rest.len() / 16), ..Self::default() };
-        let mut ids = Vec::with_capacity(rest.len());
+    /// Fills in everything but the buffer. Returns `None` if the message is invalid or its encoding is unusual.
+    fn decode_usual(message: &[u8]) -> Option<Self> {
+        let expected = message.len() / CANDIDATE_BYTES;
+        let mut call = Self {
+            ids: Vec::with_capacity(expected),
+            tracks: Vec::with_capacity(expected),
+            relevances: Vec::with_capacity(expected),
+            ..Self::default()
+        };
+        let mut rest = message;
         while let [key @ ..0x80, ..] = *rest {
             let field = rest;
             rest = &rest[1..];
@@ -76,30 +93,28 @@ impl ScoreCall {
                     continue;
                 }
             };
-            ids.extend_from_slice(id);
-            call.ends.push(ids.len());
+            if !id.is_ascii() {
+                str::from_utf8(id).ok()?;
+            }
+            call.add_track(id.as_ptr().addr() - message.as_ptr().addr(), id);
         }
-        call.ids = String::from_utf8(ids).ok()?;
-        (rest.is_empty() && call.ends.iter().all(|end| call.ids.is_char_boundary(*end))).then_some(call)
+        rest.is_empty().then_some(call)
     }
 
-    /// The number of track ids, in both forms together.
-    pub(crate) fn len(&self) -> usize {
-        self.ends.len()
+    /// Adds a track whose id begins at this position of the buffer.
+    #[inline]
+    fn add_track(&mut self, start: usize, id: &[u8]) {
+        self.ids.push(start..start + id.len());
+        self.tracks.push(track_key(id));
     }
 
     /// Whether the request has `track_ids` or `relevances`.
     pub(crate) fn is_packed(&self) -> bool {
-        self.len() > self.messages || self.relevances.len() > self.messages
+        self.ids.len() > self.messages || self.relevances.len() > self.messages
     }
 
-    pub(crate) fn track_id(&self, position: usize) -> &str {
-        let start = position.checked_sub(1).map_or(0, |before| self.ends[before]);
-        &self.ids[start..self.ends[position]]
-    }
-
-    pub(crate) fn track_ids(&self) -> impl Iterator<Item = &str> {
-        once(&0).chain(&self.ends).zip(&self.ends).map(|(start, end)| &self.ids[*start..*end])
+    pub(super) fn track_id(&self, position: usize) -> &str {
+        str::from_utf8(&self.buffer[self.ids[position].clone()]).expect("decoding has checked it")
     }
 }
 
@@ -148,11 +163,12 @@ impl From<&v1::ScoreRequest> for ScoreCall {
             messages: candidates.len(),
             ..Self::default()
         };
+        let mut buffer = Vec::new();
         for id in candidates.iter().map(|each| &each.track_id).chain(track_ids) {
-            call.ids.push_str(id);
-            call.ends.push(call.ids.len());
+            call.add_track(buffer.len(), id.as_bytes());
+            buffer.extend_from_slice(id.as_bytes());
         }
-        call
+        Self { buffer: buffer.into(), ..call }
     }
 }
 
@@ -164,8 +180,8 @@ mod tests {
 
     /// Everything that the router reads. Validation refuses a mix of both forms, so its order does not matter.
     fn content(call: &ScoreCall) -> (v1::ScoreRequest, Vec<&str>, Vec<u64>, usize) {
-        let mut ids: Vec<&str> = call.track_ids().collect();
-        assert!((0..call.len()).all(|position| call.track_id(position) == ids[position]));
+        let mut ids: Vec<&str> = (0..call.ids.len()).map(|position| call.track_id(position)).collect();
+        assert!(ids.iter().map(track_key).eq(call.tracks.iter().copied()));
         let mut relevances: Vec<u64> = call.relevances.iter().map(|relevance| (relevance + 0.0).to_bits()).collect();
         if call.is_packed() && call.messages > 0 {
             ids.sort_unstable();
@@ -193,20 +209,22 @@ mod tests {
     #[test]
     fn a_character_that_is_split_between_two_ids_is_refused() {
         let [first, second] = *"ä".as_bytes() else { unreachable!("it has two bytes") };
-        assert!(ScoreCall::decode(&[TRACK_IDS, 1, first, TRACK_IDS, 1, second]).is_err());
+        assert!(ScoreCall::decode(vec![TRACK_IDS, 1, first, TRACK_IDS, 1, second].into()).is_err());
     }
 
     #[test]
     fn relevances_that_are_not_packed_are_read_too() {
         let bytes = [&[TRACK_IDS, 1, b'a', key(11, DOUBLE)][..], &0.5f64.to_le_bytes()].concat();
-        let call = ScoreCall::decode(&bytes).unwrap();
+        let call = ScoreCall::decode(bytes.into()).unwrap();
         assert_eq!((call.track_id(0), &call.relevances[..]), ("a", &[0.5][..]));
     }
 
     proptest! {
         #[test]
         fn the_usual_encoding_needs_no_generated_decoder(request in request()) {
-            let (decoded, expected) = (ScoreCall::decode_usual(&request.encode_to_vec()).unwrap(), (&request).into());
+            let buffer = Bytes::from(request.encode_to_vec());
+            let decoded = ScoreCall::decode_usual(&buffer).unwrap();
+            let (decoded, expected) = (ScoreCall { buffer, ..decoded }, ScoreCall::from(&request));
             prop_assert_eq!(content(&decoded), content(&expected));
         }
 
@@ -220,7 +238,7 @@ mod tests {
             changes.into_iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = byte);
             bytes.truncate(bytes.len() - cut);
             let expected = v1::ScoreRequest::decode(&*bytes).map(|request| ScoreCall::from(&request));
-            let decoded = ScoreCall::decode(&bytes);
+            let decoded = ScoreCall::decode(bytes.into());
             prop_assert_eq!(decoded.as_ref().map(content), expected.as_ref().map(content));
         }
     }

@@ -7,13 +7,12 @@ use andante_api::CANDIDATES_MAX;
 use andante_campaign::limits::RELEVANCE_MAX;
 
 use super::ScoreCall;
-use crate::cell::track_key;
 
 /// The candidates of a valid request, in its order.
 pub(super) struct Candidates<'a> {
     call: &'a ScoreCall,
     /// The hash of each track.
-    pub(super) tracks: Vec<u64>,
+    pub(super) tracks: &'a [u64],
     /// The relevance of each track. It is NaN for a repeat, and where the caller's value is out of range.
     pub(super) relevances: Vec<f64>,
     /// The position of each repeat with the position of its track's first mention, sorted.
@@ -23,9 +22,9 @@ pub(super) struct Candidates<'a> {
 impl<'a> Candidates<'a> {
     pub(super) fn of(call: &'a ScoreCall) -> Self {
         let usable = |relevance: f64| if (0.0..=RELEVANCE_MAX).contains(&relevance) { relevance } else { f64::NAN };
-        let tracks: Vec<u64> = call.track_ids().map(track_key).collect();
+        let tracks = &call.tracks;
         let mut relevances: Vec<f64> = call.relevances.iter().copied().map(usable).collect();
-        let repeats = repeats(&tracks);
+        let repeats = repeats(tracks);
         for &(repeat, first) in &repeats {
             // `max` ignores NaN.
             relevances[first] = relevances[first].max(std::mem::replace(&mut relevances[repeat], f64::NAN));
@@ -56,9 +55,9 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is on the stack and at most half full.
+/// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is on the stack and so empty that most lookups need one probe.
 fn repeats(tracks: &[u64]) -> Vec<(usize, usize)> {
-    const SLOTS: usize = (CANDIDATES_MAX * 2).next_power_of_two();
+    const SLOTS: usize = (CANDIDATES_MAX * 8).next_power_of_two();
     const FREE: u16 = u16::MAX;
     assert!(tracks.len() <= CANDIDATES_MAX, "the request was validated");
     let (mut table, mut repeats) = ([FREE; SLOTS], Vec::new());
@@ -80,6 +79,7 @@ mod tests {
     use andante_api::v1;
 
     use super::*;
+    use crate::cell::track_key;
 
     fn both_forms(candidates: &[(&str, f64)]) -> [ScoreCall; 2] {
         let (track_ids, relevances): (Vec<String>, Vec<f64>) =
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn a_repeat_is_found_in_a_full_request() {
-        let mut tracks: Vec<u64> = (0..CANDIDATES_MAX).map(|i| track_key(&format!("track{i}"))).collect();
+        let mut tracks: Vec<u64> = (0..CANDIDATES_MAX).map(|i| track_key(format!("track{i}"))).collect();
         assert_eq!(repeats(&tracks), []);
         tracks[CANDIDATES_MAX - 1] = tracks[0];
         assert_eq!(repeats(&tracks), [(CANDIDATES_MAX - 1, 0)]);

@@ -136,7 +136,7 @@ impl<'a> Market<'a> {
             KnownWeek::Learned => week::real(),
         });
         let cluster = Cluster::new(options.nodes, world.campaigns.iter().map(Plan::create), known_week);
-        let track_keys = (0..world.promoted.len()).map(|track| track_key(&track.to_string())).collect();
+        let track_keys = (0..world.promoted.len()).map(|track| track_key(track.to_string())).collect();
         let tallies = (0..world.campaigns.len()).map(|campaign| Tally::new(cluster.cell(0, campaign).key)).collect();
         let hours = vec![0; 24 * options.days as usize + 1];
         Market {
