@@ -8,8 +8,8 @@ use super::{
     proto::{self, Counters, Holder},
 };
 
-/// Longest life that only saves grants: a campaign that is deleted stays until its allowances close.
-const MANY_TAKES_MAX_MS: u64 = 600_000;
+/// The longest life that only saves grants. A deleted campaign stays until its allowances close.
+const LIFE_BY_FLIGHT_MAX_MS: u64 = 600_000;
 
 /// A block of tokens. Only the book changes it.
 #[derive(Debug, Clone, PartialEq)]
@@ -314,12 +314,12 @@ pub fn grant_size(free_micros: u64, price_micros: u64, pace_share_tokens: u64) -
     n.min(u64::from(ALLOWANCE_TOKENS_MAX)) as u32
 }
 
-/// How long an allowance's tokens are handed out: long enough for some takes, so that allowances don't rotate all the
-/// time; short beside the hold time, since both strand money. Where that strands next to nothing of the flight that is left,
-/// long enough for many takes: grants are most of what a campaign with few of them costs.
+/// How long an allowance's tokens are issued. The life covers ten takes, so that allowances are not renewed all the time.
+/// It is short beside the hold time, because both strand money. In a long flight it is longer, because that strands
+/// almost nothing, and grants are most of what a quiet campaign costs.
 pub fn allowance_life_ms(hold_ms: u64, between_takes_ms: u64, flight_left_ms: u64) -> u64 {
-    let many_takes_ms = between_takes_ms.saturating_mul(100).min(flight_left_ms / 1_000).min(MANY_TAKES_MAX_MS);
-    let life_ms = (hold_ms / 8).max(between_takes_ms.saturating_mul(10)).max(many_takes_ms);
+    let by_flight_ms = (flight_left_ms / 1_000).min(LIFE_BY_FLIGHT_MAX_MS);
+    let life_ms = (hold_ms / 8).max(between_takes_ms.saturating_mul(10)).max(by_flight_ms);
     life_ms.clamp(ALLOWANCE_LIFE_MIN_MS, ALLOWANCE_LIFE_MAX_MS)
 }
 
@@ -368,11 +368,10 @@ mod tests {
     }
 
     #[test]
-    fn few_takes_in_a_long_flight_need_few_allowances() {
+    fn a_long_flight_needs_few_allowances() {
         const DAY_MS: u64 = 86_400_000;
         for (takes, left, life) in [
-            (10, 30 * DAY_MS, 37_500),
-            (2_000, 30 * DAY_MS, 200_000),
+            (0, 30 * DAY_MS, 600_000),
             (20_000, 30 * DAY_MS, 600_000),
             (200_000, 30 * DAY_MS, 2_000_000),
             (2_000, DAY_MS, 86_400),
