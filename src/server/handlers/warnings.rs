@@ -128,21 +128,22 @@ fn short_flight(spec: &Spec) -> Option<String> {
     let spent = |round_ms: u64| 1.0 - (1.0 - spec.expected_billable_share).powf((flight_ms / round_ms + 1) as f64);
     let (if_released, if_held) = (spent(shortest_hold_ms(spec)), spent(spec.hold_ms));
     let percent = |share: f64| (share * 100.0).floor();
-    if if_released < DELIVERABLE {
+    if if_held < if_released.min(DELIVERABLE_IF_HELD) {
+        Some(format!(
+            "only about {}% of the budget can be spent, or {}% if the ranker marks the last report of each play. The \
+             money of a skipped placement otherwise stays reserved for the hold time of {} seconds, and the flight lasts \
+             {} seconds. A longer flight or a shorter hold time also helps",
+            percent(if_held),
+            percent(if_released),
+            spec.hold_ms / 1_000,
+            flight_ms / 1_000,
+        ))
+    } else if if_released < DELIVERABLE {
         Some(format!(
             "only about {}% of the budget can be spent. With an expected billable share of {}, a flight of {} \
              seconds is too short to reuse the money of unbilled placements. A longer flight helps",
             percent(if_released),
             spec.expected_billable_share,
-            flight_ms / 1_000,
-        ))
-    } else if if_held < DELIVERABLE_IF_HELD {
-        Some(format!(
-            "only about {}% of the budget can be spent unless the ranker marks the last report of each play. The money \
-             of a skipped placement otherwise stays reserved for the hold time of {} seconds, and the flight lasts {} \
-             seconds. A shorter hold time also helps",
-            percent(if_held),
-            spec.hold_ms / 1_000,
             flight_ms / 1_000,
         ))
     } else {
@@ -216,8 +217,8 @@ mod tests {
 
     #[test]
     fn a_flight_too_short_to_offer_money_again_is_warned_about_with_figures() {
-        let text = warnings(&spec(60_000, HOLD_DEFAULT_MS, 0.5)).concat();
-        assert!(text.starts_with("only about 75% of the budget") && text.contains("flight of 60 seconds"), "{text}");
+        let text = warnings(&spec(30_000, HOLD_DEFAULT_MS, 0.5)).concat();
+        assert!(text.starts_with("only about 50% of the budget") && text.contains("flight of 30 seconds"), "{text}");
         assert_eq!(
             warnings(&spec(1_000, HOLD_DEFAULT_MS, 1.0)),
             [""; 0],
@@ -227,8 +228,11 @@ mod tests {
 
     #[test]
     fn a_flight_shorter_than_the_hold_time_needs_last_reports() {
-        let text = warnings(&spec(600_000, HOLD_DEFAULT_MS, 0.5)).concat();
-        assert!(text.starts_with("only about 50% of the budget can be spent unless the ranker marks"), "{text}");
+        for (flight_ms, with_last_reports) in [(60_000, 75), (180_000, 98), (600_000, 99)] {
+            let text = warnings(&spec(flight_ms, HOLD_DEFAULT_MS, 0.5)).concat();
+            let expected = format!("only about 50% of the budget can be spent, or {with_last_reports}% if the ranker");
+            assert!(text.starts_with(&expected), "{text}");
+        }
         assert_eq!(warnings(&spec(600_000, 300_000, 0.5)), [""; 0]);
     }
 
