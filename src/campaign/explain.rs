@@ -149,6 +149,10 @@ impl RecentLosses {
             };
             *count = (*count * KEEP + lost).max(0.0);
         }
+        if step.takes > 0 && step.lost[LostReason::NoAllowance] == 0 {
+            // The allowance that the campaign was waiting for has arrived.
+            self.counts[LostReason::NoAllowance as usize] = 0.0;
+        }
     }
 
     /// The reason that costs most; `None` if nothing was lost. Pacing refuses by plan: it is the reason only where

@@ -277,6 +277,15 @@ fn the_main_reason_is_named() {
 }
 
 #[test]
+fn a_campaign_that_issues_tokens_again_no_longer_waits_for_an_allowance() {
+    let mut pacer = pacer();
+    pacer.step(&StepInput { lost: lost(LostReason::NoAllowance, 10), ..idle(0, 10) });
+    assert_eq!(pacer.lost_reason(START_MS), Some(LostReason::NoAllowance));
+    pacer.step(&taking(1, 10, 1));
+    assert_eq!(pacer.lost_reason(START_MS + 1_000), Some(LostReason::Pacing));
+}
+
+#[test]
 fn a_campaign_on_plan_needs_no_explanation() {
     let mut pacer = warm();
     pacer.step(&StepInput { settled_micros: 43_200_000, ..idle(43_200, 10) });
