@@ -12,7 +12,7 @@ const SAMPLES: usize = 32;
 /// Requests after which older ones have a third of their weight: a day's ups and downs are not a new scale.
 const MEMORY: f64 = 20_000.0;
 
-/// The number of latest requests whose median shows that the scale has changed.
+/// A change of scale is detected among this many of the latest requests.
 const LATEST: usize = 16;
 
 /// A change of scale is at least this factor, and this many standard deviations of the requests' levels. That is five

@@ -23,7 +23,7 @@ struct Odd {
     count: u64,
     /// The distance from one odd request to the next.
     every: u64,
-    /// The factors of the promoted track's relevance and of the other candidates' relevance.
+    /// An odd request multiplies the relevance of the promoted track, and of the other candidates, by these factors.
     own_factor: f64,
     others_factor: f64,
 }

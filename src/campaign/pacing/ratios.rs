@@ -40,7 +40,7 @@ pub(super) struct Bin {
 pub(super) struct Ratios {
     /// Logarithm of the lowest ratio of the first bin.
     from: f64,
-    /// From the lowest to the highest ratio that was seen. Empty before the first ratio above 0.
+    /// The bins in ascending order of their ratios. There are none until a ratio above 0 is seen.
     bins: Vec<Bin>,
     /// Opportunities (decayed).
     count: f64,
