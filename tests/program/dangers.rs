@@ -31,7 +31,7 @@ use tonic::transport::Channel;
 
 use crate::{
     clients::succeed,
-    failover::{Mode, workload},
+    failover::{Mode, operations::operate, workload},
 };
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
@@ -116,6 +116,40 @@ fn restore_old_copies(program: &Path) -> Duration {
 #[test]
 fn old_copies_of_most_disks_are_refused_and_one_takes_its_former_place_on_request() {
     restore_old_copies(ANDANTE.as_ref());
+}
+
+#[test]
+fn a_node_that_takes_over_forgets_the_campaigns_of_its_old_copy() {
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 4, 1));
+    let status = cluster.until_balanced();
+    until("a campaign", || create(&cluster, "ended").status.success().then_some(()));
+    // The first node runs the commands, so another one with a replica is copied.
+    let node_id = *status.shards[0].target.iter().find(|id| cluster.position(&status, **id) != 0).expect("three");
+    let i = cluster.position(&status, node_id);
+    let decision = |cluster: &Cluster| {
+        let score = ["score", "--listener", "l", "--market", "SE", "--candidate", "t:1", "--explain"];
+        cluster.json(i, &score)["decisions"][0]["reason"]
+            .as_str()
+            .filter(|reason| *reason != "UNKNOWN")
+            .map(str::to_owned)
+    };
+    until("the node to know the campaign", || decision(&cluster));
+    assert!(cluster.terminate(i).success());
+    let copy = cluster.dir().join("copy");
+    copy_dir(&cluster.members[i].data_dir, &copy);
+    cluster.restart(i);
+    cluster.until_healthy();
+    // Without replicas of its own, the former node leaves none to the new one.
+    operate(&cluster, &["drain", &node_id.to_string()]);
+    cluster.command(0, &["campaign", "end", "ended"]);
+
+    cluster.kill(i);
+    cluster.members[i].data_dir = copy;
+    cluster.members[i].args.push("--take-over".into());
+    cluster.restart(i);
+    until("the new node to know that the campaign has ended", || {
+        decision(&cluster).filter(|reason| reason == "NOT_ACTIVE")
+    });
 }
 
 /// A small disk in memory. Dropping it unmounts it.

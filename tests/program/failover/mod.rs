@@ -15,7 +15,7 @@ mod crash_points;
 mod idle;
 mod kill;
 mod mode;
-mod operations;
+pub(crate) mod operations;
 mod probe;
 mod rolling;
 mod status;

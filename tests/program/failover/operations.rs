@@ -11,7 +11,7 @@ const REMOVED: i32 = 71;
 
 /// Runs an operation through the first node, and checks that it ends as done.
 #[track_caller]
-pub(super) fn operate(cluster: &Cluster, args: &[&str]) {
+pub(crate) fn operate(cluster: &Cluster, args: &[&str]) {
     let ended =
         cluster.json(0, &[&["cluster"], args, &["--wait", "--reason", "a test", "--timeout-ms", "60000"]].concat());
     assert_eq!(ended["state"], "done", "{ended}");

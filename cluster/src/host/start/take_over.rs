@@ -1,7 +1,8 @@
 //! A node whose latest data is lost takes its own place as a new node, on request.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, iter, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::service::Routes;
 
@@ -42,7 +43,15 @@ impl Host {
         factory: MachineFactory,
         services: Routes,
     ) -> Result<Self, StartError> {
-        let launched = Self::launch(env.clone(), config.clone(), factory.clone(), services.clone());
+        let opened = Arc::new(Mutex::new(BTreeSet::new()));
+        let recording: MachineFactory = Arc::new({
+            let (factory, opened) = (factory.clone(), opened.clone());
+            move |shard| {
+                opened.lock().insert(shard);
+                factory(shard)
+            }
+        });
+        let launched = Self::launch(env.clone(), config.clone(), recording, services.clone());
         let launched = Box::pin(launched).await;
         let former = match &launched {
             Err(StartError::Fatal(FatalReason::Superseded(by))) if config.take_over && !by.runs => Some(by.node_id),
@@ -54,6 +63,12 @@ impl Host {
             "the data here is an old copy, so this node joins as a new node and replaces the old one"
         );
         rejoin(&env, &config).await?;
+        // The refused start has loaded the old copy into machines whose state their owner may still read. The new node
+        // need not get the same shards, so that state would otherwise stay for good.
+        for shard in std::mem::take(&mut *opened.lock()) {
+            let emptied = factory(shard).restore(&mut iter::empty());
+            emptied.map_err(|error| StartError::Io { what: "old data", source: io::Error::other(error) })?;
+        }
         let host = Box::pin(Self::launch(env, config, factory, services)).await?;
         host.replace(former).await;
         Ok(host)
