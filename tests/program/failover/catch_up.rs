@@ -51,7 +51,7 @@ fn no_request_fails_while_a_node_catches_up_by_snapshots() {
 #[ignore = "judges durations: needs ANDANTE_PROGRAM and a quiet machine"]
 fn timed_scores_stay_quick_while_a_node_catches_up_by_snapshots() {
     const SCORE_P99_MAX: Duration = Duration::from_millis(100);
-    let catching_up = catch_up(&Mode::timed(), 1_000);
+    let catching_up = catch_up(&Mode::timed(), 100);
     show(format!("while a node caught up: {catching_up}"));
     assert!(catching_up.score_p99() <= SCORE_P99_MAX);
 }

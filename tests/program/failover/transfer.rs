@@ -41,7 +41,8 @@ fn no_request_fails_while_leaderships_are_transferred() {
 #[ignore = "judges durations: needs ANDANTE_PROGRAM and a quiet machine"]
 fn timed_a_transfer_of_leadership_pauses_its_shard_for_at_most_100_ms() {
     const PAUSE_MAX: Duration = Duration::from_millis(100);
-    let gaps = transfer(&Mode::timed(), 6);
+    // The probes of more shards would fill a core of the unoptimised test program, and cause the gaps that they measure.
+    let gaps = transfer(&Mode { shards: 3, ..Mode::timed() }, 3);
     show(format!("gaps of the shards whose leadership was transferred:{gaps}"));
     for success in [Success::Score, Success::Placement, Success::Report] {
         assert!(gaps.longest(success) <= PAUSE_MAX, "{success:?}");
