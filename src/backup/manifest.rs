@@ -17,7 +17,7 @@ pub const MANIFEST: &str = "manifest.json";
 pub(crate) const FORMAT: u32 = 1;
 
 /// Describes a backup and lists its files.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     /// The version of the backup format.

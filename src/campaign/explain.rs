@@ -1,13 +1,24 @@
-//! Why a campaign's placements are lost: counted by reason, and explained to its owner.
+//! Why a campaign does not deliver as planned.
+//!
+//! Cells count the [`Losses`] of their candidates. The pacer keeps the recent ones in a [`Funnel`], and compares what
+//! passes it with what the plan needs. The result is a [`Diagnosis`].
+
+mod diagnosis;
+mod funnel;
 
 use std::ops::{Index, IndexMut};
 
-use super::pacing::StepInput;
+pub use diagnosis::Diagnosis;
+pub(crate) use diagnosis::Money;
+pub use funnel::Funnel;
+
+/// A campaign without candidates for this long has no traffic.
+pub const NO_TRAFFIC_MS: u64 = 60_000;
 
 /// One entry per reason: its variant and what operators read about it.
 macro_rules! reasons {
     ($($(#[doc = $doc:literal])+ $reason:ident: $text:literal,)+) => {
-        /// Why a campaign gets no placement for a candidate.
+        /// Why a campaign gets no placement for a candidate, or is behind its plan.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum LostReason {
             $($(#[doc = $doc])+ $reason,)+
@@ -15,10 +26,7 @@ macro_rules! reasons {
 
         impl LostReason {
             /// All reasons, in the order of their discriminants.
-            pub const ALL: [Self; Self::COUNT] = [$(Self::$reason,)+];
-
-            /// How many reasons there are.
-            pub const COUNT: usize = [$($text,)+].len();
+            pub const ALL: [Self; [$($text,)+].len()] = [$(Self::$reason,)+];
 
             /// What operators read.
             pub const fn text(self) -> &'static str {
@@ -31,31 +39,43 @@ macro_rules! reasons {
 }
 
 reasons! {
-    // Counted by the score path.
-    /// Another campaign's score was higher, or the reply had no slot left.
-    NoSlot: "other campaigns win the slots with higher scores",
-    /// Another campaign promotes the same track at the same price or a higher one.
-    SharedTrack: "other campaigns promote the same tracks at an equal or higher price",
-    /// The reply had its share of promoted tracks.
-    PromotedShare: "replies already contain the maximum share of promoted tracks",
+    // Cells count these.
+    /// The candidate's relevance is below the campaign's floor. That is no opportunity: no multiplier changes it.
+    RelevanceFloor: "most candidates are below the relevance floor",
+    /// The track is skipped far more often than is usual.
+    HeldBack: "its tracks are held back, because listeners skip them far more often than other tracks",
     /// The listener has reached the campaign's frequency cap.
     FrequencyCap: "listeners have reached the frequency cap",
+    /// The frequency cap cannot count another listener.
+    ListenerLimit: "the frequency cap cannot count any more listeners",
+    /// Another campaign promotes the same track at the same price or a higher one.
+    SharedTrack: "other campaigns promote the same tracks at an equal or higher price",
+    /// Another campaign's score was higher, or the reply had no slot left.
+    NoSlot: "other campaigns win the slots with higher scores",
+    /// The reply had its share of promoted tracks.
+    PromotedShare: "replies already contain the maximum share of promoted tracks",
+    /// The claim came after the slate had its share of promoted tracks.
+    SlateFull: "slates already contain the maximum share of promoted tracks",
     /// No token, because all of the unbilled budget is reserved.
     NothingFree: "the remaining budget is reserved for placements whose outcomes have not been reported yet",
     /// No token: the limit of open allowances is reached, the next one is not applied yet, or no actor is running.
     NoAllowance: "the campaign is waiting for its next allowance (a block of reserved budget)",
-    /// The candidate's relevance is below the campaign's floor. That is no opportunity: no multiplier changes it.
-    RelevanceFloor: "most candidates are below the relevance floor",
 
-    // Derived by pacing.
-    /// The candidate's value per price is below the multiplier.
-    Pacing: "pacing skips most candidates because they are not relevant enough for the price",
+    // A diagnosis derives these.
     /// The caller did not claim the offer.
     NotClaimed: "the ranker claims too few of the campaign's offers",
+    /// Placements get no outcome.
+    NotReported: "the ranker reports no outcomes for most placements",
+    /// Outcomes arrive after their allowance has closed.
+    ReportedLate: "outcomes are reported after the hold time",
+    /// Placements get outcomes that do not bill.
+    NotBilled: "too few placements end in an outcome that bills",
     /// The plan needs more placements than there are opportunities.
     LittleTraffic: "there is too little traffic to spend the budget",
-
-    // True of the whole campaign, never counted.
+    /// The placements are on plan, but the billings are not yet.
+    AwaitsOutcomes: "its placements are on plan and are waiting for their outcomes",
+    /// Nothing blocks the campaign any more.
+    CatchingUp: "nothing blocks the campaign now, and it is catching up with its plan",
     /// The flight has not begun.
     NotStarted: "the flight has not started",
     /// The flight is over.
@@ -68,14 +88,28 @@ reasons! {
     OnlyPreviews: "its tracks are scored only in previews, which cannot be billed; the caller should request offers",
 }
 
-/// Lost placements by reason; each loss is counted once.
+impl LostReason {
+    /// How many reasons cells count. They come first in [`LostReason::ALL`].
+    pub const COUNTED: usize = Self::NoAllowance as usize + 1;
+
+    /// The reasons for which rivals or guardrails take an opportunity that pacing has accepted.
+    const CONTESTS: [Self; 5] =
+        [Self::FrequencyCap, Self::ListenerLimit, Self::SharedTrack, Self::NoSlot, Self::PromotedShare];
+}
+
+/// Lost placements, by the reasons that cells count. Each loss is counted once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Losses([u64; LostReason::COUNT]);
+pub struct Losses([u64; LostReason::COUNTED]);
 
 impl Losses {
     /// From one count per reason, in the order of [`LostReason::ALL`].
-    pub fn new(counts: [u64; LostReason::COUNT]) -> Self {
+    pub fn new(counts: [u64; LostReason::COUNTED]) -> Self {
         Self(counts)
+    }
+
+    /// Each reason with its count.
+    pub fn each(self) -> impl Iterator<Item = (LostReason, u64)> {
+        LostReason::ALL.into_iter().zip(self.0)
     }
 
     /// Adds others.
@@ -85,13 +119,12 @@ impl Losses {
 
     /// Opportunities that pacing accepted, and that rivals or guardrails took.
     pub fn contests(&self) -> u64 {
-        use LostReason::{FrequencyCap, NoSlot, PromotedShare, SharedTrack};
-        [NoSlot, SharedTrack, PromotedShare, FrequencyCap].into_iter().map(|reason| self[reason]).sum()
+        LostReason::CONTESTS.into_iter().map(|reason| self[reason]).sum()
     }
 
-    /// Opportunities that pacing accepted and something else lost.
-    fn after_pacing(&self) -> u64 {
-        self.contests() + self[LostReason::NothingFree] + self[LostReason::NoAllowance]
+    /// Whether nothing was lost.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 }
 
@@ -106,69 +139,5 @@ impl Index<LostReason> for Losses {
 impl IndexMut<LostReason> for Losses {
     fn index_mut(&mut self, reason: LostReason) -> &mut u64 {
         &mut self.0[reason as usize]
-    }
-}
-
-/// Decay of the counts per step with traffic: the last 50 of them (5 s) weigh most.
-const KEEP: f64 = 0.98;
-
-/// A campaign without opportunities for this long has no traffic.
-pub(super) const NO_TRAFFIC_MS: u64 = 60_000;
-
-/// What is lost to other reasons than pacing counts from this share of what pacing refuses.
-const NEGLIGIBLE: f64 = 0.01;
-
-/// Decayed counts of losses.
-#[derive(Clone, Debug, Default)]
-pub(super) struct RecentLosses {
-    counts: [f64; LostReason::COUNT],
-    last_traffic_ms: u64,
-    last_preview_ms: u64,
-}
-
-impl RecentLosses {
-    /// `wanted`: the placements that the plan needed.
-    pub(super) fn observe(&mut self, step: &StepInput, wanted: f64) {
-        if step.previews > 0 {
-            self.last_preview_ms = step.now_ms;
-        }
-        if step.opportunities + step.claimed + step.lost[LostReason::RelevanceFloor] == 0 {
-            return;
-        }
-        self.last_traffic_ms = step.now_ms;
-        let refused = step.opportunities.saturating_sub(step.lost.after_pacing() + step.wins());
-        for (reason, count) in LostReason::ALL.into_iter().zip(&mut self.counts) {
-            let lost = match reason {
-                LostReason::Pacing => refused as f64,
-                // A claim may arrive a step later than its offer.
-                LostReason::NotClaimed => step.offered as f64 - step.claimed as f64,
-                // More traffic would not help while no offer is claimed.
-                LostReason::LittleTraffic if step.offered > 0 && step.claimed == 0 => 0.0,
-                LostReason::LittleTraffic => (wanted - step.opportunities as f64).max(0.0),
-                counted => step.lost[counted] as f64,
-            };
-            *count = (*count * KEEP + lost).max(0.0);
-        }
-        if step.takes > 0 && step.lost[LostReason::NoAllowance] == 0 {
-            // The allowance that the campaign was waiting for has arrived.
-            self.counts[LostReason::NoAllowance as usize] = 0.0;
-        }
-    }
-
-    /// The reason that costs most; `None` if nothing was lost. Pacing refuses by plan: it is the reason only where
-    /// there is no other.
-    pub(super) fn main(&self, now_ms: u64) -> Option<LostReason> {
-        if now_ms.saturating_sub(self.last_traffic_ms) >= NO_TRAFFIC_MS {
-            let has_previews = self.last_preview_ms > 0 && now_ms < self.last_preview_ms + NO_TRAFFIC_MS;
-            return Some(if has_previews { LostReason::OnlyPreviews } else { LostReason::NoTraffic });
-        }
-        let lost = |reason: LostReason| self.counts[reason as usize];
-        let others = LostReason::ALL.into_iter().filter(|reason| *reason != LostReason::Pacing);
-        let most = others.max_by(|a, b| lost(*a).total_cmp(&lost(*b)))?;
-        if lost(most) > NEGLIGIBLE * lost(LostReason::Pacing) {
-            Some(most)
-        } else {
-            (lost(LostReason::Pacing) > 0.0).then_some(LostReason::Pacing)
-        }
     }
 }

@@ -12,6 +12,15 @@ pub use heard::{FrequencyLimit, Heard, Play};
 /// expire. About 100 bytes each.
 const HANDED_OUT_MAX: usize = 1_000_000;
 
+/// Why a frequency cap refuses a placement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Capped {
+    /// The listener has reached the cap.
+    Listener,
+    /// The campaign cannot count any more listeners or tokens.
+    Full,
+}
+
 /// Counts the placements of one campaign per listener: what was heard, according to the book, and the tokens that were
 /// handed out here and have no outcome yet.
 ///
@@ -42,17 +51,22 @@ impl FrequencyFilter {
         }
     }
 
-    /// Whether one more placement for this listener (by its hash) is within the limit. Changes nothing.
-    pub fn allows(&self, listener: u64, now_ms: u64) -> bool {
+    /// Checks that one more placement for this listener (by its hash) is within the limit. Changes nothing.
+    ///
+    /// # Errors
+    /// Why it is not.
+    pub fn check(&self, listener: u64, now_ms: u64) -> Result<(), Capped> {
         if !self.limit.is_set() {
-            return true;
+            return Ok(());
         }
         let own = self.handed_out.range((listener, 0, 0)..=(listener, u32::MAX, u32::MAX));
         let handed_out = own.filter(|(_, at_ms)| self.limit.covers(**at_ms, now_ms)).count();
         let count = self.heard.count(listener, now_ms, self.limit) + handed_out;
-        count < self.limit.cap as usize
-            && self.handed_out.len() < HANDED_OUT_MAX
-            && (count > 0 || self.heard.has_room(listener, now_ms, self.limit))
+        if count >= self.limit.cap as usize {
+            return Err(Capped::Listener);
+        }
+        let has_room = count > 0 || self.heard.has_room(listener, now_ms, self.limit);
+        if has_room && self.handed_out.len() < HANDED_OUT_MAX { Ok(()) } else { Err(Capped::Full) }
     }
 
     /// Counts a token (allowance, sequence number) that was handed out, until it has an outcome or its allowance closes.
@@ -99,6 +113,12 @@ pub fn max_placements(slots: u32, candidates: usize, promoted_share: f64) -> usi
     (slots as usize).min(share).min(candidates)
 }
 
+/// How many placements a slate of this size may have, rounded down. It is `None` if the caller gave no size.
+pub fn slate_placements(slate_size: u32, promoted_share: f64) -> Option<usize> {
+    // A product such as 100 × 0.29 is slightly below its exact value.
+    (slate_size > 0).then(|| (f64::from(slate_size) * promoted_share + 1e-9) as usize)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -115,7 +135,7 @@ mod tests {
 
         /// Hands out a token if the filter allows it.
         fn admit(&mut self, listener: u64, now_ms: u64) -> bool {
-            let allowed = self.0.allows(listener, now_ms);
+            let allowed = self.0.check(listener, now_ms).is_ok();
             if allowed {
                 self.0.hand_out(listener, (1, self.1), now_ms);
                 self.1 += 1;
@@ -159,7 +179,7 @@ mod tests {
         stage.0.reported((1, 0), None);
         assert!(stage.admit(1, 0), "the first token was released");
         let mut book = Heard::default();
-        let group = book.add(Play { listener: 1, heard_ms: 20 }, stage.0.limit);
+        let group = book.add(Play { listener: 1, heard_ms: 20 }, stage.0.limit, true);
         let plays = book.group(group).cloned();
         stage.0.reported((1, 1), plays.map(|plays| (group, plays)));
         stage.0.closed(1);
@@ -176,6 +196,25 @@ mod tests {
         let (limit, heard) = (stage.0.limit, Heard::default());
         stage.0.follow(limit, heard, |number| number != 2);
         assert!(stage.admit(3, 0) && !stage.admit(1, 0), "allowance 2 had closed before a snapshot");
+    }
+
+    #[test]
+    fn a_listener_who_cannot_be_remembered_is_refused_for_that_reason() {
+        let (limit, mut heard) = (FrequencyLimit { cap: 1, window_ms: 100 }, Heard::default());
+        for listener in 0..768 {
+            heard.add(Play { listener, heard_ms: 0 }, limit, true);
+        }
+        let filter = FrequencyFilter::new(limit, heard);
+        let checked = [0, 768, u64::MAX].map(|listener| filter.check(listener, 0));
+        assert_eq!(checked, [Err(Capped::Listener), Err(Capped::Full), Ok(())]);
+    }
+
+    #[test]
+    fn a_slate_never_has_more_than_its_share() {
+        for (size, share, placements) in [(10, 0.3, 3), (100, 0.29, 29), (10, 0.25, 2), (3, 0.3, 0), (7, 1.0, 7)] {
+            assert_eq!(slate_placements(size, share), Some(placements), "{share} of {size}");
+        }
+        assert_eq!(slate_placements(0, 0.1), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //!   repeated [`request`] is recognised, and a change can expect a [`version`]; digests compare the campaigns of a
 //!   [`backup`].
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
-//!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] names why placements are lost.
+//!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 

@@ -46,6 +46,8 @@ pub const MIN_STREAM_MAX_MS: u64 = 3_600_000;
 pub const MIN_STREAM_DEFAULT_MS: u64 = 30_000;
 /// Highest relevance, of a candidate and hence of a floor. *proposer*
 pub const RELEVANCE_MAX: f64 = 1_000_000.0;
+/// Highest relative floor. Hardly any candidate is this many times as relevant as a typical one. *proposer*
+pub const RELATIVE_FLOOR_MAX: f64 = 100.0;
 /// Highest promotion score. *proposer*
 pub const BOOST_CAP_MAX: f64 = 10.0;
 /// Highest promotion score where the owner names none.
@@ -93,6 +95,8 @@ pub const RECALL_MS: u64 = 3_000;
 pub const CAMPAIGNS_PER_SHARD_MAX: usize = 100_000;
 /// Outcomes per command: some milliseconds of applying at most.
 pub const OUTCOMES_PER_COMMAND_MAX: usize = 4_096;
+/// Tracks of a campaign whose plays are remembered. That leaves room for tracks that were replaced.
+pub const TRACKS_REMEMBERED: usize = 1_024;
 /// Bytes of a campaign's encoded traffic estimates.
 pub const ESTIMATES_BYTES_MAX: usize = 65_536;
 /// Allowances closed, and allowances forgotten, by one command; the rest by the next. Keeps a command after a long

@@ -5,6 +5,7 @@
 //!
 //! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds are expected to bill,
 //!   over the traffic expected until the end. So settles, closings and outages correct the plan.
+//!   A small budget is also pulled towards its plan, and throttled when it is ahead ([`plan`]).
 //! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
 //!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign
 //!   wins count: who wins every second one bids for twice as many. So does the share of offers that callers claim
@@ -18,31 +19,25 @@ use std::sync::Arc;
 use super::{
     allowance::allowance_life_ms,
     book::CampaignState,
-    explain::{LostReason, NO_TRAFFIC_MS, RecentLosses},
+    explain::{Diagnosis, Funnel, Money, NO_TRAFFIC_MS},
     proto::{Control, Counters, Spec},
-    quality::{self, BillableShare},
     score::Weights,
     traffic::{Ratio, Shape, Traffic},
 };
 
+mod billable;
 mod claims;
 mod estimates;
 mod input;
+mod plan;
 mod previews;
 mod ratios;
 
+use billable::BillableShare;
 use claims::ClaimedShare;
 pub use input::{Holds, StepInput};
 use previews::Previews;
 use ratios::Ratios;
-
-/// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
-/// more of the budget, a lower one spends it on better opportunities.
-const TAIL: f64 = 0.8;
-
-/// Plays that a small campaign misses on average, as planned, and up to how many left it counts as small.
-const MISSED_PLAYS: f64 = 0.05;
-const FEW_PLAYS: f64 = 20.0;
 
 /// Accepted opportunities after which older ones have a third of their weight in the share of contests won.
 const CONTESTS_MEMORY: f64 = 50.0;
@@ -69,8 +64,9 @@ const GAPS_MEMORY: f64 = 10.0;
 /// Opportunities of one step whose values are known.
 pub const SAMPLES: usize = 16;
 
-/// A campaign that has delivered this share of its plan gets no explanation.
-const ON_PLAN_SHARE: f64 = 0.95;
+/// Tracks that are held back keep at most this share of their candidates. Together they get at most as many placements
+/// as this share of the budget pays for.
+const PROBE_SHARE: f64 = 0.05;
 
 /// What pacing needs of a campaign's settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -194,7 +190,7 @@ pub struct Pacer {
     flow: Ratio,
     /// Times between opportunities, by step, and their logarithms: one night is no reason to expect the next one.
     gaps: Ratio,
-    losses: RecentLosses,
+    funnel: Funnel,
     /// When there were opportunities last; 0: never.
     last_seen_ms: u64,
     last: LastStep,
@@ -224,7 +220,7 @@ impl Pacer {
             traffic: Traffic::new(shape, settings.flight_ms(), None),
             flow: Ratio::default(),
             gaps: Ratio::default(),
-            losses: RecentLosses::default(),
+            funnel: Funnel::default(),
             last_seen_ms: 0,
             last: LastStep::default(),
             settings,
@@ -248,6 +244,7 @@ impl Pacer {
             self.previews = None;
         }
         self.traffic.set_flight(settings.flight_ms());
+        self.funnel.restart();
         self.settings = settings;
     }
 
@@ -259,9 +256,9 @@ impl Pacer {
         }
     }
 
-    /// Learns quality from the campaign's outcomes so far.
-    pub fn learn_quality(&mut self, counters: &Counters) {
-        self.quality = quality::quality(counters);
+    /// Sets the factor on all scores. See [`crate::quality::of_campaign`].
+    pub fn set_quality(&mut self, quality: f64) {
+        self.quality = quality;
     }
 
     /// One step: learns from what happened, plans the multiplier, and returns the weights to score with until the next
@@ -278,11 +275,9 @@ impl Pacer {
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
         self.claims.observe(input.wins(), input.takes, elapsed_ms, self.settings.flight_ms());
         self.last = LastStep { now_ms, settled_micros, open_micros, holds };
-        let mut wanted = 0.0;
         if input.opportunities > 0 {
             self.learn(input);
             if let Some(rho_micros) = self.rho_micros(input.now_ms) {
-                wanted = rho_micros / self.mean_price_micros() * input.opportunities as f64;
                 self.aim(rho_micros);
             }
         } else if input.previews > 0 && (self.last_seen_ms == 0 || now_ms >= self.last_seen_ms + NO_TRAFFIC_MS) {
@@ -290,7 +285,7 @@ impl Pacer {
                 self.left_micros() / self.share.mean() / self.settings.flight_left_ms(now_ms).max(1) as f64;
             self.previews.get_or_insert_default().step(input, self.settings.price_micros, micros_per_ms);
         }
-        self.losses.observe(input, wanted);
+        self.funnel.observe(input, self.needed_plays_per_ms());
         self.weights()
     }
 
@@ -348,51 +343,29 @@ impl Pacer {
             price_scale: 1.0 / price,
             boost_cap: self.settings.boost_cap,
             relevance_floor: self.settings.relevance_floor,
+            probe_chance: self.probe_chance(),
+            throttle: self.throttle(),
         }
+    }
+
+    /// The probability that a track which is held back competes for a candidate anyway. The limit by the budget is needed
+    /// because the threshold falls when a campaign has no other tracks.
+    fn probe_chance(&self) -> f64 {
+        let Some(held_per_ms) = self.funnel.held_back_per_ms().filter(|rate| *rate > 0.0) else { return PROBE_SHARE };
+        let plays_per_ms = self.plays(self.settings.budget_micros as f64) / self.settings.flight_ms() as f64;
+        let placed_per_ms = held_per_ms * self.ratios.passing_share() * self.placed_share();
+        PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
+    }
+
+    /// The plays that this money pays for.
+    fn plays(&self, micros: f64) -> f64 {
+        micros / self.settings.price_micros.max(1) as f64
     }
 
     /// Budget that is neither billed nor expected to be billed by open holds, micros.
     fn left_micros(&self) -> f64 {
         let expected = self.last.holds.expected_micros(self.share.mean());
         (self.settings.budget_micros as f64 - self.last.settled_micros as f64 - expected).max(0.0)
-    }
-
-    /// How long a token's money is reserved, on average: what is reserved over the rate of takes (Little's law), at
-    /// most until its allowance closes. Early outcomes make it short, whatever the hold time.
-    fn turn_ms(&self) -> f64 {
-        let longest_ms = self.settings.escrow_ms(self.life_ms()) as f64;
-        let out_micros = self.last.holds.pending_micros();
-        match self.flow.value() {
-            Some(micros_per_ms) => (out_micros / micros_per_ms).min(longest_ms),
-            None if out_micros > 0.0 => longest_ms,
-            None => 0.0,
-        }
-    }
-
-    /// When the plan has spent the budget. Money of unbilled placements comes back late, so that with a low billable
-    /// share the last part of the budget is spent ever more slowly: the plan leaves time for it. The last plays of a
-    /// budget are tried one by one until they bill, which takes a small campaign the longer the less of them it has.
-    fn horizon_ms(&self, now_ms: u64) -> u64 {
-        let share = self.share.mean();
-        let last_parts_ms = TAIL * self.turn_ms() * (1.0 - share) / share;
-        let plays = self.left_micros() / self.settings.price_micros.max(1) as f64;
-        let tries = (plays / MISSED_PLAYS).ln().max(0.0) / -(1.0 - share).max(f64::MIN_POSITIVE).ln();
-        let last_plays_ms = tries * self.settings.escrow_ms(self.life_ms()) as f64 / (1.0 + plays / FEW_PLAYS);
-        let remaining_ms = self.settings.flight_left_ms(now_ms) as f64;
-        self.settings.end_ms - last_parts_ms.min(remaining_ms / 2.0).max(last_plays_ms.min(remaining_ms)) as u64
-    }
-
-    /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
-    fn rho_micros(&self, now_ms: u64) -> Option<f64> {
-        let now_ms = now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
-        let expected = self.traffic.expected(now_ms, self.horizon_ms(now_ms))?;
-        // The last opportunity may spend all that is left.
-        let plan = self.left_micros() / expected.max(1.0) / self.share.mean();
-        // Unbilled money turns over once in the time that a token's money is reserved. With a faster plan, chance would
-        // decide which opportunities find nothing free.
-        let turn = self.traffic.expected(now_ms, now_ms + self.turn_ms() as u64)?;
-        let unbilled = self.settings.budget_micros.saturating_sub(self.last.settled_micros) as f64;
-        Some(plan.min(unbilled / turn.max(1.0)))
     }
 
     fn mean_price_micros(&self) -> f64 {
@@ -417,25 +390,6 @@ impl Pacer {
     /// Learned probability that an offer is claimed.
     pub fn claimed_share(&self) -> f64 {
         self.claims.mean()
-    }
-
-    /// Learned quality; 1 is neutral.
-    pub fn quality(&self) -> f64 {
-        self.quality
-    }
-
-    /// What should be billed by `now_ms`: what was spent at the latest change, and the rest of the budget, spread over
-    /// the rest of the flight as its traffic is.
-    pub fn planned_micros(&self, now_ms: u64) -> u64 {
-        let Settings { start_ms, end_ms, budget_micros, plan_from_ms, plan_from_micros, .. } = self.settings;
-        if now_ms >= end_ms {
-            return budget_micros;
-        }
-        let from_ms = plan_from_ms.clamp(start_ms, end_ms);
-        let shape = self.traffic.shape();
-        let whole = shape.mass(from_ms, end_ms);
-        let part = if whole > 0.0 { (shape.mass(from_ms, now_ms) / whole).min(1.0) } else { 0.0 };
-        plan_from_micros.saturating_add((budget_micros.saturating_sub(plan_from_micros) as f64 * part) as u64)
     }
 
     /// Tokens that the plan hands out within `life_ms`, at the present price.
@@ -481,35 +435,23 @@ impl Pacer {
         (self.last.open_micros as f64 - expected).max(0.0) as u64
     }
 
-    /// The main reason for lost placements now; `None` if every opportunity is taken.
-    pub fn lost_reason(&self, now_ms: u64) -> Option<LostReason> {
-        let Settings { start_ms, end_ms, budget_micros, price_micros, .. } = self.settings;
-        let left = budget_micros.saturating_sub(self.last.settled_micros);
-        if now_ms >= end_ms {
-            Some(LostReason::Ended)
-        } else if now_ms < start_ms {
-            Some(LostReason::NotStarted)
-        } else if left < price_micros {
-            Some(LostReason::BudgetExhausted)
-        } else {
-            self.losses.main(now_ms)
-        }
-    }
-
-    /// Why the campaign does not deliver as planned; empty if it does.
-    pub fn explanation(&self, now_ms: u64) -> &'static str {
-        let expected = self.last.holds.expected_micros(self.share.mean());
-        let delivered = self.last.settled_micros as f64 + expected;
-        match self.lost_reason(now_ms) {
-            Some(
-                reason @ (LostReason::NotStarted
-                | LostReason::Ended
-                | LostReason::BudgetExhausted
-                | LostReason::OnlyPreviews),
-            ) => reason.text(),
-            Some(reason) if delivered < ON_PLAN_SHARE * self.planned_micros(now_ms) as f64 => reason.text(),
-            _ => "",
-        }
+    /// What blocks the campaign, as of the latest step. `counters` are its outcomes.
+    pub fn diagnose(&self, counters: &Counters) -> Diagnosis {
+        let LastStep { now_ms, settled_micros, holds, .. } = self.last;
+        let Settings { budget_micros, start_ms, plan_from_ms, .. } = self.settings;
+        let escrow_ms = self.settings.escrow_ms(self.life_ms()).max(1);
+        let money = Money {
+            budget: self.plays(budget_micros as f64).floor(),
+            planned: self.plays(self.planned_micros(now_ms) as f64),
+            billed: self.plays(settled_micros as f64),
+            issued: self.plays(holds.issued_micros as f64),
+            pending: self.plays(holds.pending_micros()),
+            expected: self.plays(holds.expected_micros(self.share.mean())),
+            billable_share: self.share.mean(),
+            holds_left: self.settings.flight_left_ms(now_ms) as f64 / escrow_ms as f64,
+            running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
+        };
+        Diagnosis::new(self.funnel, &money, counters, now_ms)
     }
 
     /// The state from which the campaign's next actor continues.

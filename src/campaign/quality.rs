@@ -1,124 +1,185 @@
-//! What outcomes teach about a campaign: how well it is liked, and how often a placement becomes billable.
+//! How well listeners like a campaign's tracks.
+//!
+//! 1. Each node learns how often tracks are [`usual`]ly skipped on each surface, and adds that share to the outcomes
+//!    that it proposes.
+//! 2. The book counts the recent [`plays`] of each track, with the skips that would have been usual for them.
+//! 3. A cell reads the resulting [`Qualities`]. It prefers a campaign's better tracks, and holds back a track whose
+//!    excess of skips is above the cluster's margin.
 
-use super::proto::Counters;
+pub mod plays;
+pub mod usual;
 
-/// The prior of quality weighs as much as this number of liked and as many disliked placements.
-const QUALITY_PRIOR: f64 = 20.0;
+use std::sync::Arc;
 
-/// Lowest quality: a disliked campaign is held back, not silenced; its relevance still counts.
-pub const MIN_QUALITY: f64 = 0.1;
+use crate::{proto::TrackPlays, token::TRACK_MASK};
+use plays::Recent;
 
-/// The prior of the billable share weighs as much as this number of placements.
-const SHARE_PRIOR: f64 = 20.0;
+/// A track's factor is estimated as if the track also had this many plays with the usual share of skips.
+const FACTOR_PRIOR: f64 = 20.0;
+/// The same for its excess of skips. A track that is always skipped where a tenth is usual is held back after four plays.
+const EXCESS_PRIOR: f64 = 8.0;
+/// The bounds of a factor.
+const FACTOR_BOUNDS: (f64, f64) = (0.1, 2.0);
 
-/// Older placements fade beyond this number, so that the share follows a change.
-const SHARE_MEMORY: f64 = 5_000.0;
-
-/// Lowest billable share believed: with a lower one, a few tokens would be planned to hold the whole budget.
-pub const MIN_BILLABLE_SHARE: f64 = 0.001;
-
-/// How well listeners like what the campaign promotes: 1 is neutral, between [`MIN_QUALITY`] and 2.
-///
-/// Streams and saves speak for it, skips and short streams against it (a track that is skipped early is often both:
-/// it counts once). Without outcomes it is 1.
-pub fn quality(counters: &Counters) -> f64 {
-    let liked = counters.streams as f64 + counters.saves as f64;
-    let disliked = counters.skips.max(counters.short_streams) as f64;
-    let share = (QUALITY_PRIOR + liked) / (2.0 * QUALITY_PRIOR + liked + disliked);
-    (2.0 * share).max(MIN_QUALITY)
-}
-
-/// Learned probability that a placement becomes billable.
-///
-/// Counts placements whose outcome is known. A placement without any report is known only when its allowance closes,
-/// so the share is too high until then.
+/// What a cell knows about one track.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct BillableShare {
-    prior: f64,
-    billed: f64,
-    known: f64,
+pub struct Quality {
+    /// The factor on the value of the track's opportunities. At 1, listeners like the track as much as is usual.
+    pub factor: f32,
+    /// By how much its share of skips is above the usual one, from 0 to 1.
+    pub excess_skips: f32,
 }
 
-impl BillableShare {
-    /// Only the owner's guess, clamped to what is plausible.
-    pub fn new(prior: f64) -> Self {
-        let prior = if prior.is_finite() { prior.clamp(MIN_BILLABLE_SHARE, 1.0) } else { 1.0 };
-        BillableShare { prior, billed: 0.0, known: 0.0 }
-    }
+impl Quality {
+    /// The quality of a track without plays.
+    pub const NEUTRAL: Self = Self { factor: 1.0, excess_skips: 0.0 };
 
-    /// Continues from stored counts.
-    pub fn restore(prior: f64, billed: f64, known: f64) -> Self {
-        let mut share = BillableShare::new(prior);
-        if billed.is_finite() && known.is_finite() && billed >= 0.0 && known >= billed {
-            (share.billed, share.known) = (billed, known);
-        }
-        share
-    }
-
-    /// Placements that were billed, and others that were skipped, released or never reported.
-    pub fn observe(&mut self, billed: u64, unbilled: u64) {
-        self.billed += billed as f64;
-        self.known += (billed + unbilled) as f64;
-        if self.known > SHARE_MEMORY {
-            let keep = SHARE_MEMORY / self.known;
-            self.billed *= keep;
-            self.known *= keep;
+    /// Estimates the quality from a track's plays.
+    pub fn of(recent: &Recent) -> Self {
+        let Some(usual) = recent.usual_skip_share else { return Self::NEUTRAL };
+        let excess = recent.skips - usual * recent.plays;
+        // A difference within one standard deviation is left out. Noise would otherwise replace relevant candidates
+        // with less relevant ones.
+        let noise = (recent.plays * usual * (1.0 - usual)).sqrt();
+        let surplus = recent.saves - excess;
+        let surplus = (surplus.abs() - noise).max(0.0).copysign(surplus);
+        let factor = 1.0 + surplus / ((recent.plays + FACTOR_PRIOR) * (1.0 - usual).max(FACTOR_BOUNDS.0));
+        Self {
+            factor: factor.clamp(FACTOR_BOUNDS.0, FACTOR_BOUNDS.1) as f32,
+            excess_skips: if excess > noise { (excess / (recent.plays + EXCESS_PRIOR)) as f32 } else { 0.0 },
         }
     }
 
-    /// The probability, in [`MIN_BILLABLE_SHARE`] to 1.
-    pub fn mean(&self) -> f64 {
-        ((SHARE_PRIOR * self.prior + self.billed) / (SHARE_PRIOR + self.known)).clamp(MIN_BILLABLE_SHARE, 1.0)
+    /// Whether a cluster with this margin holds the track back.
+    #[inline]
+    pub fn is_held_back(self, skip_margin: f64) -> bool {
+        f64::from(self.excess_skips) > skip_margin
+    }
+}
+
+/// The tracks of a campaign whose quality is not neutral. Clones share the list.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Qualities(Option<Arc<[(u64, Quality)]>>);
+
+impl Qualities {
+    /// The qualities that these plays show at `now_ms`.
+    pub fn of(tracks: &[TrackPlays], now_ms: u64) -> Self {
+        tracks.iter().map(|plays| (plays.track, Quality::of(&Recent::of(plays, now_ms)))).collect()
     }
 
-    /// Counts to store: billed, known.
-    pub fn counts(&self) -> (f64, f64) {
-        (self.billed, self.known)
+    /// The quality of the track with this hash.
+    #[inline]
+    pub fn get(&self, track: u64) -> Quality {
+        let tracks = self.tracks();
+        let found = tracks.binary_search_by_key(&(track & TRACK_MASK), |(track, _)| *track);
+        found.map_or(Quality::NEUTRAL, |at| tracks[at].1)
     }
+
+    /// The tracks in the order of their hashes, of which they have the bits in [`TRACK_MASK`].
+    #[inline]
+    pub fn tracks(&self) -> &[(u64, Quality)] {
+        self.0.as_deref().unwrap_or_default()
+    }
+}
+
+impl FromIterator<(u64, Quality)> for Qualities {
+    fn from_iter<I: IntoIterator<Item = (u64, Quality)>>(tracks: I) -> Self {
+        let mut tracks: Vec<_> = tracks.into_iter().filter(|(_, quality)| *quality != Quality::NEUTRAL).collect();
+        tracks.sort_unstable_by_key(|(track, _)| *track);
+        Self((!tracks.is_empty()).then(|| tracks.into()))
+    }
+}
+
+/// The factor on all scores of a campaign, which decides between campaigns. Streams and saves raise it, and skips lower
+/// it. It is 1 without plays.
+pub fn of_campaign(tracks: &[TrackPlays], now_ms: u64) -> f64 {
+    let (mut liked, mut disliked) = (FACTOR_PRIOR, FACTOR_PRIOR);
+    for recent in tracks.iter().map(|plays| Recent::of(plays, now_ms)) {
+        liked += recent.plays - recent.skips + recent.saves;
+        disliked += recent.skips;
+    }
+    (2.0 * liked / (liked + disliked)).max(FACTOR_BOUNDS.0)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use proptest::prelude::*;
 
-    #[test]
-    fn quality_is_neutral_without_outcomes_and_bounded_with_any() {
-        assert_eq!(quality(&Counters::default()), 1.0);
-        let huge = u64::MAX / 4;
-        let loved = Counters { streams: huge, saves: huge, ..Default::default() };
-        let hated = Counters { skips: huge, short_streams: huge, ..Default::default() };
-        assert!(quality(&loved) <= 2.0 && quality(&loved) > 1.99);
-        assert_eq!(quality(&hated), MIN_QUALITY);
-    }
+    use super::{
+        plays::{Change, record},
+        *,
+    };
+    use crate::traffic::HOUR_MS;
 
-    #[test]
-    fn each_kind_of_outcome_moves_quality_its_way() {
-        let base = Counters { streams: 50, skips: 50, short_streams: 20, ..Default::default() };
-        let q = quality(&base);
-        assert!(quality(&Counters { streams: 60, ..base }) > q);
-        assert!(quality(&Counters { saves: 10, ..base }) > q);
-        assert!(quality(&Counters { skips: 60, ..base }) < q);
-        assert!(quality(&Counters { short_streams: 60, ..base }) < q);
-        assert_eq!(quality(&Counters { impressions: 1000, ..base }), q);
-    }
+    const MARGIN: f64 = 0.3;
 
-    #[test]
-    fn the_share_moves_from_the_prior_to_what_happens_and_follows_a_change() {
-        let mut share = BillableShare::new(0.5);
-        assert_eq!(share.mean(), 0.5);
-        share.observe(100, 900);
-        assert!((share.mean() - 0.1).abs() < 0.01, "{}", share.mean());
-        for _ in 0..30 {
-            share.observe(800, 200);
+    /// Adds plays of track 1 at time 0, of which `skips_of_ten` in ten are skipped.
+    fn played(mut tracks: Vec<TrackPlays>, plays: u32, skips_of_ten: u32, usual_permille: u32) -> Vec<TrackPlays> {
+        for play in 0..plays {
+            let change = if play % 10 < skips_of_ten { Change::Skipped } else { Change::Streamed };
+            record(&mut tracks, 1, change, usual_permille, 0);
         }
-        assert!((share.mean() - 0.8).abs() < 0.01, "{}", share.mean());
+        tracks
+    }
+
+    fn quality(tracks: &[TrackPlays], now_ms: u64) -> Quality {
+        Qualities::of(tracks, now_ms).get(1)
     }
 
     #[test]
-    fn nonsense_priors_and_counts_are_not_believed() {
-        assert_eq!(BillableShare::new(f64::NAN).mean(), 1.0);
-        assert_eq!(BillableShare::new(0.0).mean(), MIN_BILLABLE_SHARE);
-        assert_eq!(BillableShare::restore(0.5, 5.0, 3.0), BillableShare::new(0.5));
-        assert_eq!(BillableShare::restore(0.5, f64::INFINITY, f64::INFINITY), BillableShare::new(0.5));
+    fn a_track_is_judged_against_what_is_usual_on_its_surface() {
+        for (plays, skips_of_ten, usual_permille, factor, is_held_back) in [
+            (100, 9, 100, 0.29, true),
+            (10, 9, 100, 0.74, true),
+            (3, 9, 100, 0.89, false),
+            (100, 9, 900, 1.0, false),
+            (100, 9, 0, 1.0, false),
+            (100, 5, 300, 0.82, false),
+            (100, 3, 320, 1.0, false),
+            (100, 1, 500, 1.58, false),
+        ] {
+            let quality = quality(&played(Vec::new(), plays, skips_of_ten, usual_permille), 0);
+            let case = format!("{plays} plays, {skips_of_ten} of ten skipped, {usual_permille} usual: {quality:?}");
+            assert!((quality.factor - factor).abs() < 0.01, "{case}");
+            assert_eq!(quality.is_held_back(MARGIN), is_held_back, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_track_that_is_held_back_recovers_with_time_or_with_better_plays() {
+        let disliked = played(Vec::new(), 10_000, 9, 100);
+        assert!(quality(&disliked, 24 * HOUR_MS).is_held_back(MARGIN));
+        assert!(!quality(&disliked, 14 * 24 * HOUR_MS).is_held_back(MARGIN));
+        assert_eq!(Qualities::of(&disliked, u64::MAX), Qualities::default());
+        assert!(!quality(&played(disliked, 250, 1, 100), 0).is_held_back(MARGIN));
+    }
+
+    #[test]
+    fn a_campaigns_factor_follows_its_streams_skips_and_saves() {
+        let factor = |skips_of_ten| of_campaign(&played(Vec::new(), 100, skips_of_ten, 0), 0);
+        assert_eq!((of_campaign(&[], 0), factor(5)), (1.0, 1.0));
+        assert!(factor(9) < 0.5 && factor(1) > 1.5);
+        let mut saved = played(Vec::new(), 100, 5, 0);
+        record(&mut saved, 1, Change::Saved, 0, 0);
+        assert!(of_campaign(&saved, 0) > 1.0);
+    }
+
+    proptest! {
+        #[test]
+        fn any_reports_give_a_bounded_quality(
+            reports in prop::collection::vec((0..4usize, 0..2_000u32, 0..1_000 * HOUR_MS), 0..500),
+            now_ms: u64,
+        ) {
+            let mut tracks = Vec::new();
+            for (change, usual_permille, at_ms) in reports {
+                let change = [Change::Streamed, Change::Skipped, Change::StreamedAfterSkip, Change::Saved][change];
+                record(&mut tracks, 1, change, usual_permille, at_ms);
+            }
+            for now_ms in [0, now_ms] {
+                let Quality { factor, excess_skips } = quality(&tracks, now_ms);
+                prop_assert!((0.1..=2.0).contains(&factor) && (0.0..1.0).contains(&excess_skips));
+                prop_assert!((0.1..=2.0).contains(&of_campaign(&tracks, now_ms)));
+            }
+        }
     }
 }

@@ -28,6 +28,34 @@ pub struct Weights {
     pub boost_cap: f64,
     /// Candidates with a lower relevance are not promoted.
     pub relevance_floor: f64,
+    /// The probability that a track which is held back competes for a candidate anyway.
+    pub probe_chance: f64,
+    /// The limit that keeps a small budget from running ahead of its plan.
+    pub throttle: Throttle,
+}
+
+/// How many offers and slots a cell may win with one set of weights.
+///
+/// A threshold alone cannot pace a few plays. It lets the best opportunities so far pass, and at first most of them are.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Throttle {
+    /// The time of the pacer's step, in UTC milliseconds.
+    pub at_ms: u64,
+    /// The cell bids while it has fewer wins than this. It is negative if the campaign is ahead of its plan.
+    pub credit: f32,
+    /// The growth of the credit after that step.
+    pub credit_per_ms: f32,
+}
+
+impl Throttle {
+    /// No limit.
+    pub const OPEN: Self = Self { at_ms: 0, credit: f32::INFINITY, credit_per_ms: 0.0 };
+
+    /// Whether a cell may bid after this many wins.
+    #[inline]
+    pub fn allows(self, wins: u64, now_ms: u64) -> bool {
+        (wins as f32) < self.credit + self.credit_per_ms * now_ms.saturating_sub(self.at_ms) as f32
+    }
 }
 
 /// A campaign's decision about a candidate.
@@ -127,6 +155,8 @@ mod tests {
             price_scale: 0.01,
             boost_cap: 1.5,
             relevance_floor: 0.1,
+            probe_chance: 0.0,
+            throttle: Throttle::OPEN,
         }
     }
 

@@ -270,6 +270,9 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     errors.check("relevance_floor", (0.0..=RELEVANCE_MAX).contains(&spec.relevance_floor), || {
         format!("must be a number from 0 to {RELEVANCE_MAX}")
     });
+    errors.check("relative_floor", (0.0..=RELATIVE_FLOOR_MAX).contains(&spec.relative_floor), || {
+        format!("must be a number from 0 to {RELATIVE_FLOOR_MAX}")
+    });
     errors.check("boost_cap", spec.boost_cap > 0.0 && spec.boost_cap <= BOOST_CAP_MAX, || {
         format!("must be a number above 0 and at most {BOOST_CAP_MAX}")
     });
@@ -335,6 +338,8 @@ mod tests {
             ("name", |s| s.name = "Ab".into()),
             ("name", |s| s.name = "a".repeat(64)),
             ("owner", |s| s.owner = String::new()),
+            ("relative_floor", |s| s.relative_floor = f64::NAN),
+            ("relative_floor", |s| s.relative_floor = 100.5),
             ("owner", |s| s.owner = "a\nb".into()),
             ("labels", |s| s.labels = (0..17).map(|i| (i.to_string(), String::new())).collect()),
             ("labels", |s| drop(s.labels.insert("a=b".into(), String::new()))),

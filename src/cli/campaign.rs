@@ -2,6 +2,7 @@
 
 mod bulk;
 mod changes;
+mod explain;
 mod export;
 pub(super) mod file;
 mod import;
@@ -115,6 +116,14 @@ enum Command {
   andante campaign export --owner northlight --output plan.csv
   andante campaign export --format json")]
     Export(export::Args),
+    /// Check every condition for a campaign's delivery, and show what blocks it.
+    ///
+    /// The output names the first condition that blocks, says what to change, and projects how much of the budget will
+    /// be delivered. It also shows how often listeners skip each track. The exit code is 0 even if something blocks.
+    #[command(after_help = "Examples:
+  andante campaign explain spring-ep
+  andante campaign explain spring-ep --json")]
+    Explain(explain::Args),
     /// Compare a campaign's spend with its plan, until the campaign ends or you press Ctrl-C.
     ///
     /// `settled` is the money that has been billed, `planned` is what should have been billed by now, and `reserved` is
@@ -165,6 +174,7 @@ impl Args {
             Command::Delete(args) => &args.change.common,
             Command::Import(args) => &args.common,
             Command::Export(args) => &args.common,
+            Command::Explain(args) => &args.common,
             Command::Watch(args) => &args.common,
         };
         common.json
@@ -185,6 +195,7 @@ pub(super) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
         Command::Delete(args) => return state::delete(args, &wording, output).await,
         Command::Import(args) => return import::run(args, wording, output).await,
         Command::Export(args) => export::run(args, output).await?,
+        Command::Explain(args) => explain::run(args, output).await?,
         Command::Watch(args) => watch::run(args, output).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -51,6 +51,9 @@ pub(super) struct Args {
     /// campaign's hold time.
     #[arg(long = "hold", visible_alias = "hold-ms", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
+    /// The number of tracks in the slate. At most the cluster's promoted share of them is placed. Default: no limit.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    slate_size: Option<u32>,
     #[command(flatten)]
     pub(super) common: Common,
 }
@@ -73,6 +76,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         quotes: quoted.iter().map(|quoted| quoted.quote.clone()).collect(),
         hold_out: args.hold_out,
         hold_ms: args.hold_ms.unwrap_or(0),
+        slate_size: args.slate_size.unwrap_or(0),
         request_id: new_request_id(),
     };
     let response = args.common.client()?.claim(request).await?;

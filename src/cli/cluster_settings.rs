@@ -6,14 +6,15 @@ use serde::Serialize;
 
 use super::{connect::Common, failure::Failure, look, output::Output, typed};
 use andante_api::v1;
+use andante_files::value::decimal;
 use andante_server::settings::ClusterSettings;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Change a setting on all nodes, such as `skew_margin_ms=8000` or `heal_after_ms=30m`. Repeat the option to change
+    /// Change a setting on all nodes, such as `skew_margin_ms=8000` or `promoted_share=0.2`. Repeat the option to change
     /// several settings at once. If one value is invalid, none is changed.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
-    set: Vec<(&'static str, u64)>,
+    set: Vec<(&'static str, f64)>,
     /// Show the settings that would result, without changing anything.
     #[arg(long, requires = "set")]
     dry_run: bool,
@@ -25,8 +26,8 @@ pub(super) struct Args {
     pub(super) common: Common,
 }
 
-/// A known key and a length of time. The server checks its limits.
-fn pair(text: &str) -> Result<(&'static str, u64), String> {
+/// A known key with a length of time or a share. The server checks its limits.
+fn pair(text: &str) -> Result<(&'static str, f64), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as skew_margin_ms=8000")?;
     // A node's configuration has them in a section.
     let key = key.trim();
@@ -34,8 +35,9 @@ fn pair(text: &str) -> Result<(&'static str, u64), String> {
     let keys = ClusterSettings::default().fields().map(|(key, _)| key);
     let key = keys.into_iter().find(|known| *known == key);
     let key = key.ok_or_else(|| format!("unknown key. The cluster settings are {}", keys.join(", ")))?;
-    let value = typed::milliseconds(value.trim()).map_err(|why| format!("{key}: {why}"))?;
-    Ok((key, value))
+    let value = value.trim();
+    let value = if key.ends_with("_ms") { typed::milliseconds(value).map(|ms| ms as f64) } else { decimal(value) };
+    Ok((key, value.map_err(|why| format!("{key}: {why}"))?))
 }
 
 #[derive(Debug, Serialize)]
@@ -53,7 +55,7 @@ impl Shown {
     }
 
     /// With the settings after a change.
-    fn with(self, set: &[(&'static str, u64)]) -> anyhow::Result<Self> {
+    fn with(self, set: &[(&'static str, f64)]) -> anyhow::Result<Self> {
         let mut then = self.settings;
         for (key, value) in set {
             then.set(key, *value);
@@ -88,7 +90,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// The change that the flags ask for; `None`: none.
-fn change(set: &[(&'static str, u64)], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
+fn change(set: &[(&'static str, f64)], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
     if set.is_empty() {
         return Ok(None);
     }
@@ -137,8 +139,9 @@ mod tests {
     #[test]
     fn a_setting_is_known_by_its_key_in_the_configuration_too() {
         for text in ["heal_after_ms=9000", "heal_after_ms = 9000", "settings.heal_after_ms=9000", "heal_after_ms=9s"] {
-            assert_eq!(pair(text), Ok(("heal_after_ms", 9_000)), "{text}");
+            assert_eq!(pair(text), Ok(("heal_after_ms", 9_000.0)), "{text}");
         }
+        assert_eq!(pair("promoted_share=0,2"), Ok(("promoted_share", 0.2)));
     }
 
     #[test]
@@ -153,8 +156,9 @@ mod tests {
             let error = pair(text).expect_err("is wrong");
             assert!(error.contains(why), "{text}: {error}");
         }
-        let twice =
-            change(&[("close_grace_ms", 1), ("close_grace_ms", 2)], String::new()).expect_err("is wrong").to_string();
+        let twice = change(&[("close_grace_ms", 1.0), ("close_grace_ms", 2.0)], String::new())
+            .expect_err("is wrong")
+            .to_string();
         assert_eq!(twice, "--set: close_grace_ms is given twice");
     }
 
@@ -162,11 +166,12 @@ mod tests {
     fn a_dry_run_shows_the_new_settings_or_why_they_are_refused() {
         let shown =
             || Shown::new(Some(v1::ClusterSettings { skew_margin_ms: 5_000, ..Default::default() }), "7".into());
-        let refused = shown().with(&[("skew_margin_ms", 1)]).expect_err("retry_window_ms is 0").to_string();
+        let refused = shown().with(&[("skew_margin_ms", 1.0)]).expect_err("retry_window_ms is 0").to_string();
         let expected = "the request is invalid\n  settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is \
                         1 ms\n  settings.retry_window_ms: must be from 1000 ms to 86400000 ms, but is 0 ms";
         assert_eq!(refused, expected);
-        let text = describe(&shown().with(&[("skew_margin_ms", 8_000), ("retry_window_ms", 1_000)]).expect("is right"));
+        let text =
+            describe(&shown().with(&[("skew_margin_ms", 8_000.0), ("retry_window_ms", 1_000.0)]).expect("is right"));
         assert!(text.contains("5000, would be 8000") && text.contains("0, would be 1000"), "{text}");
     }
 
@@ -177,13 +182,16 @@ mod tests {
             close_grace_ms: 0,
             retry_window_ms: 600_000,
             heal_after_ms: 0,
+            promoted_share: Some(0.25),
+            skip_margin: None,
         };
         let shown = Shown::new(Some(settings), "7".into());
         let text = describe(&shown);
         assert!(text.contains("8000") && text.contains("retry_window_ms"), "{text}");
         let json = serde_json::to_value(&shown).expect("serializes");
         let expected = serde_json::json!({
-            "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0, "etag": "7"
+            "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
+            "promoted_share": 0.25, "skip_margin": 0.3, "etag": "7"
         });
         assert_eq!(json, expected);
     }

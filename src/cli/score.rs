@@ -61,6 +61,10 @@ pub(super) struct Args {
     /// outcome`. Default: 0.
     #[arg(long)]
     slots: Option<u32>,
+    /// The number of tracks that you will play. At most the cluster's promoted share of them gets an offer or a slot.
+    /// Default: the share applies to the candidates.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    slate_size: Option<u32>,
     /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. Default: each
     /// campaign's hold time. With --offers, give it to `andante claim` instead.
     #[arg(long, value_parser = typed::milliseconds)]
@@ -134,6 +138,7 @@ impl Args {
             (request.track_ids, request.relevances) = candidates.map(|one| (one.track_id, one.relevance)).unzip();
         }
         request.slots = self.slots.unwrap_or(request.slots);
+        request.slate_size = self.slate_size.unwrap_or(request.slate_size);
         request.hold_ms = self.hold_ms.unwrap_or(request.hold_ms);
         if request.surface.is_empty() {
             request.surface = SURFACE.to_owned();

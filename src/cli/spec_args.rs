@@ -64,6 +64,10 @@ pub(super) struct SpecArgs {
     /// Do not promote a candidate whose relevance is below this number. Default for a new campaign: 0.
     #[arg(long, value_name = "NUMBER", value_parser = value::decimal)]
     relevance_floor: Option<f64>,
+    /// Do not promote a candidate whose relevance is below this multiple of the ranker's typical relevance. At 1, about
+    /// the better half passes. Default for a new campaign: 0.
+    #[arg(long, value_name = "NUMBER", value_parser = value::decimal)]
+    relative_floor: Option<f64>,
     /// The highest promotion score that the campaign may give a track, at most 10. Default for a new campaign: 1.
     #[arg(long, value_name = "NUMBER", value_parser = value::decimal)]
     boost_cap: Option<f64>,
@@ -123,6 +127,7 @@ impl SpecArgs {
             min_stream_ms = self.min_stream_ms;
             hold_ms = self.hold_ms;
             relevance_floor = self.relevance_floor;
+            relative_floor = self.relative_floor;
             boost_cap = self.boost_cap;
             frequency_cap = self.frequency_cap;
             frequency_window_ms = self.frequency_window_ms;

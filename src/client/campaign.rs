@@ -74,6 +74,8 @@ impl Client {
         list_campaigns(Read, ListCampaignsRequest) -> ListCampaignsResponse;
         /// What an import would do. Changes nothing. UNIMPLEMENTED: the server is older than this method.
         check_import(Read, CheckImportRequest) -> CheckImportResponse;
+        /// Checks every condition for a campaign's delivery. The cluster must use feature level 4 or later.
+        explain_campaign(Read, ExplainCampaignRequest) -> ExplainCampaignResponse;
     }
 
     /// One campaign with its ledger.

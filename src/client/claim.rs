@@ -15,11 +15,14 @@ pub struct ClaimOptions {
     pub hold_out: bool,
     /// An earlier expiry for the tokens, from one second to one hour. `None` means each campaign's own hold time.
     pub hold: Option<Duration>,
+    /// The number of tracks in the slate. The claim then places at most the cluster's promoted share of them. 0 sets no
+    /// limit.
+    pub slate_size: u32,
 }
 
 impl ClaimOptions {
     /// A claim for a hold-out group.
-    pub const HOLD_OUT: Self = Self { hold_out: true, hold: None };
+    pub const HOLD_OUT: Self = Self { hold_out: true, hold: None, slate_size: 0 };
 }
 
 impl Client {
@@ -56,7 +59,8 @@ impl Client {
         // A hold below one millisecond must not become 0, which means the campaign's own hold time.
         let hold_ms = options.hold.map_or(0, |hold| u64::try_from(hold.as_millis()).unwrap_or(u64::MAX).max(1));
         let quotes = offers.iter().map(|offer| offer.quote.clone()).collect();
-        let request = v1::ClaimRequest { quotes, hold_out: options.hold_out, hold_ms, ..Default::default() };
+        let ClaimOptions { hold_out, slate_size, .. } = options;
+        let request = v1::ClaimRequest { quotes, hold_out, hold_ms, slate_size, ..Default::default() };
         Ok(self.claim(request).await?.results)
     }
 }

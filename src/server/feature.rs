@@ -30,10 +30,14 @@
 //!   - Grants ahead ([`GRANTS_AHEAD`]): a campaign gets its first allowance before its flight begins.
 //!   - Short estimates ([`SHORT_ESTIMATES`]): checkpoints have only the hours and values that were seen. Older programs
 //!     would learn anew.
-//! - **4** Offers and claims ([`OFFERS`]), with tokens of version 2 and the directory's numbers of surfaces. In the book:
+//! - **4** Offers and claims ([`OFFERS`]), with tokens of version 2 and the directory's numbers of surfaces, and the
+//!   checklist of a campaign ([`CHECKLISTS`]). In the book:
 //!   - Last reports ([`LAST_REPORTS`]): a play that is over and has not billed frees its money.
 //!   - Recalls ([`RECALLS`]): holders return their unissued tokens after a change of terms and before a budget cut.
-//!   - Hold-outs. They need no check of their own, because only a claim creates such a token.
+//!   - Overflow ([`OVERFLOW`]): a frequency cap counts more than a million listeners.
+//!   - Relative floors in a campaign's settings, and the cluster's settings for listeners ([`GUARDRAILS`]).
+//!   - Hold-outs and the plays of each track. They need no check of their own, because only a token of version 2 has
+//!     the flag and the track.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -102,6 +106,15 @@ pub const LAST_REPORTS: u32 = 4;
 /// From this level on the book can recall the unissued tokens of a campaign.
 pub const RECALLS: u32 = 4;
 
+/// From this level on a full group of listeners overflows into further groups.
+pub const OVERFLOW: u32 = 4;
+
+/// From this level on a campaign may have a relative floor, and the directory holds `promoted_share` and `skip_margin`.
+pub const GUARDRAILS: u32 = 4;
+
+/// From this level on every leader can explain a campaign with a checklist.
+pub const CHECKLISTS: u32 = 4;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -125,7 +138,7 @@ pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64) -> Kind {
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
     }
     let now_ms = if counts_listeners { now_ms } else { 0 };
-    Kind::Settle(Settle { outcomes, one_play: level >= ONE_PLAY, now_ms })
+    Kind::Settle(Settle { outcomes, one_play: level >= ONE_PLAY, now_ms, overflows: level >= OVERFLOW })
 }
 
 /// The command for a change of settings in a cluster of this level.
@@ -245,7 +258,8 @@ mod tests {
         let outcome = Outcome { number: 1, listener: 7, ..Outcome::default() };
         let older = Settle { outcomes: vec![Outcome { listener: 0, ..outcome }], ..Settle::default() };
         assert_eq!(outcomes(2, vec![outcome], 5), Kind::Settle(older));
-        let newest = Settle { outcomes: vec![outcome], one_play: true, now_ms: 5 };
-        assert_eq!(outcomes(3, vec![outcome], 5), Kind::Settle(newest));
+        let newest = Settle { outcomes: vec![outcome], one_play: true, now_ms: 5, overflows: false };
+        assert_eq!(outcomes(3, vec![outcome], 5), Kind::Settle(newest.clone()));
+        assert_eq!(outcomes(4, vec![outcome], 5), Kind::Settle(Settle { overflows: true, ..newest }));
     }
 }

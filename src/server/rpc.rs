@@ -78,6 +78,7 @@ rpcs! {
         DeleteCampaign: Some(Role::Campaign), WRITES;
         ImportCampaigns: Some(Role::Campaign), WRITES;
         CheckImport: Some(Role::Campaign), READS;
+        ExplainCampaign: Some(Role::Campaign), READS;
         WatchPacing: Some(Role::Campaign), READS;
     }
     ServerService {

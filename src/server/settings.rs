@@ -37,9 +37,10 @@ documented! {
         pub allowance_life_max_ms: u64,
         /// How long an ended campaign is kept before it is removed automatically. The default is 90 days.
         pub purge_after_ms: u64,
-        /// The largest share of a request's candidates that may get offers or slots, above 0 and at most 1. With 0.1, a
-        /// request with 50 candidates gets at most 5 of them.
+        /// The cluster's `promoted_share` until the cluster has one.
         pub promoted_share: f64,
+        /// The cluster's `skip_margin` until the cluster has one.
+        pub skip_margin: f64,
         /// The node refuses to create campaigns once the cluster has this many. The limit protects the node's memory.
         pub max_campaigns: u64,
         /// The maximum number of score requests that the node handles at once. It refuses further ones. Claims have a
@@ -80,7 +81,8 @@ impl Default for Settings {
             retry_window_ms: cluster::DEFAULT.retry_window_ms,
             allowance_life_max_ms: ALLOWANCE_LIFE_MAX_MS,
             purge_after_ms: 90 * DAY_MS,
-            promoted_share: 1.0,
+            promoted_share: cluster::DEFAULT.promoted_share,
+            skip_margin: cluster::DEFAULT.skip_margin,
             max_campaigns: 1_000_000,
             max_scores_in_flight: 1_024,
             max_events_in_flight: 65_536,
@@ -117,8 +119,16 @@ fn within(field: &'static str, value: u64, min: u64, max: u64) -> Result<(), Set
 impl Settings {
     /// The cluster settings that this node writes if the cluster has none.
     pub fn cluster(&self) -> ClusterSettings {
-        let Settings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = *self;
-        ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms }
+        let Settings {
+            skew_margin_ms,
+            close_grace_ms,
+            retry_window_ms,
+            heal_after_ms,
+            promoted_share,
+            skip_margin,
+            ..
+        } = *self;
+        ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
     }
 
     /// Checks each field's limits and the relations between them.
@@ -142,14 +152,7 @@ impl Settings {
         let rotation_min_ms = 2 * self.cluster().token_key_overlap_ms();
         within("token_key_rotation_ms", self.token_key_rotation_ms, rotation_min_ms, 3_650 * DAY_MS)?;
         within("score_deadline_ms", self.score_deadline_ms, 1, 60_000)?;
-        within("report_deadline_ms", self.report_deadline_ms, 1, 600_000)?;
-        if !(self.promoted_share > 0.0 && self.promoted_share <= 1.0) {
-            return Err(SettingsError {
-                field: "promoted_share",
-                reason: format!("must be above 0 and at most 1, but is {}", self.promoted_share),
-            });
-        }
-        Ok(())
+        within("report_deadline_ms", self.report_deadline_ms, 1, 600_000)
     }
 }
 

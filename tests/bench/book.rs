@@ -72,7 +72,7 @@ impl Bench {
                 ..Outcome::default()
             }
         });
-        let settle = Settle { outcomes: outcomes.collect(), one_play: true, now_ms: 1 };
+        let settle = Settle { outcomes: outcomes.collect(), one_play: true, now_ms: 1, overflows: true };
         let command = Command { kind: Some(command::Kind::Settle(settle)) };
         self.sequence += rounds;
         command

@@ -36,6 +36,8 @@ const WEIGHTS: Weights = Weights {
     price_scale: 1e-3,
     boost_cap: 1.0,
     relevance_floor: 1e-4,
+    probe_chance: 0.05,
+    throttle: andante_campaign::score::Throttle::OPEN,
 };
 
 const QUERY: ScoreQuery = ScoreQuery {
@@ -46,6 +48,7 @@ const QUERY: ScoreQuery = ScoreQuery {
     market: *b"DE",
     intent: Intent::Slots,
     typical_relevance: 1.0,
+    skip_margin: 0.3,
     seed: 0,
 };
 

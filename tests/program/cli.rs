@@ -308,6 +308,7 @@ fn the_help_gives_the_defaults_that_a_new_campaign_gets() {
         ("--min-stream-ms", "min_stream_ms"),
         ("--hold-ms", "hold_ms"),
         ("--relevance-floor", "relevance_floor"),
+        ("--relative-floor", "relative_floor"),
         ("--boost-cap", "boost_cap"),
         ("--frequency-window-ms", "frequency_window_ms"),
         ("--expected-billable-share", "expected_billable_share"),

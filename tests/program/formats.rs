@@ -38,6 +38,7 @@ fn open_and_use(level: u32) {
     let expected = std::fs::read(file.with_extension("json")).expect("the level's content is described");
     let expected: Value = serde_json::from_slice(&expected).expect("JSON");
     let setup = Setup::new(env!("CARGO_BIN_EXE_andante"), 1, 2).with_args(&["--set", "settings.skew_margin_ms=6000"]);
+    let setup = setup.with_args(&["--set", "settings.promoted_share=0.5"]);
     let mut cluster = Cluster::start(Setup { archive: Some(file.with_extension("tar.gz")), ..setup });
     contains(&cluster.json(0, &["campaign", "list"]), &expected["campaigns"], &format!("level {level}"));
 
@@ -61,6 +62,9 @@ fn open_and_use(level: u32) {
     // Old allowances follow the rules of the newest level, in which several reports of one play count as one.
     assert_eq!(report(&cluster, "open_token", "10000"), "DUPLICATE", "level {level}");
     assert!(cluster.terminate(0).success());
+    // The cluster has taken over the node's promoted share.
+    cluster.members[0].args.iter_mut().for_each(|arg| *arg = arg.replace("promoted_share=0.5", "promoted_share=0.9"));
     cluster.restart(0);
+    assert_eq!(cluster.json(0, &["cluster", "settings"])["promoted_share"], 0.5, "level {level}");
     assert_eq!(margin(&cluster), 7_000, "level {level}");
 }

@@ -22,6 +22,7 @@ mod formats;
 #[cfg(target_os = "linux")]
 mod java;
 mod manual;
+mod market;
 mod operations;
 mod pages;
 #[cfg(target_os = "linux")]

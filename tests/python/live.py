@@ -14,7 +14,7 @@ from mocks import DEADLINE_S, Asyncio, Blocking
 
 import andante
 from andante import Client, impression, last_report, not_used, saved, status_name
-from andante.v1.campaign_pb2 import WatchPacingRequest
+from andante.v1.campaign_pb2 import DELIVERY_CONDITION_IN_FLIGHT, WatchPacingRequest
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
 from andante.v1.cluster_pb2_grpc import ClusterServiceStub
@@ -86,6 +86,7 @@ class Live(Blocking):
             "min_stream": timedelta(seconds=20),
             "hold": timedelta(minutes=10),
             "relevance_floor": 0.25,
+            "relative_floor": 0.5,
             "boost_cap": 2.0,
             "frequency_cap": 3,
             "frequency_window": timedelta(hours=6),
@@ -94,6 +95,7 @@ class Live(Blocking):
         created = self.andante.create_campaign(self.name, **settings, **PATIENT)
         self.assertEqual({name: getattr(created, name) for name in settings}, settings)
         self.assertEqual((created.state, created.phase, created.deleted), ("active", "scheduled", None))
+        self.assertEqual(self.andante.explain_campaign(self.name, **PATIENT).blocked_by, DELIVERY_CONDITION_IN_FLIGHT)
         updated = self.andante.update_campaign(self.name, budget="7.5", etag=created.etag, **PATIENT)
         self.assertEqual((updated.budget, updated.markets), (Decimal("7.5"), ["SE"]))
         with self.assertRaises(andante.StaleEtagError) as stale:

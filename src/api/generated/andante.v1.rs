@@ -1571,7 +1571,7 @@ pub struct ReplicaStatus {
 }
 /// The settings that all nodes share. The node that forms the cluster takes them from its configuration. Nodes that join
 /// later use the cluster's values instead of their own.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct ClusterSettings {
     /// The largest expected difference between the clocks of clients and nodes, in milliseconds, from 100 to 60,000. An
     /// allowance stays open for at least this long after its last token expires, so a larger margin keeps unused money
@@ -1599,12 +1599,20 @@ pub struct ClusterSettings {
     /// 604,800,000 (a week). 0 means never. A change also applies to nodes that are already down.
     #[prost(uint64, tag = "4")]
     pub heal_after_ms: u64,
+    /// The largest share of a slate that may be promoted, above 0 and at most 1. If a request does not give the size of its
+    /// slate, the share applies to its candidates. Changing it needs feature level 4. In an update, not set means 1.
+    #[prost(double, optional, tag = "5")]
+    pub promoted_share: ::core::option::Option<f64>,
+    /// A track is held back if its share of skips exceeds the usual share on its surfaces by more than this, above 0 and at
+    /// most 1. At 1 no track is held back. Changing it needs feature level 4. In an update, not set means 0.3.
+    #[prost(double, optional, tag = "6")]
+    pub skip_margin: ::core::option::Option<f64>,
 }
 /// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterSettingsRequest {}
 /// The response of GetClusterSettings.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetClusterSettingsResponse {
     /// The settings that all nodes share.
     #[prost(message, optional, tag = "1")]
@@ -1614,7 +1622,7 @@ pub struct GetClusterSettingsResponse {
     pub etag: ::prost::alloc::string::String,
 }
 /// The request of UpdateClusterSettings.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateClusterSettingsRequest {
     /// Required. The new values of the fields in the mask.
     #[prost(message, optional, tag = "1")]
@@ -1627,7 +1635,7 @@ pub struct UpdateClusterSettingsRequest {
     pub etag: ::prost::alloc::string::String,
 }
 /// The response of UpdateClusterSettings.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateClusterSettingsResponse {
     /// All settings after the change.
     #[prost(message, optional, tag = "1")]
@@ -2670,7 +2678,7 @@ pub mod cluster_service_server {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeClusterRequest {}
 /// The response of DescribeCluster. A backup contains no keys, access tokens or certificate authority.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeClusterResponse {
     /// The cluster's id, 32 hexadecimal digits.
     #[prost(string, tag = "1")]
@@ -2726,7 +2734,7 @@ pub struct ShardSummary {
     pub next_incarnation: u32,
 }
 /// The request of BeginRestore.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BeginRestoreRequest {
     /// An id of 16 bytes that is unique to the backup.
     #[prost(bytes = "vec", tag = "1")]
@@ -2960,8 +2968,9 @@ pub mod backup_service_client {
         }
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It then applies the backup's settings, except `heal_after_ms`, and locks all shards for everything but
-        /// the restore. If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
+        /// that number. It then applies the backup's settings, except `heal_after_ms`. For `promoted_share` and `skip_margin`,
+        /// it keeps the cluster's own value if that is lower. Finally it locks all shards for everything but the restore.
+        /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
         pub async fn begin_restore(
@@ -3113,8 +3122,9 @@ pub mod backup_service_server {
         ) -> std::result::Result<tonic::Response<Self::ReadShardStream>, tonic::Status>;
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It then applies the backup's settings, except `heal_after_ms`, and locks all shards for everything but
-        /// the restore. If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
+        /// that number. It then applies the backup's settings, except `heal_after_ms`. For `promoted_share` and `skip_margin`,
+        /// it keeps the cluster's own value if that is lower. Finally it locks all shards for everything but the restore.
+        /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
         async fn begin_restore(
@@ -3629,6 +3639,11 @@ pub struct CampaignSpec {
     /// share. 0 means 0.5.
     #[prost(double, tag = "18")]
     pub expected_billable_share: f64,
+    /// A relevance floor that fits every scale, from 0 to 100. The campaign does not promote a candidate whose relevance is
+    /// below this multiple of the typical relevance of the request's surface and model. At 1, about the better half of all
+    /// candidates passes. A candidate must pass both floors. A value above 0 needs feature level 4.
+    #[prost(double, tag = "19")]
+    pub relative_floor: f64,
 }
 /// A campaign with its settings, state and ledger.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -4004,6 +4019,108 @@ pub struct ImportFailure {
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
+/// The request of ExplainCampaign.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExplainCampaignRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+/// What helps or blocks a campaign's delivery. The figures describe about the last minute of a busy campaign, and up to
+/// about ten minutes of a quiet one.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExplainCampaignResponse {
+    /// The first condition that blocks the delivery. It is not set if none does.
+    #[prost(enumeration = "DeliveryCondition", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<DeliveryCondition, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<DeliveryCondition, _>"
+        )
+    )]
+    pub blocked_by: i32,
+    /// Every condition, in the order of DeliveryCondition.
+    #[prost(message, repeated, tag = "2")]
+    pub checks: ::prost::alloc::vec::Vec<DeliveryCheck>,
+    /// Why the campaign is not delivering as planned, as in Campaign. Empty if it is on plan.
+    #[prost(string, tag = "3")]
+    pub explanation: ::prost::alloc::string::String,
+    /// The campaign's budget, in micros.
+    #[prost(uint64, tag = "4")]
+    pub budget_micros: u64,
+    /// The money that has been billed, in micros.
+    #[prost(uint64, tag = "5")]
+    pub settled_micros: u64,
+    /// The money that should have been billed by now, in micros.
+    #[prost(uint64, tag = "6")]
+    pub planned_micros: u64,
+    /// The money that is expected to be billed by the end of the flight if nothing changes, in micros. For a campaign
+    /// that is not running or has no traffic, it is the money that has been billed.
+    #[prost(uint64, tag = "7")]
+    pub projected_micros: u64,
+    /// The tracks that have recent plays, with the lowest quality first.
+    #[prost(message, repeated, tag = "8")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackQuality>,
+}
+/// The result of checking one condition for delivery.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeliveryCheck {
+    /// The condition.
+    #[prost(enumeration = "DeliveryCondition", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<DeliveryCondition, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<DeliveryCondition, _>"
+        )
+    )]
+    pub condition: i32,
+    /// Whether the condition blocks the delivery.
+    #[prost(enumeration = "CheckResult", tag = "2")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<CheckResult, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<CheckResult, _>"
+        )
+    )]
+    pub result: i32,
+    /// What was found, with figures, as text for people. It is empty if the result is UNKNOWN.
+    #[prost(string, tag = "3")]
+    pub finding: ::prost::alloc::string::String,
+    /// What to change, as text for people. It is empty unless the result is BLOCKS.
+    #[prost(string, tag = "4")]
+    pub advice: ::prost::alloc::string::String,
+}
+/// What a campaign has learned about one of its tracks. Plays lose half of their weight in two days, and only about the
+/// latest 200 count.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrackQuality {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The weight of the recent plays that were streamed or skipped.
+    #[prost(double, tag = "2")]
+    pub plays: f64,
+    /// The share of those plays that were skipped or shorter than the minimum stream length.
+    #[prost(double, tag = "3")]
+    pub skip_share: f64,
+    /// The share that was usual for other promoted tracks on the same surfaces. It is not set if too few of them were
+    /// played.
+    #[prost(double, optional, tag = "4")]
+    pub usual_skip_share: ::core::option::Option<f64>,
+    /// The factor on the track's relevance, from 0.1 to 2. At 1, listeners like the track as much as is usual.
+    #[prost(double, tag = "5")]
+    pub quality: f64,
+    /// Whether the track is held back, because its share of skips exceeds the usual one by more than the cluster's
+    /// `skip_margin`.
+    #[prost(bool, tag = "6")]
+    pub held_back: bool,
+}
 /// The request of WatchPacing.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchPacingRequest {
@@ -4221,6 +4338,166 @@ impl CampaignPhase {
             "CAMPAIGN_PHASE_FINISHED" => Some(Self::Finished),
             "CAMPAIGN_PHASE_ENDED" => Some(Self::Ended),
             "CAMPAIGN_PHASE_DELETING" => Some(Self::Deleting),
+            _ => None,
+        }
+    }
+}
+/// Whether a condition blocks a campaign's delivery.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CheckResult {
+    /// Not set.
+    Unspecified = 0,
+    /// The condition does not block. It may still cost candidates, as long as enough of them remain for the plan.
+    Passes = 1,
+    /// The condition keeps the campaign from delivering its budget.
+    Blocks = 2,
+    /// The condition cannot be checked, because no traffic gets as far as this condition.
+    Unknown = 3,
+}
+impl CheckResult {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CHECK_RESULT_UNSPECIFIED",
+            Self::Passes => "CHECK_RESULT_PASSES",
+            Self::Blocks => "CHECK_RESULT_BLOCKS",
+            Self::Unknown => "CHECK_RESULT_UNKNOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CHECK_RESULT_UNSPECIFIED" => Some(Self::Unspecified),
+            "CHECK_RESULT_PASSES" => Some(Self::Passes),
+            "CHECK_RESULT_BLOCKS" => Some(Self::Blocks),
+            "CHECK_RESULT_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// The conditions for delivery, in the order in which a candidate meets them.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DeliveryCondition {
+    /// Not set.
+    Unspecified = 0,
+    /// The campaign is not paused, ended or being deleted.
+    Active = 1,
+    /// The flight has started and is not over.
+    InFlight = 2,
+    /// The rest of the budget pays for a delivery.
+    BudgetLeft = 3,
+    /// The campaign's actor works, and the disk of its leader has space.
+    ClusterWorks = 4,
+    /// Requests contain the campaign's tracks.
+    TracksRequested = 5,
+    /// Those requests come from the campaign's markets.
+    Markets = 6,
+    /// They come from the campaign's surfaces.
+    Surfaces = 7,
+    /// They ask for offers or slots, and not only for previews.
+    BillableRequests = 8,
+    /// Enough candidates pass the relevance floors.
+    RelevanceFloor = 9,
+    /// Enough candidates are of tracks that are not held back.
+    TrackQuality = 10,
+    /// Enough listeners are below the frequency cap.
+    FrequencyCap = 11,
+    /// The frequency cap can count more listeners.
+    ListenerLimit = 12,
+    /// The price is high enough against other campaigns with the same tracks.
+    Price = 13,
+    /// The scores are high enough to win slots.
+    Slots = 14,
+    /// The cluster's promoted share leaves enough room.
+    PromotedShare = 15,
+    /// Rankers claim enough offers.
+    OffersClaimed = 16,
+    /// Placements get outcomes.
+    OutcomesReported = 17,
+    /// Outcomes arrive within the hold time.
+    OutcomesInTime = 18,
+    /// Enough placements bill.
+    PlacementsBill = 19,
+    /// The rest of the budget is not tied up in placements.
+    MoneyFree = 20,
+    /// The campaign has tokens to issue.
+    Allowance = 21,
+    /// The candidates that remain are enough for the plan.
+    EnoughTraffic = 22,
+}
+impl DeliveryCondition {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DELIVERY_CONDITION_UNSPECIFIED",
+            Self::Active => "DELIVERY_CONDITION_ACTIVE",
+            Self::InFlight => "DELIVERY_CONDITION_IN_FLIGHT",
+            Self::BudgetLeft => "DELIVERY_CONDITION_BUDGET_LEFT",
+            Self::ClusterWorks => "DELIVERY_CONDITION_CLUSTER_WORKS",
+            Self::TracksRequested => "DELIVERY_CONDITION_TRACKS_REQUESTED",
+            Self::Markets => "DELIVERY_CONDITION_MARKETS",
+            Self::Surfaces => "DELIVERY_CONDITION_SURFACES",
+            Self::BillableRequests => "DELIVERY_CONDITION_BILLABLE_REQUESTS",
+            Self::RelevanceFloor => "DELIVERY_CONDITION_RELEVANCE_FLOOR",
+            Self::TrackQuality => "DELIVERY_CONDITION_TRACK_QUALITY",
+            Self::FrequencyCap => "DELIVERY_CONDITION_FREQUENCY_CAP",
+            Self::ListenerLimit => "DELIVERY_CONDITION_LISTENER_LIMIT",
+            Self::Price => "DELIVERY_CONDITION_PRICE",
+            Self::Slots => "DELIVERY_CONDITION_SLOTS",
+            Self::PromotedShare => "DELIVERY_CONDITION_PROMOTED_SHARE",
+            Self::OffersClaimed => "DELIVERY_CONDITION_OFFERS_CLAIMED",
+            Self::OutcomesReported => "DELIVERY_CONDITION_OUTCOMES_REPORTED",
+            Self::OutcomesInTime => "DELIVERY_CONDITION_OUTCOMES_IN_TIME",
+            Self::PlacementsBill => "DELIVERY_CONDITION_PLACEMENTS_BILL",
+            Self::MoneyFree => "DELIVERY_CONDITION_MONEY_FREE",
+            Self::Allowance => "DELIVERY_CONDITION_ALLOWANCE",
+            Self::EnoughTraffic => "DELIVERY_CONDITION_ENOUGH_TRAFFIC",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DELIVERY_CONDITION_UNSPECIFIED" => Some(Self::Unspecified),
+            "DELIVERY_CONDITION_ACTIVE" => Some(Self::Active),
+            "DELIVERY_CONDITION_IN_FLIGHT" => Some(Self::InFlight),
+            "DELIVERY_CONDITION_BUDGET_LEFT" => Some(Self::BudgetLeft),
+            "DELIVERY_CONDITION_CLUSTER_WORKS" => Some(Self::ClusterWorks),
+            "DELIVERY_CONDITION_TRACKS_REQUESTED" => Some(Self::TracksRequested),
+            "DELIVERY_CONDITION_MARKETS" => Some(Self::Markets),
+            "DELIVERY_CONDITION_SURFACES" => Some(Self::Surfaces),
+            "DELIVERY_CONDITION_BILLABLE_REQUESTS" => Some(Self::BillableRequests),
+            "DELIVERY_CONDITION_RELEVANCE_FLOOR" => Some(Self::RelevanceFloor),
+            "DELIVERY_CONDITION_TRACK_QUALITY" => Some(Self::TrackQuality),
+            "DELIVERY_CONDITION_FREQUENCY_CAP" => Some(Self::FrequencyCap),
+            "DELIVERY_CONDITION_LISTENER_LIMIT" => Some(Self::ListenerLimit),
+            "DELIVERY_CONDITION_PRICE" => Some(Self::Price),
+            "DELIVERY_CONDITION_SLOTS" => Some(Self::Slots),
+            "DELIVERY_CONDITION_PROMOTED_SHARE" => Some(Self::PromotedShare),
+            "DELIVERY_CONDITION_OFFERS_CLAIMED" => Some(Self::OffersClaimed),
+            "DELIVERY_CONDITION_OUTCOMES_REPORTED" => Some(Self::OutcomesReported),
+            "DELIVERY_CONDITION_OUTCOMES_IN_TIME" => Some(Self::OutcomesInTime),
+            "DELIVERY_CONDITION_PLACEMENTS_BILL" => Some(Self::PlacementsBill),
+            "DELIVERY_CONDITION_MONEY_FREE" => Some(Self::MoneyFree),
+            "DELIVERY_CONDITION_ALLOWANCE" => Some(Self::Allowance),
+            "DELIVERY_CONDITION_ENOUGH_TRAFFIC" => Some(Self::EnoughTraffic),
             _ => None,
         }
     }
@@ -4592,6 +4869,37 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "CheckImport"));
             self.inner.unary(req, path, codec).await
         }
+        /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
+        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
+        /// second for fresh figures. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn explain_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExplainCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/ExplainCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.CampaignService", "ExplainCampaign"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
         ///
         /// Safe to repeat. The call changes nothing.
@@ -4737,6 +5045,18 @@ pub mod campaign_service_server {
             request: tonic::Request<super::CheckImportRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CheckImportResponse>,
+            tonic::Status,
+        >;
+        /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
+        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
+        /// second for fresh figures. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn explain_campaign(
+            &self,
+            request: tonic::Request<super::ExplainCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainCampaignResponse>,
             tonic::Status,
         >;
         /// Server streaming response type for the WatchPacing method.
@@ -5285,6 +5605,52 @@ pub mod campaign_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckImportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/ExplainCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExplainCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::ExplainCampaignRequest>
+                    for ExplainCampaignSvc<T> {
+                        type Response = super::ExplainCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExplainCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::explain_campaign(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExplainCampaignSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5950,6 +6316,11 @@ pub struct ScoreRequest {
     /// experiment. Tokens record the arm.
     #[prost(uint32, tag = "13")]
     pub arm: u32,
+    /// The number of tracks that you will play or show, or 0 if you do not say. The response then has at most the cluster's
+    /// `promoted_share` of this number as offers or placements, rounded down. With 0, that share applies to the candidates
+    /// and is rounded up. With offers, it is usually better to give the size to Claim, so that you can choose among all.
+    #[prost(uint32, tag = "14")]
+    pub slate_size: u32,
 }
 /// A track that the caller is considering.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
@@ -6063,7 +6434,7 @@ pub struct CampaignDecision {
     #[prost(uint64, tag = "7")]
     pub price_micros: u64,
     /// The relevance that a candidate needs now to pass the campaign's relevance floor and pacing threshold, on the scale
-    /// of this request. It leaves out the random factor.
+    /// of this request and with the track's quality. It leaves out the random factor.
     #[prost(double, tag = "8")]
     pub relevance_needed: f64,
 }
@@ -6085,6 +6456,11 @@ pub struct ClaimRequest {
     /// An optional id of up to 64 bytes. It is used only for tracing.
     #[prost(string, tag = "4")]
     pub request_id: ::prost::alloc::string::String,
+    /// The number of tracks in the slate that these quotes are for, or 0 if you do not say. The call then makes at most the
+    /// cluster's `promoted_share` of this number as placements, rounded down. Earlier quotes go first. Each call is
+    /// limited by itself, so claim a slate's offers in one call.
+    #[prost(uint32, tag = "5")]
+    pub slate_size: u32,
 }
 /// The response of Claim.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -6220,9 +6596,9 @@ pub enum DecisionReason {
     BudgetExhausted = 6,
     /// The candidate's relevance is not a number from 0 to 1,000,000.
     InvalidRelevance = 7,
-    /// The candidate's relevance is below the campaign's relevance floor.
+    /// The candidate's relevance is below one of the campaign's relevance floors.
     RelevanceFloor = 8,
-    /// Pacing saves the budget for more relevant candidates.
+    /// Pacing saves the budget for more relevant candidates, or for later.
     Pacing = 9,
     /// The listener has reached the campaign's frequency cap.
     FrequencyCap = 10,
@@ -6236,6 +6612,10 @@ pub enum DecisionReason {
     NoSlot = 14,
     /// The answering node has lost contact with the leader of the campaign's shard, so it does not know the decision.
     Unknown = 15,
+    /// Listeners skip the track far more often than is usual on its surfaces.
+    HeldBack = 16,
+    /// The campaign's frequency cap cannot count another listener.
+    ListenerLimit = 17,
 }
 impl DecisionReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6260,6 +6640,8 @@ impl DecisionReason {
             Self::Outbid => "DECISION_REASON_OUTBID",
             Self::NoSlot => "DECISION_REASON_NO_SLOT",
             Self::Unknown => "DECISION_REASON_UNKNOWN",
+            Self::HeldBack => "DECISION_REASON_HELD_BACK",
+            Self::ListenerLimit => "DECISION_REASON_LISTENER_LIMIT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6281,6 +6663,8 @@ impl DecisionReason {
             "DECISION_REASON_OUTBID" => Some(Self::Outbid),
             "DECISION_REASON_NO_SLOT" => Some(Self::NoSlot),
             "DECISION_REASON_UNKNOWN" => Some(Self::Unknown),
+            "DECISION_REASON_HELD_BACK" => Some(Self::HeldBack),
+            "DECISION_REASON_LISTENER_LIMIT" => Some(Self::ListenerLimit),
             _ => None,
         }
     }
@@ -6316,6 +6700,8 @@ pub enum ClaimStatus {
     /// No token could be issued before the deadline. You may claim the quote again. If the answer of another node was
     /// lost, the money of one token stays reserved until that token expires.
     Unavailable = 9,
+    /// Earlier quotes of this claim have filled the promoted share of the slate.
+    PromotedShare = 10,
 }
 impl ClaimStatus {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6334,6 +6720,7 @@ impl ClaimStatus {
             Self::FrequencyCap => "CLAIM_STATUS_FREQUENCY_CAP",
             Self::NoBudget => "CLAIM_STATUS_NO_BUDGET",
             Self::Unavailable => "CLAIM_STATUS_UNAVAILABLE",
+            Self::PromotedShare => "CLAIM_STATUS_PROMOTED_SHARE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6349,6 +6736,7 @@ impl ClaimStatus {
             "CLAIM_STATUS_FREQUENCY_CAP" => Some(Self::FrequencyCap),
             "CLAIM_STATUS_NO_BUDGET" => Some(Self::NoBudget),
             "CLAIM_STATUS_UNAVAILABLE" => Some(Self::Unavailable),
+            "CLAIM_STATUS_PROMOTED_SHARE" => Some(Self::PromotedShare),
             _ => None,
         }
     }

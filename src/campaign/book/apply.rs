@@ -117,6 +117,7 @@ impl Book {
             open: BTreeMap::new(),
             closed: BTreeMap::new(),
             heard: Heard::default(),
+            tracks: Vec::new(),
             requests: Arc::default(),
             deleted_once: false,
             leaves_ledger: false,

@@ -7,7 +7,7 @@ use super::super::{
     guardrails::Heard,
     ledger::Ledger,
     limits::{RECALL_MS, REQUESTS_REMEMBERED},
-    proto::{self, Control, Counters, Operation, Request, Spec, State},
+    proto::{self, Control, Counters, Operation, Request, Spec, State, TrackPlays},
     request::{Asked, Known},
 };
 
@@ -53,6 +53,8 @@ pub struct CampaignState {
     pub closed: BTreeMap<u32, Arc<Allowance>>,
     /// The recent plays of each listener, if the campaign has a frequency cap.
     pub heard: Heard,
+    /// The recent plays of its tracks, sorted by track.
+    pub tracks: Vec<TrackPlays>,
     /// Whether its requests are remembered after its removal.
     pub(super) deleted_once: bool,
     /// Whether its final ledger is kept after its removal.
@@ -142,13 +144,17 @@ impl CampaignState {
         }
     }
 
-    /// Returns the campaign as replies contain it, without allowances and pacing state.
+    /// Returns the campaign as replies contain it, without allowances, pacing state and the plays of its tracks.
     pub fn to_proto(&self) -> proto::Campaign {
-        proto::Campaign { spec: Some((*self.spec).clone()), ..self.to_record() }
+        proto::Campaign { spec: Some((*self.spec).clone()), ..self.common_fields() }
     }
 
     /// Returns its ledger record. The settings and the pacing state have records of their own.
     pub(super) fn to_record(&self) -> proto::Campaign {
+        proto::Campaign { tracks: self.tracks.clone(), ..self.common_fields() }
+    }
+
+    fn common_fields(&self) -> proto::Campaign {
         proto::Campaign {
             spec: None,
             key: self.key,
@@ -171,6 +177,7 @@ impl CampaignState {
             deleted_ms: 0,
             recalled_below: self.recalled_below,
             recall_ms: self.recall_ms,
+            tracks: Vec::new(),
         }
     }
 }

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use super::{
-    super::proto::{Counters, Spec},
+    super::{
+        proto::{Counters, Spec},
+        quality::plays::Change,
+    },
     Book,
 };
 
@@ -16,6 +19,19 @@ pub struct Effects {
     pub outcomes: Vec<OutcomeDelta>,
     /// The tokens that got their first outcome, for campaigns with a frequency cap only.
     pub reported: Vec<Reported>,
+    /// The plays that were counted for their tracks.
+    pub played: Vec<Played>,
+}
+
+/// An outcome that was counted for its track.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Played {
+    /// The number of the surface.
+    pub surface: u32,
+    /// The bits of the track's hash that tokens have.
+    pub track: u64,
+    /// What the outcome said.
+    pub change: Change,
 }
 
 /// One change to a campaign.
@@ -121,6 +137,7 @@ impl Effects {
         self.events.clear();
         self.outcomes.clear();
         self.reported.clear();
+        self.played.clear();
     }
 }
 

@@ -15,18 +15,19 @@ use super::{
 impl Book {
     /// Handles the first outcome of a token whose campaign has a frequency cap. `heard_ms` is the time of the play, or
     /// `None` if the token was released.
-    pub(super) fn count_for_cap(&mut self, at: u32, outcome: &Outcome, heard_ms: Option<u64>) {
-        let heard = heard_ms.map(|heard_ms| self.record_play(at, Play { listener: outcome.listener, heard_ms }));
+    pub(super) fn count_for_cap(&mut self, at: u32, outcome: &Outcome, heard_ms: Option<u64>, overflows: bool) {
+        let play = heard_ms.map(|heard_ms| Play { listener: outcome.listener, heard_ms });
+        let heard = play.map(|play| self.record_play(at, play, overflows));
         let Outcome { campaign: key, incarnation, number, sequence, .. } = *outcome;
         self.effects.reported.push(Reported { key, incarnation, number, sequence, heard });
     }
 
     /// Records a play and returns the group of its listener.
-    fn record_play(&mut self, at: u32, play: Play) -> u16 {
+    fn record_play(&mut self, at: u32, play: Play, overflows: bool) -> u16 {
         let state = self.state_mut(at);
         let limit = FrequencyLimit::from(&*state.spec);
         let before = state.forgets_listeners_ms();
-        let group = state.heard.add(play, limit);
+        let group = state.heard.add(play, limit, overflows);
         let (key, after) = (state.key, state.forgets_listeners_ms());
         if before != after {
             self.listener_expiries.extend(after.map(|at_ms| (at_ms, key)));

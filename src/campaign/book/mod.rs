@@ -60,7 +60,7 @@ mod tick;
 
 pub use backup::ShardBackup;
 pub use campaign::CampaignState;
-pub use effects::{Effect, Effects, OutcomeDelta, Reported};
+pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
 pub use hold_back::{HeldBack, Loss, RecoveredBook};
 pub use restore::RestoreError;
 pub use stored::StoredCampaign;

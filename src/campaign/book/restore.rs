@@ -218,6 +218,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
     // Decoding leaves spare capacity, which would stay allocated for as long as the campaign delivers.
     [&mut spec.tracks, &mut spec.surfaces, &mut spec.markets].into_iter().for_each(Vec::shrink_to_fit);
     record.requests.shrink_to_fit();
+    record.tracks.shrink_to_fit();
     let ledger = Ledger::restore(spec.budget_micros, record.settled_micros, record.open_micros);
     Ok(CampaignState {
         key,
@@ -238,6 +239,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         open: BTreeMap::new(),
         closed: BTreeMap::new(),
         heard: Heard::default(),
+        tracks: record.tracks,
         requests: Arc::new(record.requests),
         deleted_once: record.deleted_once,
         leaves_ledger: record.leaves_ledger,

@@ -1,4 +1,4 @@
-//! Applies outcomes. This is a hot path, so bits are set in place and only frequency caps allocate memory.
+//! Applies outcomes. This is a hot path, so bits are set in place and memory is seldom allocated.
 
 use std::sync::Arc;
 
@@ -10,8 +10,9 @@ use super::{
         guardrails::FrequencyLimit,
         limits::OUTCOMES_PER_COMMAND_MAX,
         proto::{Kind, Outcome, OutcomeStatus, Refusal, Reply, Settle},
+        quality::plays::{self, Change},
     },
-    Book,
+    Book, Played,
     apply::refused,
     delete::DeletedCampaign,
 };
@@ -47,8 +48,10 @@ enum Fact {
 struct Rules {
     /// Whether several reports about the same play count as one play.
     one_play: bool,
-    /// The time at which the plays count for frequency caps. `None` means that they do not count.
+    /// The time at which the plays count for frequency caps and tracks. `None` means that they do not count.
     heard_ms: Option<u64>,
+    /// Whether a full group of listeners overflows into further groups.
+    overflows: bool,
 }
 
 /// The outcomes that count against a campaign's quality, unless the same play also counts as a stream.
@@ -60,7 +63,7 @@ impl Book {
             return refused(Refusal::Invalid, "too many outcomes in one command");
         }
         let heard_ms = (settle.now_ms > 0).then(|| self.time(settle.now_ms));
-        let rules = Rules { one_play: settle.one_play, heard_ms };
+        let rules = Rules { one_play: settle.one_play, heard_ms, overflows: settle.overflows };
         let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
         for outcome in &settle.outcomes {
             let status = self.outcome(outcome, rules, &mut reply.billed_micros);
@@ -138,6 +141,8 @@ impl Book {
         let taken_back =
             NEGATIVE_NOTES.map(|note| (becomes_stream && allowance.is_noted(note, sequence)).then_some(note));
         let counted = note.filter(|note| !(was_stream && NEGATIVE_NOTES.contains(note)));
+        let was_skipped = NEGATIVE_NOTES.iter().any(|note| allowance.is_noted(*note, sequence));
+        let change = counted.filter(|_| outcome.track != 0).and_then(|note| change_of_play(note, was_skipped));
         let price_micros = allowance.price_micros;
         let allowance = Arc::make_mut(allowance);
         let status = match action {
@@ -173,6 +178,11 @@ impl Book {
             let count = note.counter(&mut state.counters);
             *count = count.saturating_sub(1);
         }
+        if let (Some(change), Some(now_ms)) = (change, rules.heard_ms) {
+            let Outcome { track, surface, usual_skips_permille, .. } = *outcome;
+            plays::record(&mut state.tracks, track, change, usual_skips_permille, now_ms);
+            self.effects.played.push(Played { surface, track, change });
+        }
         match action {
             Action::Bill(_) => self.change_ledger(at, |ledger| ledger.settle(price_micros)),
             Action::Release | Action::Finish => self.change_ledger(at, |ledger| ledger.give_back(1, price_micros)),
@@ -201,9 +211,9 @@ impl Book {
             *note.counter(&mut delta.taken_back) += 1;
         }
         if is_capped && (action == Action::Release || is_forgotten) {
-            self.count_for_cap(at, outcome, None);
+            self.count_for_cap(at, outcome, None, rules.overflows);
         } else if is_first_play && rules.heard_ms.is_some() {
-            self.count_for_cap(at, outcome, rules.heard_ms);
+            self.count_for_cap(at, outcome, rules.heard_ms, rules.overflows);
         }
         if is_complete {
             self.close(at, number);
@@ -301,6 +311,17 @@ fn status_if_unchanged(
             let is_known = allowance.is_noted(note, sequence) || was_stream && note == Note::ShortStream;
             is_known.then_some(OutcomeStatus::Duplicate)
         }
+    }
+}
+
+/// What a newly counted outcome changes for its track. A play that is reported as both short and skipped counts once.
+fn change_of_play(note: Note, was_skipped: bool) -> Option<Change> {
+    match note {
+        Note::Stream if was_skipped => Some(Change::StreamedAfterSkip),
+        Note::Stream => Some(Change::Streamed),
+        Note::ShortStream | Note::Skip => (!was_skipped).then_some(Change::Skipped),
+        Note::Save => Some(Change::Saved),
+        Note::Impression => None,
     }
 }
 

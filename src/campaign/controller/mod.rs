@@ -25,11 +25,12 @@ use std::sync::Arc;
 
 use crate::{
     book::CampaignState,
-    explain::LostReason,
+    explain::{Diagnosis, LostReason},
     pacing::{Pacer, Settings, StepInput},
     proto::{Checkpoint, Control, Counters, Grant, Holder},
+    quality::{self, Qualities},
     score::Weights,
-    traffic::Shape,
+    traffic::{HOUR_MS, Shape},
 };
 use grants::{Current, grant, holds};
 use schedule::FIRST_STEP_THRESHOLD;
@@ -108,6 +109,8 @@ pub struct Observation {
 pub struct Decision {
     /// The weights that all cells score with until the next step.
     pub weights: Weights,
+    /// The qualities of the campaign's tracks, if they may have changed.
+    pub qualities: Option<Qualities>,
     /// Whether the leader's cell must seal its allowance and return the unissued tokens.
     pub seal: bool,
     /// The grants to propose in one entry. Their numbers are consecutive, and the leader's own grant comes first.
@@ -135,8 +138,8 @@ pub struct PacingStatus {
     pub claimed_share: f64,
     /// Reserved money that is not expected to be billed.
     pub stranded_micros: u64,
-    /// Why the campaign does not deliver as planned. Empty if it does.
-    pub explanation: &'static str,
+    /// What blocks the campaign.
+    pub diagnosis: Diagnosis,
     /// The time of the step that computed this status.
     pub at_ms: u64,
 }
@@ -155,6 +158,8 @@ pub struct Controller {
     revision: u64,
     /// The outcomes that the pacer has learned from.
     counters: Counters,
+    /// The hour since 1970 in which the qualities were last computed.
+    qualities_hour: Option<u64>,
     /// The pacer has learned from the allowances that closed up to this shard time.
     closed_until_ms: u64,
     /// The skipped tokens that the pacer has counted as unbilled, and that were not released or closed since.
@@ -184,6 +189,7 @@ impl Controller {
             revision: campaign.revision,
             // The first step learns from the outcomes since the checkpoint.
             counters: control.and_then(|control| control.learned).unwrap_or(campaign.counters),
+            qualities_hour: None,
             closed_until_ms: time.shard_time_ms,
             skips_counted: skipped(campaign),
             grants_in_flight: false,
@@ -207,6 +213,7 @@ impl Controller {
     pub fn step(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> Decision {
         let now_ms = time.now_ms;
         let traffic = self.learn_traffic(now_ms, campaign, seen);
+        let qualities = self.learn_qualities(now_ms, campaign);
         let weights = self.pace(time, campaign, seen.allowance, traffic);
         let has_traffic = traffic.opportunities > 0;
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
@@ -215,6 +222,7 @@ impl Controller {
         let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
         Decision {
             weights,
+            qualities,
             seal: seen.allowance.is_some() && usable.is_none(),
             grants: self.plan_grants(time, campaign, need),
             checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
@@ -258,6 +266,16 @@ impl Controller {
         traffic
     }
 
+    /// Computes the qualities of the tracks again if they have new plays or have faded.
+    fn learn_qualities(&mut self, now_ms: u64, campaign: &CampaignState) -> Option<Qualities> {
+        let plays = |counters: &Counters| [counters.streams, counters.short_streams, counters.skips, counters.saves];
+        let is_new_hour = self.qualities_hour.replace(now_ms / HOUR_MS) != Some(now_ms / HOUR_MS);
+        (is_new_hour || plays(&self.counters) != plays(&campaign.counters)).then(|| {
+            self.pacer.set_quality(quality::of_campaign(&campaign.tracks, now_ms));
+            Qualities::of(&campaign.tracks, now_ms)
+        })
+    }
+
     /// Gives the pacer the traffic, the new outcomes and the ledger, and returns its weights.
     fn pace(
         &mut self,
@@ -271,7 +289,6 @@ impl Controller {
             self.pacer.set(Settings::from(campaign));
         }
         let (before, after) = (std::mem::replace(&mut self.counters, campaign.counters), campaign.counters);
-        self.pacer.learn_quality(&after);
         let expired = if after.expired > before.expired { self.expired(campaign) } else { 0 };
         self.closed_until_ms = time.shard_time_ms;
         if time.now_ms < campaign.spec.start_ms {
@@ -364,7 +381,7 @@ impl Controller {
             billable_share: self.pacer.billable_share(),
             claimed_share: self.pacer.claimed_share(),
             stranded_micros: self.pacer.stranded_micros(),
-            explanation: self.pacer.explanation(now_ms),
+            diagnosis: self.pacer.diagnose(&self.counters),
             at_ms: now_ms,
         }
     }
@@ -390,7 +407,8 @@ pub fn restore_pacer(campaign: &CampaignState, week: Arc<Shape>) -> Pacer {
         Some(control) => Pacer::restore(settings, week, control),
         None => Pacer::new(settings, week),
     };
-    pacer.learn_quality(&campaign.counters);
+    // The plays have faded up to their latest outcome. The first step lets them fade until now.
+    pacer.set_quality(quality::of_campaign(&campaign.tracks, 0));
     pacer
 }
 

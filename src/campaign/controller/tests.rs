@@ -338,8 +338,8 @@ fn previews_are_paced_by_the_budget_and_reserve_nothing() {
         for decision in &steps {
             assert!(decision.grants.is_empty() && decision.checkpoint.is_none() && !decision.idle);
             assert_eq!(
-                decision.status.as_ref().map(|status| status.explanation),
-                Some(LostReason::OnlyPreviews.text())
+                decision.status.as_ref().and_then(|status| status.diagnosis.explanation),
+                Some(LostReason::OnlyPreviews)
             );
         }
         steps[2].weights.for_intent(Intent::Preview).value_needed(PRICE_MICROS)
@@ -395,7 +395,7 @@ fn offers_that_nobody_claims_are_the_explanation_even_if_traffic_is_scarce_too()
     let mut stage = Stage::new(10_000_000, START_MS);
     let seen = Observation { traffic: StepInput { offered: 3, ..traffic(3) }, ..Observation::default() };
     let last = (0..10).map(|second| stage.step(START_MS + second * 1_000, &seen)).last().expect("it has stepped");
-    assert_eq!(last.status.map(|status| status.explanation), Some(LostReason::NotClaimed.text()));
+    assert_eq!(last.status.and_then(|status| status.diagnosis.explanation), Some(LostReason::NotClaimed));
 }
 
 #[test]
@@ -409,7 +409,7 @@ fn a_skipped_token_counts_as_unbilled_at_once_and_only_once() {
     let mut status_after = |sequences: std::ops::Range<u32>, kind: Kind| {
         let token = Outcome { campaign, incarnation, number: 1, stream_ms: 60_000, ..Outcome::default() };
         let outcomes = sequences.map(|sequence| Outcome { sequence, kind: kind.into(), ..token }).collect();
-        stage.apply(command::Kind::Settle(Settle { outcomes, one_play: true, now_ms: 0 }));
+        stage.apply(command::Kind::Settle(Settle { outcomes, one_play: true, ..Settle::default() }));
         let status = stage.step(START_MS + 1_000, &seen).status.expect("a status is due");
         (status.billable_share, stage.campaign().ledger.open_micros() - status.stranded_micros)
     };

@@ -73,6 +73,10 @@ pub struct Spec {
     /// this value and then learns the real share.
     #[prost(double, tag = "18")]
     pub expected_billable_share: f64,
+    /// Candidates whose relevance is below this multiple of their source's typical relevance are not promoted. Feature
+    /// level 4.
+    #[prost(double, tag = "19")]
+    pub relative_floor: f64,
 }
 /// The pacing state from which a new leader continues. It is checkpointed periodically. Losing the newest checkpoint is
 /// harmless.
@@ -405,6 +409,16 @@ pub struct Outcome {
     /// Whether the token is a hold-out. Any outcome finishes such a token, and none bills it. Feature level 4.
     #[prost(bool, tag = "9")]
     pub hold_out: bool,
+    /// The bits of the track's hash that the token has. With 0, the play does not count for any track. Feature level 4.
+    #[prost(fixed64, tag = "10")]
+    pub track: u64,
+    /// The number of the token's surface. Feature level 4.
+    #[prost(uint32, tag = "11")]
+    pub surface: u32,
+    /// How often the other tracks on that surface are skipped, in thousandths, as the proposer has learned it. 0 means that
+    /// it is not known. Feature level 4.
+    #[prost(uint32, tag = "12")]
+    pub usual_skips_permille: u32,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -421,6 +435,9 @@ pub struct Settle {
     /// Feature level 3.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
+    /// Whether a full group of listeners overflows into further groups. Otherwise it forgets a listener. Feature level 4.
+    #[prost(bool, tag = "4")]
+    pub overflows: bool,
 }
 /// Advances shard time and removes what has expired. No other command advances shard time, because a leader sends only
 /// this one with a trusted clock. It never moves shard time back.
@@ -652,6 +669,35 @@ pub struct Campaign {
     /// The time of the latest Recall, or 0 if an update has followed it. Feature level 4.
     #[prost(uint64, tag = "21")]
     pub recall_ms: u64,
+    /// The recent plays of its tracks, sorted by track. Only the stored record has them. Feature level 4.
+    #[prost(message, repeated, tag = "22")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackPlays>,
+}
+/// The recent plays of one track of a campaign. All counts are in thousandths of a play, and they fade by a 64th each
+/// hour. Feature level 4.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackPlays {
+    /// The bits of the track's hash that tokens have.
+    #[prost(fixed64, tag = "1")]
+    pub track: u64,
+    /// The hour since 1970 up to which the counts have faded.
+    #[prost(uint32, tag = "2")]
+    pub hour: u32,
+    /// Plays that were streamed or skipped. A short stream counts as skipped.
+    #[prost(uint32, tag = "3")]
+    pub plays: u32,
+    /// The skipped ones among them.
+    #[prost(uint32, tag = "4")]
+    pub skips: u32,
+    /// Saves.
+    #[prost(uint32, tag = "5")]
+    pub saves: u32,
+    /// The plays for which the usual share of skips was known.
+    #[prost(uint32, tag = "6")]
+    pub compared: u32,
+    /// The skips that would have been usual for those plays.
+    #[prost(uint32, tag = "7")]
+    pub usual_skips: u32,
 }
 /// Counts of outcomes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -777,8 +823,9 @@ pub struct Allowance {
     pub finished: ::prost::alloc::vec::Vec<u8>,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
-/// same upper 12 bits. There is one entry for each placement, sorted by listener and time. The key consists of the
-/// campaign and the group. Feature level 3.
+/// same upper 12 bits. From feature level 4 on, there are also overflow groups, whose number is 4,096 plus the upper 15
+/// bits. There is one entry for each placement, sorted by listener and time. The key consists of the campaign and the
+/// group. Feature level 3.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeardGroup {
     /// Hash of the listener's id.

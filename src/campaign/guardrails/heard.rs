@@ -7,11 +7,17 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use crate::{limits::TIME_MAX_MS, proto::Spec};
 
-/// The upper bits of a listener's hash name its group. A play rewrites one group, which is also one record: some
-/// kilobytes for a million listeners.
+/// The upper bits of a listener's hash name its group. A play rewrites one group, which is also one record of some
+/// kilobytes. The book's `apply` depends on these constants, so they never change.
 const GROUP_BITS: u32 = 12;
-/// Listeners of one group: about a million of all groups. The book's `apply` depends on it: it never changes.
+/// The most listeners in one group. All groups together hold about a million.
 const LISTENERS_PER_GROUP_MAX: usize = 256;
+/// A listener whose group is full goes into an overflow group, which more bits of the hash name. These groups are
+/// numbered after the others. A small campaign has none of them, so it needs few records.
+const OVERFLOW_BITS: u32 = 15;
+const FIRST_OVERFLOW: u16 = 1 << GROUP_BITS;
+/// The most listeners in one overflow group. The first ones fill up at about 15 million listeners.
+const LISTENERS_PER_OVERFLOW_MAX: usize = 512;
 
 /// The most placements of a campaign per listener and sliding window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,10 +91,15 @@ impl Heard {
         self.groups.insert(group, plays);
     }
 
-    /// Adds a play, and returns the group that it changed. Forgets there what has left the window or exceeds the cap,
-    /// and beyond the limit of listeners the one who heard it longest ago.
-    pub fn add(&mut self, play: Play, limit: FrequencyLimit) -> u16 {
-        let group = group_of(play.listener);
+    /// Adds a play, and returns the group that it changed. That group forgets the plays that have left the window or
+    /// exceed the cap. If it is full, it also forgets the listener who heard the campaign longest ago.
+    ///
+    /// Without `overflows`, the play never goes into an overflow group, as in a cluster below feature level 4.
+    pub fn add(&mut self, play: Play, limit: FrequencyLimit, overflows: bool) -> u16 {
+        let [first, overflow] = groups_of(play.listener);
+        let is_in = |group| !of_listener(self.plays(group), play.listener).is_empty();
+        let is_overflow = overflows && !is_in(first) && (is_in(overflow) || self.is_full(first, play.heard_ms, limit));
+        let group = if is_overflow { overflow } else { first };
         let covered = |old: &&Play| limit.covers(old.heard_ms, play.heard_ms);
         let mut plays: Vec<Play> = self.plays(group).iter().filter(covered).copied().collect();
         let at = plays.partition_point(|old| *old < play);
@@ -96,10 +107,10 @@ impl Heard {
         let own = of_listener(&plays, play.listener);
         let excess = own.len().saturating_sub(limit.cap.max(1) as usize);
         plays.drain(own.start..own.start + excess);
-        if plays.len() > LISTENERS_PER_GROUP_MAX {
+        if plays.len() > listeners_max(group) {
             let latest: Vec<Play> = latest_plays(&plays).collect();
             let oldest = latest.iter().min_by_key(|play| (play.heard_ms, play.listener));
-            if let Some(oldest) = oldest.filter(|_| latest.len() > LISTENERS_PER_GROUP_MAX) {
+            if let Some(oldest) = oldest.filter(|_| latest.len() > listeners_max(group)) {
                 plays.retain(|play| play.listener != oldest.listener);
             }
         }
@@ -109,15 +120,20 @@ impl Heard {
 
     /// How often a listener heard it within the window.
     pub fn count(&self, listener: u64, now_ms: u64, limit: FrequencyLimit) -> usize {
-        let plays = self.plays(group_of(listener));
-        plays[of_listener(plays, listener)].iter().filter(|play| limit.covers(play.heard_ms, now_ms)).count()
+        let groups = groups_of(listener).map(|group| self.plays(group));
+        let own = groups.into_iter().flat_map(|plays| &plays[of_listener(plays, listener)]);
+        own.filter(|play| limit.covers(play.heard_ms, now_ms)).count()
     }
 
-    /// Whether one more listener can be remembered beside those in this one's group.
+    /// Whether this new listener can be remembered.
     pub fn has_room(&self, listener: u64, now_ms: u64, limit: FrequencyLimit) -> bool {
-        let plays = self.plays(group_of(listener));
-        plays.len() < LISTENERS_PER_GROUP_MAX
-            || latest_plays(plays).filter(|play| limit.covers(play.heard_ms, now_ms)).count() < LISTENERS_PER_GROUP_MAX
+        // The overflow group is seldom full, so it is quicker to ask.
+        groups_of(listener).into_iter().rev().any(|group| !self.is_full(group, now_ms, limit))
+    }
+
+    fn is_full(&self, group: u16, now_ms: u64, limit: FrequencyLimit) -> bool {
+        let (plays, max) = (self.plays(group), listeners_max(group));
+        plays.len() >= max && latest_plays(plays).filter(|play| limit.covers(play.heard_ms, now_ms)).count() >= max
     }
 
     /// Moves later plays, which have their times from a clock that was ahead, back to `now_ms`. Returns the groups that
@@ -140,7 +156,7 @@ impl Heard {
     /// The group that breaks one.
     pub(crate) fn check(&self) -> Result<(), String> {
         for (group, plays) in &self.groups {
-            let is_sound = |play: &Play| group_of(play.listener) == *group && play.heard_ms <= TIME_MAX_MS;
+            let is_sound = |play: &Play| groups_of(play.listener).contains(group) && play.heard_ms <= TIME_MAX_MS;
             if plays.is_empty() || !plays.is_sorted() || !plays.iter().all(is_sound) {
                 return Err(format!("broken: listeners of group {group}"));
             }
@@ -154,8 +170,14 @@ impl Heard {
     }
 }
 
-fn group_of(listener: u64) -> u16 {
-    (listener >> (u64::BITS - GROUP_BITS)) as u16
+/// A listener's group and overflow group.
+fn groups_of(listener: u64) -> [u16; 2] {
+    let upper = |bits: u32| (listener >> (u64::BITS - bits)) as u16;
+    [upper(GROUP_BITS), FIRST_OVERFLOW + upper(OVERFLOW_BITS)]
+}
+
+fn listeners_max(group: u16) -> usize {
+    if group < FIRST_OVERFLOW { LISTENERS_PER_GROUP_MAX } else { LISTENERS_PER_OVERFLOW_MAX }
 }
 
 /// Where the plays of a listener are.
@@ -178,7 +200,7 @@ mod tests {
     fn heard(plays: &[(u64, u64)]) -> Heard {
         let mut heard = Heard::default();
         for (listener, heard_ms) in plays {
-            heard.add(Play { listener: *listener, heard_ms: *heard_ms }, LIMIT);
+            heard.add(Play { listener: *listener, heard_ms: *heard_ms }, LIMIT, true);
             assert_eq!(heard.check(), Ok(()));
         }
         heard
@@ -196,23 +218,46 @@ mod tests {
         let mut heard = heard(&[(1, 0), (2, 50), (3, 50), (3, 60), (3, 70)]);
         let plays = |heard: &Heard| heard.group(0).map(|plays| plays.len());
         assert_eq!(plays(&heard), Some(4), "two of listener 3, as many as the cap needs");
-        heard.add(Play { listener: 4, heard_ms: 150 }, LIMIT);
+        heard.add(Play { listener: 4, heard_ms: 150 }, LIMIT, true);
         assert_eq!(plays(&heard), Some(3), "listeners 1 and 2 have left the window");
-        heard.add(Play { listener: 4, heard_ms: 140 }, LIMIT);
+        heard.add(Play { listener: 4, heard_ms: 140 }, LIMIT, true);
         assert_eq!((heard.count(4, 150, LIMIT), heard.latest_ms()), (2, Some(150)), "a clock may step back");
     }
 
     #[test]
-    fn a_full_group_forgets_who_heard_it_longest_ago() {
+    fn without_overflow_a_full_group_forgets_who_heard_it_longest_ago() {
         let listeners = LISTENERS_PER_GROUP_MAX as u64;
         let plays: Vec<_> = (0..listeners).map(|listener| (listener, listener % 50)).collect();
-        let mut heard = heard(&plays);
+        for (overflows, first) in [(false, 0), (true, 1)] {
+            let mut heard = heard(&plays);
+            heard.add(Play { listener: listeners, heard_ms: 99 }, LIMIT, overflows);
+            assert_eq!(heard.check(), Ok(()));
+            assert_eq!([0, 1, 50, listeners].map(|listener| heard.count(listener, 99, LIMIT)), [first, 1, 1, 1]);
+        }
+    }
+
+    #[test]
+    fn there_is_no_room_while_a_listeners_group_and_overflow_group_are_full() {
+        let listeners = (LISTENERS_PER_GROUP_MAX + LISTENERS_PER_OVERFLOW_MAX) as u64;
+        let heard = heard(&(0..listeners).map(|listener| (listener, listener % 50)).collect::<Vec<_>>());
         assert!(!heard.has_room(listeners, 99, LIMIT), "all of them are within the window");
         assert!(heard.has_room(listeners, 100, LIMIT), "the first has left it");
-        assert!(heard.has_room(u64::MAX, 99, LIMIT), "another group");
-        heard.add(Play { listener: listeners, heard_ms: 99 }, LIMIT);
-        assert_eq!(heard.check(), Ok(()));
-        assert_eq!([0, 1, 50, listeners].map(|listener| heard.count(listener, 99, LIMIT)), [0, 1, 1, 1]);
+        assert!(heard.has_room(1 << (u64::BITS - OVERFLOW_BITS), 99, LIMIT), "another overflow group");
+    }
+
+    /// Groups are independent of each other, so 16 of the 4,096 stand for all.
+    #[test]
+    fn ten_million_listeners_are_counted_exactly() {
+        let listeners = || (0..10_000_000 / 256).map(|number| crate::merge::chance(number, 0) >> 8);
+        let mut heard = Heard::default();
+        for round in 0..2 {
+            for listener in listeners() {
+                assert!(heard.has_room(listener, 0, LIMIT) && heard.count(listener, 0, LIMIT) == round);
+                heard.add(Play { listener, heard_ms: 0 }, LIMIT, true);
+            }
+        }
+        assert!(listeners().all(|listener| heard.count(listener, 0, LIMIT) == 2));
+        assert_eq!((heard.check(), size_of::<Play>()), (Ok(()), 16));
     }
 
     #[test]

@@ -3,12 +3,11 @@
 use prost::Message;
 
 use super::{
-    ClaimedShare, Contests, Means, Pacer,
+    BillableShare, ClaimedShare, Contests, Means, Pacer,
     ratios::{self, Bin, Ratios},
 };
 use crate::{
     proto::PacingEstimates,
-    quality::BillableShare,
     traffic::{HOURS, Parts, Ratio, SeenHour, Traffic},
 };
 

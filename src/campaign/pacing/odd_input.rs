@@ -7,7 +7,6 @@ use crate::{
     merge::chance,
     relevance::SourceScale,
     score::{bounded, scattered},
-    traffic::HOUR_MS,
 };
 
 const START_MS: u64 = 1_704_067_200_000;
@@ -41,18 +40,7 @@ impl Odd {
 
 /// The placements in the minute that begins 30 seconds after the odd requests. Every placement bills at once.
 fn placements_after(odd: Odd, planned_per_s: u64) -> u64 {
-    let settings = Settings {
-        start_ms: START_MS,
-        end_ms: START_MS + 24 * HOUR_MS,
-        budget_micros: 86_400 * planned_per_s * PRICE_MICROS,
-        price_micros: PRICE_MICROS,
-        hold_ms: 300_000,
-        relevance_floor: 0.0,
-        boost_cap: 1.0,
-        expected_billable_share: 1.0,
-        plan_from_ms: 0,
-        plan_from_micros: 0,
-    };
+    let settings = Settings { budget_micros: 86_400 * planned_per_s * PRICE_MICROS, ..tests::settings() };
     let (mut pacer, mut source) = (Pacer::new(settings, Arc::new(Shape::flat())), SourceScale::default());
     let measured = odd.end() + 30 * REQUESTS_PER_S..odd.end() + 90 * REQUESTS_PER_S;
     let (mut input, mut placements) = (StepInput::default(), 0);

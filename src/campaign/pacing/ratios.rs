@@ -123,6 +123,11 @@ impl Ratios {
         Some(self.threshold)
     }
 
+    /// The share of the opportunities with a value that the latest threshold lets pass.
+    pub(super) fn passing_share(&self) -> f64 {
+        self.share
+    }
+
     /// The ratio above which this much money lies.
     fn ratio_with_above(&self, wanted: f64) -> f64 {
         let mut above = 0.0;

@@ -3,12 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::explain::Losses;
+use crate::explain::{Losses, LostReason};
 use crate::traffic::HOUR_MS;
 
 const START_MS: u64 = 1_704_067_200_000;
 
-fn settings() -> Settings {
+pub(super) fn settings() -> Settings {
     Settings {
         start_ms: START_MS,
         end_ms: START_MS + 24 * HOUR_MS,
@@ -250,48 +250,57 @@ fn the_plan_goes_on_from_what_was_spent_at_the_latest_change() {
 }
 
 #[test]
-fn the_main_reason_is_named() {
-    let explained = |step: StepInput, now_ms: u64| {
-        let mut pacer = warm();
-        for second in 0..100 {
-            pacer.step(&StepInput { now_ms: START_MS + (60 + second) * 1000, ..step });
-        }
-        pacer.lost_reason(now_ms)
-    };
-    let now_ms = START_MS + 160_000;
-    let cases = [
-        (idle(0, 10), START_MS - 1, LostReason::NotStarted),
-        (idle(0, 10), START_MS + 24 * HOUR_MS, LostReason::Ended),
-        (StepInput { settled_micros: 86_400_000, ..idle(0, 10) }, now_ms, LostReason::BudgetExhausted),
-        (idle(0, 0), now_ms + HOUR_MS, LostReason::NoTraffic),
-        (idle(0, 10), now_ms, LostReason::Pacing),
-    ];
-    for (step, now_ms, reason) in cases {
-        assert_eq!(explained(step, now_ms), Some(reason));
-    }
-    use LostReason::{FrequencyCap, NoAllowance, NoSlot, NothingFree, PromotedShare, RelevanceFloor, SharedTrack};
-    for reason in [NothingFree, NoAllowance, FrequencyCap, NoSlot, SharedTrack, PromotedShare, RelevanceFloor] {
-        let count = if reason == RelevanceFloor { 99 } else { 9 };
-        assert_eq!(explained(StepInput { lost: lost(reason, count), ..idle(0, 10) }, now_ms), Some(reason));
-    }
-}
-
-#[test]
-fn a_campaign_that_issues_tokens_again_no_longer_waits_for_an_allowance() {
-    let mut pacer = pacer();
-    pacer.step(&StepInput { lost: lost(LostReason::NoAllowance, 10), ..idle(0, 10) });
-    assert_eq!(pacer.lost_reason(START_MS), Some(LostReason::NoAllowance));
-    pacer.step(&taking(1, 10, 1));
-    assert_eq!(pacer.lost_reason(START_MS + 1_000), Some(LostReason::Pacing));
-}
-
-#[test]
 fn a_campaign_on_plan_needs_no_explanation() {
     let mut pacer = warm();
-    pacer.step(&StepInput { settled_micros: 43_200_000, ..idle(43_200, 10) });
-    assert_eq!(pacer.explanation(START_MS + 43_200_000), "");
-    pacer.step(&StepInput { settled_micros: 20_000_000, ..idle(43_201, 10) });
-    assert_ne!(pacer.explanation(START_MS + 43_201_000), "");
+    let mut explanation = |second: u64, settled_micros| {
+        pacer.step(&StepInput { settled_micros, ..taking(second, 10, 1) });
+        pacer.diagnose(&Counters { billed: settled_micros / 1_000, ..Counters::default() }).explanation
+    };
+    assert_eq!(explanation(60, 60_000), None);
+    assert_eq!(explanation(61, 20_000), Some(LostReason::CatchingUp));
+}
+
+/// A pacer with a budget of ten plays, after a step at this hour with these plays billed.
+fn small(hour: u64, billed: u64) -> Pacer {
+    let mut pacer = Pacer::new(Settings { budget_micros: 10_000, ..settings() }, Arc::new(Shape::flat()));
+    for second in [0, 1] {
+        pacer.step(&StepInput { settled_micros: billed * 1_000, ..idle(hour * 3_600 + second, 10) });
+    }
+    pacer
+}
+
+#[test]
+fn a_small_budget_wins_once_at_its_start_and_then_waits_for_its_plan() {
+    let new = Pacer::new(Settings { budget_micros: 10_000, ..settings() }, Arc::new(Shape::flat())).weights().throttle;
+    assert!(new.allows(0, START_MS) && !new.allows(1, START_MS));
+    let ahead = small(0, 1).weights().throttle;
+    assert!(!ahead.allows(0, START_MS + HOUR_MS / 2) && ahead.allows(0, START_MS + 3 * HOUR_MS));
+    assert_eq!(warm().weights().throttle, crate::score::Throttle::OPEN);
+}
+
+#[test]
+fn a_small_budget_that_is_behind_catches_up_soon_but_not_at_once() {
+    let haste = |billed: u64| {
+        let (pacer, now_ms) = (small(12, billed), START_MS + 12 * HOUR_MS);
+        let even_micros =
+            (10 - billed) as f64 * 1_000.0 / pacer.traffic.expected(now_ms, now_ms + 12 * HOUR_MS).unwrap();
+        pacer.rho_micros(now_ms).unwrap() / even_micros
+    };
+    assert!((haste(5) - 1.0).abs() < 0.01 && haste(6) < 0.8, "{} {}", haste(5), haste(6));
+    assert!(haste(4) > 1.2 && haste(0) <= 3.01, "{} {}", haste(4), haste(0));
+}
+
+#[test]
+fn tracks_that_are_held_back_get_a_twentieth_of_the_planned_placements() {
+    let mut pacer = pacer();
+    // The plan has one play a second, and one of a hundred candidates is a probe.
+    let mut ratios = [0.0; SAMPLES];
+    for second in 0..600 {
+        ratios[0] = if second % 6 == 0 { 0.001 } else { 0.0 };
+        pacer.step(&StepInput { lost: lost(LostReason::HeldBack, 99), ratios, ..idle(second, 100) });
+    }
+    let probes_per_s = 100.0 * pacer.weights().probe_chance;
+    assert!((0.045..0.06).contains(&probes_per_s), "{probes_per_s}");
 }
 
 fn step() -> impl Strategy<Value = StepInput> {
@@ -308,7 +317,7 @@ fn step() -> impl Strategy<Value = StepInput> {
         price_sum_micros: c.3 as f64,
         takes: c.4,
         taken_micros: c.5,
-        lost: Losses::new(std::array::from_fn(|reason| [r.2, 0, r.3, r.4].get(reason).copied().unwrap_or(0))),
+        lost: Losses::new(std::array::from_fn(|reason| [r.2, 0, r.3, 0, r.4].get(reason).copied().unwrap_or(0))),
         billed: r.0,
         unbilled: r.1,
         settled_micros: m.0,
@@ -335,7 +344,8 @@ proptest! {
             prop_assert!(pacer.mean_ms_between_takes() >= 0.0);
             pacer.pace_share_tokens(pacer.life_ms());
             let successor = Pacer::restore(settings, Arc::new(Shape::flat()), &pacer.checkpoint());
-            prop_assert_eq!(successor.weights(), weights);
+            // The throttle follows from the ledger, which is not part of a checkpoint.
+            prop_assert_eq!(Weights { throttle: weights.throttle, ..successor.weights() }, weights);
         }
     }
 }

@@ -264,7 +264,12 @@ impl Maker {
             Op::Settle { outcomes, newest } => {
                 let outcomes =
                     outcomes.iter().map(|(r, kind, stream_ms)| outcome(r, *kind, *stream_ms, model)).collect();
-                command::Kind::Settle(Settle { outcomes, one_play: newest, now_ms: if newest { now_ms } else { 0 } })
+                command::Kind::Settle(Settle {
+                    outcomes,
+                    one_play: newest,
+                    now_ms: if newest { now_ms } else { 0 },
+                    overflows: newest,
+                })
             }
             Op::Close { step, aim, margin, retry, purge } => {
                 let aimed = aim.and_then(|(what, before)| {
@@ -393,6 +398,7 @@ fn outcome(r: &Ref, kind: i32, stream_ms: u64, model: &Model) -> Outcome {
         kind,
         stream_ms,
         listener,
+        track: r.holder,
         ..Outcome::default()
     }
 }

@@ -81,7 +81,7 @@ impl Stage {
     fn settle(&mut self, outcome: Outcome, now_ms: u64) -> (OutcomeStatus, Vec<u64>) {
         let is_newest = self.level >= 3;
         let now_ms = if is_newest { now_ms } else { 0 };
-        let settle = Settle { outcomes: vec![outcome], one_play: is_newest, now_ms };
+        let settle = Settle { outcomes: vec![outcome], one_play: is_newest, now_ms, overflows: is_newest };
         let reply = self.apply(command::Kind::Settle(settle));
         (reply.outcomes().next().unwrap(), reply.billed_micros.clone())
     }
@@ -145,6 +145,18 @@ proptest! {
             counters.push(stage.campaign().counters);
         }
         prop_assert_eq!(counters[0], counters[1]);
+    }
+
+    #[test]
+    fn a_play_counts_once_for_its_track_whatever_the_order((last, _, reports) in finished_play(), hold_out: bool) {
+        let mut stage = Stage::new(4, Kind::Stream);
+        for report in reports {
+            stage.settle(Outcome { track: 5, usual_skips_permille: 250, hold_out, ..report }, START_MS);
+            stage.book = Book::restore(stage.book.snapshot()).unwrap();
+        }
+        let counts: Vec<_> = stage.campaign().tracks.iter().map(|t| (t.track, t.plays, t.skips, t.usual_skips)).collect();
+        let skips = if last.stream_ms < 30_000 { 1_000 } else { 0 };
+        prop_assert_eq!(counts, Vec::from_iter((!hold_out).then_some((5, 1_000, skips, 250))));
     }
 
     #[test]

@@ -324,7 +324,7 @@ impl Stage {
         let outcomes = sequences.map(outcome).collect();
         let is_newest = self.level >= 3;
         let now_ms = if is_newest { self.now_ms } else { 0 };
-        command::Kind::Settle(Settle { outcomes, one_play: is_newest, now_ms })
+        command::Kind::Settle(Settle { outcomes, one_play: is_newest, now_ms, overflows: is_newest })
     }
 
     /// Key, incarnation (by default the current one), and the text after the slash.

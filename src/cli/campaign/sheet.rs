@@ -26,7 +26,7 @@ use andante_api::v1::{BillableKind, Campaign, CampaignSpec, CampaignState};
 pub(super) const MARK: char = '\u{feff}';
 
 /// The columns of an export, in their order, each with the setting that it holds.
-const SETTINGS: [(&str, &str); 18] = [
+const SETTINGS: [(&str, &str); 19] = [
     ("name", "name"),
     ("owner", "owner"),
     ("tracks", "track_ids"),
@@ -45,9 +45,12 @@ const SETTINGS: [(&str, &str); 18] = [
     ("frequency_window_ms", "frequency_window_ms"),
     ("expected_billable_share", "expected_billable_share"),
     ("labels", "labels"),
+    ("relative_floor", "relative_floor"),
 ];
-/// Columns behind them that an import does not take over.
+/// Columns that an import does not take over.
 const TOLD: [&str; 3] = ["state", "settled", "billed"];
+/// They follow this many settings. Newer settings come after them, so that the released columns keep their positions.
+const TOLD_AFTER: usize = 18;
 
 /// What separates cells, and whole numbers from decimals: spreadsheets expect both as their country writes them.
 #[derive(Debug, Clone, Copy)]
@@ -138,6 +141,7 @@ impl Column {
             Self::Setting("min_stream_ms") => spec.min_stream_ms = typed::milliseconds(cell)?,
             Self::Setting("hold_ms") => spec.hold_ms = typed::milliseconds(cell)?,
             Self::Setting("relevance_floor") => spec.relevance_floor = value::decimal(cell)?,
+            Self::Setting("relative_floor") => spec.relative_floor = value::decimal(cell)?,
             Self::Setting("boost_cap") => spec.boost_cap = value::decimal(cell)?,
             Self::Setting("frequency_cap") => spec.frequency_cap = typed::count(cell)?,
             Self::Setting("frequency_window_ms") => spec.frequency_window_ms = typed::milliseconds(cell)?,
@@ -229,7 +233,13 @@ fn columns(header: &[String]) -> Result<Vec<Column>, String> {
 
 /// The first row of an export.
 pub(super) fn header(dialect: Dialect) -> String {
-    line(SETTINGS.iter().map(|(column, _)| *column).chain(TOLD).map(str::to_owned), dialect)
+    with_told(SETTINGS.iter().map(|(column, _)| (*column).to_owned()), TOLD.map(str::to_owned), dialect)
+}
+
+fn with_told(settings: impl Iterator<Item = String>, told: [String; TOLD.len()], dialect: Dialect) -> String {
+    let mut cells: Vec<String> = settings.collect();
+    cells.splice(TOLD_AFTER..TOLD_AFTER, told);
+    line(cells.into_iter(), dialect)
 }
 
 /// The row of a campaign.
@@ -252,6 +262,7 @@ pub(super) fn row(campaign: &Campaign, dialect: Dialect) -> String {
         "min_stream_ms" => spec.min_stream_ms.to_string(),
         "hold_ms" => spec.hold_ms.to_string(),
         "relevance_floor" => decimal(fraction(spec.relevance_floor)),
+        "relative_floor" => decimal(fraction(spec.relative_floor)),
         "boost_cap" => decimal(fraction(spec.boost_cap)),
         "frequency_cap" => spec.frequency_cap.to_string(),
         "frequency_window_ms" => spec.frequency_window_ms.to_string(),
@@ -259,7 +270,7 @@ pub(super) fn row(campaign: &Campaign, dialect: Dialect) -> String {
         _ => cell::write(&joined_labels(&spec.labels)),
     });
     let told = [json::name(campaign.state()), decimal(money(ledger.settled_micros)), ledger.billed.to_string()];
-    line(settings.chain(told), dialect)
+    with_told(settings, told, dialect)
 }
 
 /// A number that is read back: `1,125` could be a thousand, `1,1250` can't.
@@ -355,6 +366,7 @@ mod tests {
             min_stream_ms: 30_000,
             hold_ms: 2_700_000,
             relevance_floor: 0.25,
+            relative_floor: 0.75,
             boost_cap: 1.5,
             frequency_cap: 3,
             frequency_window_ms: 86_400_000,
@@ -424,11 +436,12 @@ mod tests {
     #[test]
     fn an_export_looks_like_this() {
         let columns = "name,owner,tracks,markets,surfaces,start,end,budget,price,billable,";
-        assert!(header(COMMAS).starts_with(columns) && header(COMMAS).ends_with(",labels,state,settled,billed"));
+        assert!(header(COMMAS).starts_with(columns));
+        assert!(header(COMMAS).ends_with(",labels,state,settled,billed,relative_floor"));
         let expected = "'2026-01,\"'=Label, \"\"Inc\"\"\",007; nl-02; spotify:track:x,NO; SE,radio,\
                         2026-01-05 08:00 UTC,2026-02-04 08:00:00.123 UTC,1234567.89,0.002,IMPRESSION,\
                         30000,2700000,0.25,1.5,3,86400000,0.6,\
-                        genre=folk; lang=sv,PAUSED,1.50,750";
+                        genre=folk; lang=sv,PAUSED,1.50,750,0.75";
         assert_eq!(row(&campaign(), COMMAS), expected);
     }
 

@@ -74,9 +74,10 @@ async fn no_call_is_made_without_candidates_or_offers() {
 async fn a_claim_carries_its_options_and_its_own_deadline() {
     let node = Scripted::start().await;
     let client = client(&[&node]).with_deadlines(Deadlines { claim: 3 * AMPLE, ..Deadlines::each(AMPLE) });
-    let options = ClaimOptions { hold: Some(Duration::from_secs(20)), ..ClaimOptions::HOLD_OUT };
+    let options = ClaimOptions { hold: Some(Duration::from_secs(20)), slate_size: 10, ..ClaimOptions::HOLD_OUT };
     client.claim_offers(&[offer("c")], options).await.unwrap();
     assert_eq!(node.seen(|seen| (seen.claims[0].hold_out, seen.claims[0].hold_ms)), (true, 20_000));
+    assert_eq!(node.seen(|seen| seen.claims[0].slate_size), 10);
     let timeout = node.seen(|seen| seen.timeouts[0].clone());
     let micros: u64 = timeout.strip_suffix('u').expect("microseconds").parse().unwrap();
     assert!(Duration::from_micros(micros) > AMPLE, "{timeout}");

@@ -47,6 +47,9 @@ impl Executor {
         let observation = self.observe(at);
         let decision = self.controller.step(StepTime { now_ms: at.now_ms, shard_time_ms }, campaign, &observation);
         self.cell.publish_weights(decision.weights);
+        if let Some(qualities) = &decision.qualities {
+            self.cell.publish_qualities(qualities.clone());
+        }
         if let Some(status) = &decision.status {
             self.cell.publish_status(status.clone());
         }

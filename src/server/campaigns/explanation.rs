@@ -6,21 +6,22 @@ use std::borrow::Cow;
 use andante_api::v1::CampaignPhase;
 use andante_campaign::{
     controller::PacingStatus,
-    explain::LostReason,
+    explain::{LostReason, NO_TRAFFIC_MS},
     proto::{self, State},
 };
 
 use super::CampaignView;
 use crate::{
-    cell::{HolderState, OffTarget},
+    cell::{Cell, HolderState, OffTarget},
     shard::{Role, Shard},
 };
 
-/// An actor publishes its status while it has candidates. After this long without a status, it has none.
-const SILENT_MS: u64 = 60_000;
-
 /// Why no campaign gets allowances from a node without space.
-const DISK_FULL: &str = "the disk of its leader is full, so no money can be reserved until there is space";
+pub(super) const DISK_FULL: &str = "the disk of its leader is full, so no money can be reserved until there is space";
+
+pub(super) const QUARANTINED: &str =
+    "quarantined: its actor failed too often; pause and resume the campaign to restart it";
+pub(super) const FAILED: &str = "its actor failed and is being restarted";
 
 impl CampaignView {
     /// Where the campaign stands at a moment.
@@ -74,20 +75,20 @@ pub(super) fn explain(
 fn explain_running(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Cow<'static, str> {
     let Some(cell) = shard.cell(campaign.key) else { return "".into() };
     let reason = match cell.state() {
-        HolderState::Quarantined => {
-            "quarantined: its actor failed too often; pause and resume the campaign to restart it"
-        }
-        HolderState::Failed => "its actor failed and is being restarted",
-        // The campaign has traffic, however long ago its last step was.
-        HolderState::Running if cell.schedule().has_new_traffic() => {
-            from_status(&cell.status(), campaign.updated_ms, 0)
-        }
-        HolderState::Running => from_status(&cell.status(), campaign.updated_ms, now_ms),
+        HolderState::Quarantined => QUARANTINED,
+        HolderState::Failed => FAILED,
+        HolderState::Running => from_status(&cell.status(), campaign.updated_ms, silent_until(&cell, now_ms)),
         HolderState::Dormant if shard.role() == Role::Leading => LostReason::NoTraffic.text(),
         HolderState::Dormant => "",
     };
     let off_target = cell.off_target(now_ms).filter(|_| reason == LostReason::NoTraffic.text());
     off_target.map_or(reason.into(), |off_target| without_traffic(off_target).into())
+}
+
+/// The time up to which a cell has had no traffic since its latest status. An actor publishes a status only while it has
+/// candidates, but a cell with few of them steps seldom.
+pub(super) fn silent_until(cell: &Cell, now_ms: u64) -> u64 {
+    if cell.schedule().has_new_traffic() { 0 } else { now_ms }
 }
 
 /// Explains why a campaign has no traffic although its tracks are candidates.
@@ -101,13 +102,13 @@ fn without_traffic(off_target: OffTarget) -> String {
 
 /// What an actor's latest status says about a campaign that was changed at `updated_ms`.
 fn from_status(status: &PacingStatus, updated_ms: u64, now_ms: u64) -> &'static str {
-    if now_ms >= status.at_ms + SILENT_MS {
+    if now_ms >= status.at_ms + NO_TRAFFIC_MS {
         LostReason::NoTraffic.text()
     } else if status.at_ms < updated_ms {
         // The status predates the change. The plan restarts at a change, so the campaign is on plan.
         ""
     } else {
-        status.explanation
+        status.diagnosis.explanation.map_or("", LostReason::text)
     }
 }
 
@@ -175,8 +176,9 @@ mod tests {
 
     #[test]
     fn an_actors_word_holds_until_the_campaign_changes_or_has_no_candidates() {
-        let status = PacingStatus { at_ms: 10_000, explanation: "few slots", ..Default::default() };
-        assert_eq!(from_status(&status, 9_000, 12_000), "few slots");
+        let mut status = PacingStatus { at_ms: 10_000, ..Default::default() };
+        status.diagnosis.explanation = Some(LostReason::NoSlot);
+        assert_eq!(from_status(&status, 9_000, 12_000), LostReason::NoSlot.text());
         assert_eq!(from_status(&status, 11_000, 12_000), "");
         assert_eq!(from_status(&status, 9_000, 70_000), LostReason::NoTraffic.text());
         assert_eq!(from_status(&status, 11_000, 70_000), LostReason::NoTraffic.text());

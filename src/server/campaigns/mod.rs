@@ -2,9 +2,11 @@
 //!
 //! - `writes` creates and changes campaigns through the log.
 //! - `reads` answers linearizable reads. It lists with a `scan` and adds an `explanation` to each campaign.
+//! - `checklist` checks every condition for one campaign's delivery.
 //! - `backup` reads and restores whole shards.
 
 mod backup;
+mod checklist;
 mod explanation;
 mod reads;
 mod scan;
@@ -16,20 +18,33 @@ use tokio::sync::Semaphore;
 
 pub use self::backup::ShardParts;
 pub(crate) use self::reads::Read;
-use crate::{settings::Settings, topology::Topology};
+use crate::{
+    settings::{Settings, SettingsInForce},
+    topology::Topology,
+};
 use andante_campaign::proto;
 
 /// One node's access to the campaigns of the whole cluster.
 pub struct Campaigns {
     topology: Arc<Topology>,
     settings: Arc<Settings>,
+    cluster_settings: SettingsInForce,
     /// Limits how many shards are read for backups at once.
     backups: Arc<Semaphore>,
 }
 
 impl Campaigns {
-    pub(crate) fn new(topology: Arc<Topology>, settings: Arc<Settings>) -> Arc<Self> {
-        Arc::new(Self { topology, settings, backups: Arc::new(Semaphore::new(backup::SHARDS_AT_ONCE)) })
+    pub(crate) fn new(
+        topology: Arc<Topology>,
+        settings: Arc<Settings>,
+        cluster_settings: SettingsInForce,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            topology,
+            settings,
+            cluster_settings,
+            backups: Arc::new(Semaphore::new(backup::SHARDS_AT_ONCE)),
+        })
     }
 }
 

@@ -57,6 +57,7 @@ struct Listed {
 pub(crate) enum Read {
     Campaign(String),
     Pacing(String),
+    Checklist(String),
     List(List),
 }
 
@@ -75,6 +76,7 @@ impl Read {
         Some(match request.read? {
             Wire::Campaign(name) => Read::Campaign(name),
             Wire::Pacing(name) => Read::Pacing(name),
+            Wire::Checklist(name) => Read::Checklist(name),
             Wire::List(list) => {
                 let state = Some(list.state()).filter(|state| *state != proto::State::Unspecified);
                 let v1::ListCampaigns { shards, after, limit, owner, label, label_value, .. } = list;
@@ -94,6 +96,7 @@ impl Read {
         let read = match self {
             Read::Campaign(name) => Wire::Campaign(name.clone()),
             Read::Pacing(name) => Wire::Pacing(name.clone()),
+            Read::Checklist(name) => Wire::Checklist(name.clone()),
             Read::List(List { shards, filter, after, limit }) => {
                 let (label, label_value) = filter.label.clone().unwrap_or_default();
                 Wire::List(v1::ListCampaigns {
@@ -255,7 +258,7 @@ impl Campaigns {
     }
 
     /// Reads at the leader, or else from the local replica; retries until the deadline.
-    async fn read_one<T>(
+    pub(super) async fn read_one<T>(
         &self,
         shard: ShardId,
         read: &Read,
@@ -308,7 +311,7 @@ impl Campaigns {
     pub(crate) async fn read_for_peer(&self, read: &Read, deadline: Instant) -> v1::ReadCampaignsResponse {
         let mut response = v1::ReadCampaignsResponse::default();
         let shards = match read {
-            Read::Campaign(name) | Read::Pacing(name) => &[self.shard_of(name)][..],
+            Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) => &[self.shard_of(name)][..],
             Read::List(list) => &list.shards,
         };
         let mut confirmed = Vec::new();
@@ -332,6 +335,11 @@ impl Campaigns {
                     stranded_micros: pacing.stranded_micros,
                 });
                 pacing.into_iter().map(|pacing| pacing.view).collect()
+            }
+            Read::Checklist(name) => {
+                self.refresh_status(name, deadline).await;
+                response.checklist = self.checklist_here(name).map(|checklist| checklist.encode_to_vec());
+                Vec::new()
             }
             Read::List(list) => {
                 let (answered, views) = self.list_here(&List { shards: confirmed.clone(), ..list.clone() }).await;
@@ -373,7 +381,7 @@ impl Campaigns {
         Some(CampaignView { campaign, open_allowances: 0, explanation: "deleted".into() })
     }
 
-    fn pacing_here(&self, name: &str) -> Option<PacingView> {
+    pub(super) fn pacing_here(&self, name: &str) -> Option<PacingView> {
         let view = self.campaign_here(name)?;
         let shard = self.topology.shards.get(self.topology.host.shard_of(view.campaign.key))?;
         let now_ms = self.topology.clock.now_ms();

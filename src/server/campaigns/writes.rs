@@ -43,6 +43,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<CampaignView, WriteError> {
         let asked = request.into();
+        self.check_level(&spec)?;
         if let Err(full) = self.admit_new_campaigns(1) {
             // The campaign may exist because this request created it: a retry must succeed.
             match self.campaign(&spec.name, deadline).await {
@@ -64,7 +65,11 @@ impl Campaigns {
         campaigns: &[(String, proto::Spec)],
         deadline: Instant,
     ) -> Vec<Result<(), WriteError>> {
-        if self.feature_level() < feature::CREATE_MANY || self.admit_new_campaigns(campaigns.len()).is_err() {
+        let needs_higher_level = campaigns.iter().any(|(_, spec)| self.check_level(spec).is_err());
+        if self.feature_level() < feature::CREATE_MANY
+            || needs_higher_level
+            || self.admit_new_campaigns(campaigns.len()).is_err()
+        {
             let create = |(id, spec): &(String, proto::Spec)| {
                 let (id, spec) = (id.clone(), spec.clone());
                 async move { self.create(&id, spec, deadline).await.map(drop) }
@@ -135,6 +140,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<(CampaignView, bool), WriteError> {
         let asked = request.into();
+        self.check_level(&spec)?;
         let (shard, budget_micros) = (self.shard_of(&spec.name), spec.budget_micros);
         let (mut backoff, mut recall_until) = (RECALL_RETRY, None);
         let reply = loop {
@@ -163,6 +169,15 @@ impl Campaigns {
         };
         let view = self.view_after(reply.campaign.ok_or(WriteError::Gone)?, deadline).await;
         Ok((view, reply.repeated))
+    }
+
+    /// Refuses settings that older nodes would drop from their books.
+    fn check_level(&self, spec: &proto::Spec) -> Result<(), WriteError> {
+        if spec.relative_floor == 0.0 || self.feature_level() >= feature::GUARDRAILS {
+            return Ok(());
+        }
+        let detail = format!("`relative_floor` needs feature level {}. Upgrade every node", feature::GUARDRAILS);
+        Err(WriteError::Refused { refusal: Refusal::Invalid, detail, lowest_budget_micros: 0, campaign: None })
     }
 
     /// Recalls a campaign's unissued tokens. Returns until when to wait for them, or `None` if the recall has failed.

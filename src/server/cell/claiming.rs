@@ -112,6 +112,12 @@ impl Cell {
             || campaign.open.range(installed + 1..).any(|(_, allowance)| allowance.holder.node_id == node_id)
     }
 
+    /// Records that a claim was refused because its slate had its share of promoted tracks.
+    pub(crate) fn claim_exceeded_share(&self) {
+        self.traffic().lost(LostReason::SlateFull);
+        self.schedule().wake();
+    }
+
     /// Records that a claim has waited until its deadline.
     pub fn claim_timed_out(&self, monotonic_ms: u64) {
         self.traffic().lost(LostReason::NoAllowance);

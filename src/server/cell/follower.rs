@@ -69,6 +69,7 @@ impl<'a> Follower<'a> {
             self.0.funds.set_nothing_free(answer.nothing_free);
         }
         self.0.publish_weights(answer.weights);
+        self.0.publish_qualities(answer.qualities);
         let tokens = self.0.tokens();
         match answer.actor {
             // If the cell has no holder, its next report starts one.

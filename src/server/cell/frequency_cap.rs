@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{Block, Cell, IssuedToken, ScoreQuery, TakeRefused};
 use andante_campaign::{
     book::CampaignState,
-    guardrails::{FrequencyFilter, FrequencyLimit, Heard, Play},
+    guardrails::{Capped, FrequencyFilter, FrequencyLimit, Heard, Play},
 };
 
 /// A cell's counts for the campaign's frequency cap. A token is named by its allowance and its sequence number.
@@ -24,16 +24,16 @@ impl<'a> FrequencyCap<'a> {
         self.0.frequency.get_or_init(|| Box::new(Mutex::new(unlimited()))).lock()
     }
 
-    /// Whether the query's listener is below the cap.
-    pub(super) fn allows(self, query: &ScoreQuery) -> bool {
-        self.filter().allows(query.listener, query.now_ms)
+    /// Checks that the query's listener is below the cap.
+    pub(super) fn check(self, query: &ScoreQuery) -> Result<(), Capped> {
+        self.filter().check(query.listener, query.now_ms)
     }
 
     /// Takes a token if the listener is below the cap, and counts it. Returns `None` if the block has no token left.
     pub(super) fn take(self, query: &ScoreQuery, block: &Block) -> Result<Option<u32>, TakeRefused> {
         // The lock is held until the token is taken, so that a listener's count always matches the tokens.
         let mut filter = self.filter();
-        if !filter.allows(query.listener, query.now_ms) {
+        if filter.check(query.listener, query.now_ms).is_err() {
             return Err(TakeRefused::FrequencyCap);
         }
         let Some(sequence) = block.take(query.now_ms) else { return Ok(None) };

@@ -5,7 +5,9 @@ use andante_machine::mutant;
 use parking_lot::Mutex;
 
 use super::{Cell, Granted, HolderState, pending_messages::PendingMessages};
-use andante_campaign::{book::CampaignState, controller::sharing::Report, proto::Shrink, score::Weights};
+use andante_campaign::{
+    book::CampaignState, controller::sharing::Report, proto::Shrink, quality::Qualities, score::Weights,
+};
 
 #[derive(Default)]
 pub(super) struct State {
@@ -22,6 +24,8 @@ pub struct LeaderAnswer {
     pub actor: HolderState,
     /// The weights to score with.
     pub weights: Weights,
+    /// The qualities of the campaign's tracks.
+    pub qualities: Qualities,
     /// Whether the leader can issue tokens for a node that has none.
     pub has_tokens: bool,
     /// Whether the campaign's free money does not pay for another token.
@@ -51,7 +55,9 @@ impl<'a> Inbox<'a> {
         let schedule = self.0.schedule();
         if report.runs_out || schedule.is_busy() {
             schedule.wake_now();
-        } else if report.seen.opportunities > 0 || report.seen.takes > 0 || report.seen.previews > 0 {
+        } else if report.seen.opportunities + report.seen.takes + report.seen.previews > 0
+            || !report.seen.lost.is_empty()
+        {
             schedule.wake();
         }
     }
@@ -66,6 +72,7 @@ impl<'a> Inbox<'a> {
                 state => state,
             },
             weights: self.0.view().weights,
+            qualities: self.0.view().qualities.clone(),
             has_tokens: self.0.tokens().can_issue(monotonic_ms),
             nothing_free: self.0.funds.is_nothing_free(),
             granted: granted.map(|(_, allowance)| Granted::from(&**allowance)).collect(),

@@ -59,16 +59,19 @@ use andante_campaign::{
     controller::PacingStatus,
     guardrails::{FrequencyFilter, Heard},
     proto::Spec,
+    quality::Qualities,
     score::Weights,
 };
 
 /// A campaign's settings and weights, which the score path reads together.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct View {
     /// Written by `apply`.
     pub settings: Arc<CellSettings>,
     /// Written after each step of the controller.
     pub weights: Weights,
+    /// Written after a step that has found new plays.
+    pub qualities: Qualities,
 }
 
 /// One campaign's cell on one node.
@@ -107,7 +110,7 @@ impl Cell {
     /// Creates a dormant cell for a campaign in this node's book.
     pub fn new(shard: Arc<LocalShard>, campaign: &CampaignState, weights: Weights) -> Self {
         let settings = Arc::new(CellSettings::new(campaign));
-        let view = View { settings, weights };
+        let view = View { settings, weights, qualities: Qualities::of(&campaign.tracks, 0) };
         let cell = Self::dormant(shard, (campaign.key, campaign.incarnation), view, campaign.heard.clone());
         cell.funds.follow_book(campaign);
         cell
@@ -188,7 +191,7 @@ impl Cell {
     }
 
     /// Takes over the campaign's settings and frequency-cap counts from the book.
-    pub(crate) fn publish_settings(&self, campaign: &CampaignState) {
+    pub fn publish_settings(&self, campaign: &CampaignState) {
         self.frequency_cap().follow_book(campaign);
         self.funds.follow_book(campaign);
         self.set_settings(CellSettings::new(campaign).into());
@@ -200,7 +203,7 @@ impl Cell {
     /// Replaces the settings and keeps the frequency-cap counts. Any change lifts a quarantine, so the next score
     /// starts the actor again.
     pub(crate) fn set_settings(&self, settings: Arc<CellSettings>) {
-        let before = self.view.rcu(|view| View { settings: settings.clone(), weights: view.weights });
+        let before = self.view.rcu(|view| View { settings: settings.clone(), ..View::clone(view) });
         if self.state() == HolderState::Quarantined {
             self.tokens().set_state(HolderState::Failed);
         }
@@ -217,7 +220,17 @@ impl Cell {
     /// Replaces the weights.
     pub(crate) fn publish_weights(&self, weights: Weights) {
         if self.view.load().weights != weights {
-            self.view.rcu(|view| View { settings: view.settings.clone(), weights });
+            let before = self.view.rcu(|view| View { weights, ..View::clone(view) });
+            if before.weights.throttle != weights.throttle && self.was_used() {
+                self.traffic().reset_wins();
+            }
+        }
+    }
+
+    /// Replaces the qualities of the tracks.
+    pub(crate) fn publish_qualities(&self, qualities: Qualities) {
+        if self.view.load().qualities != qualities {
+            self.view.rcu(|view| View { qualities: qualities.clone(), ..View::clone(view) });
         }
     }
 

@@ -6,6 +6,7 @@ use super::{Cell, CellSettings, HolderState};
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     explain::LostReason,
+    guardrails::Capped,
     markets::served_as,
     merge::chance,
     score::{Intent, Verdict, bounded, scattered},
@@ -29,6 +30,8 @@ pub struct ScoreQuery {
     pub intent: Intent,
     /// The typical relevance of the request's source. It is above 0.
     pub typical_relevance: f64,
+    /// The cluster's margin of skips, above which a track is held back.
+    pub skip_margin: f64,
     /// The seed of the request's random choices. Each request has another one.
     pub seed: u64,
 }
@@ -37,8 +40,13 @@ impl ScoreQuery {
     /// The value of a candidate to a campaign: its relevance on the scale of its source, with a little random scatter.
     #[inline]
     pub fn value(&self, campaign: u64, track: u64, relevance: f64) -> f64 {
-        let random = chance(self.seed ^ track, campaign) as f64 / 2f64.powi(64);
-        scattered(bounded(relevance / self.typical_relevance), random)
+        scattered(bounded(relevance / self.typical_relevance), self.random(campaign, track))
+    }
+
+    /// A random number from 0 to 1 that depends on the request and on both arguments.
+    #[inline]
+    fn random(&self, salt: u64, track: u64) -> f64 {
+        chance(self.seed ^ track, salt) as f64 / 2f64.powi(64)
     }
 }
 
@@ -110,21 +118,37 @@ impl Cell {
             Err(reason)
         };
         let price_micros = settings.price_micros;
-        let value = query.value(self.key, track, relevance);
+        let quality = view.qualities.get(track);
+        let is_disliked = quality.is_held_back(query.skip_margin);
+        let is_held_back = is_disliked && query.random(!self.key, track) >= view.weights.probe_chance;
+        // The few candidates that a disliked track keeps must be able to win, so that it can recover.
+        let factor = if is_disliked { 1.0 } else { quality.factor.into() };
+        let value = factor * query.value(self.key, track, relevance);
         let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros);
-        if verdict == Verdict::BelowFloor {
+        if verdict == Verdict::BelowFloor || relevance < settings.relative_floor * query.typical_relevance {
             let reason =
                 if relevance.is_nan() { DecisionReason::InvalidRelevance } else { DecisionReason::RelevanceFloor };
             return lost(LostReason::RelevanceFloor, reason);
         }
         if is_preview {
-            self.traffic().preview(value, price_micros);
-        } else if self.traffic().opportunity(value, price_micros) == self.schedule().step_threshold() {
+            self.traffic().preview(if is_held_back { 0.0 } else { value }, price_micros);
+        } else if self.traffic().opportunity(value, is_held_back, price_micros) == self.schedule().step_threshold() {
             self.schedule().wake_now();
         }
+        if is_held_back {
+            return lost(LostReason::HeldBack, DecisionReason::HeldBack);
+        }
         let Verdict::Promote(score) = verdict else { return Err(DecisionReason::Pacing) };
-        if settings.frequency.cap > 0 && !self.frequency_cap().allows(query) {
-            return lost(LostReason::FrequencyCap, DecisionReason::FrequencyCap);
+        if !view.weights.throttle.allows(self.traffic().wins(), query.now_ms) {
+            return Err(DecisionReason::Pacing);
+        }
+        if settings.frequency.cap > 0
+            && let Err(capped) = self.frequency_cap().check(query)
+        {
+            return match capped {
+                Capped::Listener => lost(LostReason::FrequencyCap, DecisionReason::FrequencyCap),
+                Capped::Full => lost(LostReason::ListenerLimit, DecisionReason::ListenerLimit),
+            };
         }
         let can_get_token = || {
             let at_leader = !is_leader && self.follower().leader_has_tokens();
@@ -153,7 +177,8 @@ impl Cell {
             || settings.surfaces.iter().any(|surface| is_same_surface(*surface, query.surface));
         if !in_market || !on_surface {
             if query.intent != Intent::Preview {
-                self.sample_off_target(query, in_market);
+                let off_target = if in_market { OffTarget::Surface } else { OffTarget::Market(query.market) };
+                self.sample_off_target(off_target, query.now_ms);
             }
             return Err(if in_market { DecisionReason::OtherSurface } else { DecisionReason::OtherMarket });
         }
@@ -163,19 +188,21 @@ impl Cell {
         if self.funds.is_exhausted() { Err(DecisionReason::BudgetExhausted) } else { Ok(()) }
     }
 
-    /// The relevance that a candidate of this request needs to pass the floor and the pacing threshold.
-    pub(crate) fn relevance_needed(&self, query: &ScoreQuery) -> f64 {
+    /// The relevance that a candidate of this request needs to pass the floors and the pacing threshold.
+    pub(crate) fn relevance_needed(&self, query: &ScoreQuery, track: u64) -> f64 {
         let view = self.view.load();
         let value = view.weights.for_intent(query.intent).value_needed(view.settings.price_micros);
-        (value * query.typical_relevance).max(view.weights.relevance_floor)
+        let multiple = (value / f64::from(view.qualities.get(track).factor)).max(view.settings.relative_floor);
+        (multiple * query.typical_relevance).max(view.weights.relevance_floor)
     }
 
     /// Issues one token for the query's listener. A refusal counts as a lost placement, unless the leader is to be
     /// asked.
     pub fn take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
         let taken = self.try_take(query, &self.view.load().settings);
-        if taken.is_err_and(|refused| refused != TakeRefused::AtLeader) {
-            self.traffic().lost(LostReason::NoAllowance);
+        match taken {
+            Ok(_) | Err(TakeRefused::AtLeader) => self.traffic().won(),
+            Err(_) => self.traffic().lost(LostReason::NoAllowance),
         }
         taken
     }
@@ -227,10 +254,10 @@ impl Cell {
 
     /// Records the first off-target request of each minute. The two lowest bytes of the sample hold the market, or 0 if
     /// the market matched. The higher bytes hold the minute, counted from 1.
-    fn sample_off_target(&self, query: &ScoreQuery, in_market: bool) {
-        let minute = query.now_ms / 60_000 + 1;
+    pub(crate) fn sample_off_target(&self, off_target: OffTarget, now_ms: u64) {
+        let minute = now_ms / 60_000 + 1;
         if self.activity().off_target.load(Ordering::Relaxed) >> 16 != minute {
-            let market = if in_market { 0 } else { u16::from_be_bytes(query.market) };
+            let market = if let OffTarget::Market(market) = off_target { u16::from_be_bytes(market) } else { 0 };
             self.activity().off_target.store((minute << 16) | u64::from(market), Ordering::Relaxed);
             if !self.shard.hosts_actors() {
                 self.schedule().wake();

@@ -25,6 +25,8 @@ pub struct CellSettings {
     pub end_ms: u64,
     /// Price of a delivery of the next allowance, micros.
     pub price_micros: u64,
+    /// The relevance floor, as a multiple of the typical relevance.
+    pub relative_floor: f64,
     /// Frequency cap.
     pub frequency: FrequencyLimit,
     /// Whether its state is ACTIVE.
@@ -51,6 +53,7 @@ impl CellSettings {
             start_ms: spec.start_ms,
             end_ms: spec.end_ms,
             price_micros: spec.price_micros,
+            relative_floor: spec.relative_floor,
             frequency: FrequencyLimit::from(&**spec),
             active: campaign.state == State::Active,
         }

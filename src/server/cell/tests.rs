@@ -29,6 +29,8 @@ fn cell_of(targeting: Spec) -> Cell {
         price_scale: 1.0,
         boost_cap: 1.0,
         relevance_floor: 0.25,
+        probe_chance: 0.05,
+        throttle: andante_campaign::score::Throttle::OPEN,
     };
     let shard = LocalShard::new(ShardId(0), TICK_MS);
     shard.lead();
@@ -74,6 +76,7 @@ fn query(monotonic_ms: u64) -> ScoreQuery {
         market: *b"DE",
         intent: Intent::Slots,
         typical_relevance: 1.0,
+        skip_margin: 0.3,
         seed: 0,
     }
 }

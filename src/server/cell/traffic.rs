@@ -18,7 +18,9 @@ pub struct Traffic {
     claimed: AtomicU64,
     takes: AtomicU64,
     taken_micros: AtomicU64,
-    lost: [AtomicU64; LostReason::COUNT],
+    /// The offers and slots that were won with the current throttle. A step does not reset this.
+    wins: AtomicU64,
+    lost: [AtomicU64; LostReason::COUNTED],
     /// Value per micro of the latest opportunities, as the bits of a float.
     ratios: [AtomicU32; SAMPLES],
 }
@@ -36,10 +38,11 @@ fn add_f64(bits: &AtomicU64, x: f64) {
 
 impl Traffic {
     /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for offers or slots.
-    /// Returns how many there are since the previous step.
-    pub(crate) fn opportunity(&self, value: f64, price_micros: u64) -> u64 {
+    /// Returns how many there are since the previous step. If its track is held back, it is sampled with a value of 0,
+    /// so that the pacer does not plan to buy it.
+    pub(crate) fn opportunity(&self, value: f64, is_held_back: bool, price_micros: u64) -> u64 {
         let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
-        self.sample(before, value, price_micros);
+        self.sample(before, if is_held_back { 0.0 } else { value }, price_micros);
         add_f64(&self.value_sum_bits, value);
         self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
         before + 1
@@ -61,6 +64,20 @@ impl Traffic {
     /// Counts an offer that is sent to a caller.
     pub fn offered(&self) {
         self.offered.fetch_add(1, Ordering::Relaxed);
+        self.won();
+    }
+
+    /// Counts an offer or a slot for the throttle.
+    pub(super) fn won(&self) {
+        self.wins.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn wins(&self) -> u64 {
+        self.wins.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn reset_wins(&self) {
+        self.wins.store(0, Ordering::Relaxed);
     }
 
     /// Counts a take as a claim.
@@ -127,14 +144,14 @@ mod tests {
     #[test]
     fn draining_reads_everything_once() {
         let traffic = Traffic::default();
-        traffic.opportunity(1.5, 2);
-        traffic.opportunity(0.25, 2);
+        traffic.opportunity(1.5, false, 2);
+        traffic.opportunity(0.25, true, 2);
         traffic.taken(7);
         traffic.lost(LostReason::NoSlot);
         let counts = traffic.drain();
         assert_eq!((counts.opportunities, counts.value_sum, counts.price_sum_micros), (2, 1.75, 4.0));
         assert_eq!((counts.takes, counts.taken_micros, counts.lost[LostReason::NoSlot]), (1, 7, 1));
-        assert_eq!(counts.ratios[..2], [0.75, 0.125]);
+        assert_eq!(counts.ratios[..2], [0.75, 0.0]);
         assert_eq!(StepInput { ratios: [0.0; SAMPLES], ..traffic.drain() }, StepInput::default());
     }
 }

@@ -135,6 +135,9 @@ impl Exchange {
         if shard.role() != Role::Leading {
             return None;
         }
+        if let Some(off_target) = wire::off_target_from_wire(&report) {
+            cell.sample_off_target(off_target, self.topology.clock.now_ms());
+        }
         let shrinks = std::mem::take(&mut report.shrinks);
         let report = wire::report_from_wire(node, report);
         cell.inbox().queue_report(report, shrinks);
@@ -237,8 +240,10 @@ impl Exchange {
     async fn call(&self, leader: NodeId, shards: Vec<ShardId>, sent: Vec<Sent>) -> NodeId {
         let Holder { node_id, boot_id, .. } = self.node();
         let (issued, position) = (self.take_issued(&shards), self.listeners.known(leader));
-        let to_wire =
-            |Sent { cell, report, shrinks }: &Sent| wire::report_to_wire((cell.key, cell.incarnation), report, shrinks);
+        let now_ms = self.topology.clock.now_ms();
+        let to_wire = |Sent { cell, report, shrinks }: &Sent| {
+            wire::report_to_wire((cell.key, cell.incarnation), report, shrinks, cell.off_target(now_ms))
+        };
         let cells = sent.iter().map(to_wire).collect();
         let request = v1::ExchangeRequest { node_id, boot_id, cells, handed_out: issued.clone(), position };
         let called_ms = self.topology.clock.monotonic_ms();

@@ -1,7 +1,7 @@
 //! Converts reports and answers to and from the messages of `andante.peer.v1`.
 
 use crate::{
-    cell::{Granted, HolderState, LeaderAnswer},
+    cell::{Granted, HolderState, LeaderAnswer, OffTarget},
     peer::v1::{self, Owner},
     topology::listing,
 };
@@ -13,7 +13,7 @@ use andante_campaign::{
 };
 
 /// Lost placements that cells count, with their fields.
-fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 6] {
+fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 9] {
     [
         (LostReason::NoSlot, &mut seen.lost_slots),
         (LostReason::SharedTrack, &mut seen.lost_tracks),
@@ -21,6 +21,9 @@ fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 6] {
         (LostReason::FrequencyCap, &mut seen.lost_listeners),
         (LostReason::NoAllowance, &mut seen.lost_allowances),
         (LostReason::RelevanceFloor, &mut seen.lost_relevances),
+        (LostReason::HeldBack, &mut seen.lost_held_back),
+        (LostReason::ListenerLimit, &mut seen.lost_listener_limit),
+        (LostReason::SlateFull, &mut seen.lost_slates),
     ]
 }
 
@@ -28,6 +31,7 @@ pub(super) fn report_to_wire(
     (campaign, incarnation): (u64, u32),
     report: &Report,
     shrinks: &[Shrink],
+    off_target: Option<OffTarget>,
 ) -> v1::CellReport {
     let Report { holder, current, newest, runs_out, seen } = report;
     let mut counts = v1::Seen {
@@ -54,7 +58,16 @@ pub(super) fn report_to_wire(
         seen: (counts != v1::Seen::default()).then_some(counts),
         shrinks: shrinks.to_vec(),
         runs_out: *runs_out,
+        off_target: off_target.map(|off_target| match off_target {
+            OffTarget::Market(market) => market.into(),
+            OffTarget::Surface => Vec::new(),
+        }),
     }
+}
+
+/// The off-target sample of a report.
+pub(super) fn off_target_from_wire(report: &v1::CellReport) -> Option<OffTarget> {
+    Some(report.off_target.as_deref()?.try_into().map_or(OffTarget::Surface, OffTarget::Market))
 }
 
 /// The report of a cell on this `node`.
@@ -99,7 +112,8 @@ pub(super) fn answer_to_wire(answer: LeaderAnswer) -> v1::CellAnswer {
     });
     let weights = Some(listing::to_wire(&answer.weights));
     let (has_tokens, nothing_free) = (answer.has_tokens, answer.nothing_free);
-    v1::CellAnswer { owner: owner.into(), weights, has_tokens, nothing_free, granted: granted.collect() }
+    let qualities = listing::qualities_to_wire(&answer.qualities);
+    v1::CellAnswer { owner: owner.into(), weights, qualities, has_tokens, nothing_free, granted: granted.collect() }
 }
 
 /// Returns `None` if the called node no longer leads the campaign's shard, or the campaign was removed.
@@ -116,7 +130,8 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
     });
     let weights = listing::from_wire(answer.weights.unwrap_or_default());
     let (has_tokens, nothing_free) = (answer.has_tokens, answer.nothing_free);
-    Some(LeaderAnswer { actor, weights, has_tokens, nothing_free, granted: granted.collect() })
+    let qualities = listing::qualities_from_wire(answer.qualities);
+    Some(LeaderAnswer { actor, weights, qualities, has_tokens, nothing_free, granted: granted.collect() })
 }
 
 #[cfg(test)]
@@ -126,10 +141,9 @@ mod tests {
     #[test]
     fn a_report_arrives_as_it_was_sent() {
         let mut lost = Losses::default();
-        for (at, reason) in
-            [LostReason::NoSlot, LostReason::FrequencyCap, LostReason::RelevanceFloor].iter().enumerate()
-        {
-            lost[*reason] = at as u64 + 1;
+        // Only the leader tells from its ledger that nothing is free.
+        for (reason, _) in lost.each().filter(|(reason, _)| *reason != LostReason::NothingFree) {
+            lost[reason] = reason as u64 + 1;
         }
         let mut ratios = [0.0; SAMPLES];
         ratios[..2].copy_from_slice(&[0.5, 0.25]);
@@ -152,7 +166,8 @@ mod tests {
                 ..StepInput::default()
             },
         };
-        let wire = report_to_wire((5, 1), &report, &[]);
+        let wire = report_to_wire((5, 1), &report, &[], Some(OffTarget::Market(*b"SE")));
+        assert_eq!(off_target_from_wire(&wire), Some(OffTarget::Market(*b"SE")));
         assert_eq!((wire.campaign, wire.incarnation), (5, 1));
         assert_eq!(report_from_wire(Holder { cell_epoch: 0, ..report.holder }, wire), report);
     }

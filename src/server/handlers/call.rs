@@ -63,6 +63,17 @@ impl Drop for Events<'_> {
 const WATCHES_MAX: usize = 1_000;
 
 impl Api {
+    /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
+    pub(super) fn require_level(&self, needed: u32, what: &str) -> Result<(), ApiError> {
+        let level = self.node.router().feature_level();
+        if level >= needed {
+            return Ok(());
+        }
+        let text =
+            format!("{what} need feature level {needed}, but the cluster uses level {level}. Upgrade every node");
+        Err(ApiError::FeatureLevel { level, text })
+    }
+
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
         let settings = node.settings();
         let scores = Semaphore::new(settings.max_scores_in_flight as usize);

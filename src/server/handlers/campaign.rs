@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     campaigns::{CampaignView, ListFilter, WriteError},
+    feature,
     rpc::Method,
 };
 use andante_api::v1;
@@ -160,6 +161,22 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let api = &*self.0;
         let (metadata, _, request) = request.into_parts();
         api.answer(Method::CheckImport, &metadata, "", |deadline| import::check(api, request, deadline)).await
+    }
+
+    async fn explain_campaign(
+        &self,
+        request: Request<v1::ExplainCampaignRequest>,
+    ) -> Result<Response<v1::ExplainCampaignResponse>, Status> {
+        let (api, name) = (&*self.0, &request.get_ref().name);
+        api.answer(Method::ExplainCampaign, request.metadata(), "", |deadline| async move {
+            validate::name(name).map_err(ApiError::Invalid)?;
+            api.require_level(feature::CHECKLISTS, "checklists of campaigns")?;
+            match api.node.campaigns().checklist(name, deadline).await? {
+                Some(checklist) => Ok(checklist),
+                None => Err(missing(name, api.node.campaigns().find(name, deadline).await?.deleted.as_ref())),
+            }
+        })
+        .await
     }
 
     async fn watch_pacing(

@@ -187,7 +187,7 @@ fn shown(versioned: VersionedSettings) -> (v1::ClusterSettings, String) {
 
 /// The fields that a request changes, with their new values, and the revision that it is based on, if it names one. The
 /// values' limits are checked later, together with the values that stay.
-type Changes = (Vec<(&'static str, u64)>, Option<u64>);
+type Changes = (Vec<(&'static str, f64)>, Option<u64>);
 
 fn changes(request: &v1::UpdateClusterSettingsRequest) -> Result<Changes, Vec<FieldViolation>> {
     let mut bad = Violations::default();
@@ -209,7 +209,9 @@ impl From<SettingsChangeError> for ApiError {
                 };
                 ApiError::Invalid(problems.into_iter().map(violation).collect())
             }
-            SettingsChangeError::FeatureLevel { level } => ApiError::FeatureLevel { level, text: error.to_string() },
+            SettingsChangeError::FeatureLevel { level, .. } => {
+                ApiError::FeatureLevel { level, text: error.to_string() }
+            }
             SettingsChangeError::Stale { revision } => ApiError::StaleSettings { revision, text: error.to_string() },
             SettingsChangeError::Setting(error) => error.into(),
             SettingsChangeError::Unusable(why) => {
@@ -237,9 +239,9 @@ mod tests {
     #[test]
     fn only_fields_in_the_mask_change_and_zero_is_a_value() {
         let one = changes(&request(&["skew_margin_ms"], "")).expect("is valid");
-        assert_eq!(one, (vec![("skew_margin_ms", 8_000)], None));
+        assert_eq!(one, (vec![("skew_margin_ms", 8_000.0)], None));
         let both = changes(&request(&["close_grace_ms", "skew_margin_ms"], "7")).expect("is valid");
-        assert_eq!(both, (vec![("skew_margin_ms", 8_000), ("close_grace_ms", 0)], Some(7)));
+        assert_eq!(both, (vec![("skew_margin_ms", 8_000.0), ("close_grace_ms", 0.0)], Some(7)));
     }
 
     #[test]

@@ -26,9 +26,9 @@ macro_rules! settings {
     };
 }
 
-const SETTINGS: [Setting; 18] = settings![
+const SETTINGS: [Setting; 19] = settings![
     name owner labels track_ids surfaces markets start_ms end_ms budget_micros price_micros billable min_stream_ms
-    hold_ms relevance_floor boost_cap frequency_cap frequency_window_ms expected_billable_share
+    hold_ms relevance_floor boost_cap frequency_cap frequency_window_ms expected_billable_share relative_floor
 ];
 /// Those that are fixed at creation. A mask may name them, as it does after somebody edited what a read printed.
 const FIXED: [&str; 2] = ["name", "billable"];

@@ -99,13 +99,5 @@ async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response
 }
 
 fn require_offers(api: &Api) -> Result<(), ApiError> {
-    let level = api.node.router().feature_level();
-    if level >= feature::OFFERS {
-        return Ok(());
-    }
-    let text = format!(
-        "offers and claims need feature level {}, but the cluster uses level {level}. Upgrade every node",
-        feature::OFFERS
-    );
-    Err(ApiError::FeatureLevel { level, text })
+    api.require_level(feature::OFFERS, "offers and claims")
 }

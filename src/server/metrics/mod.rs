@@ -34,6 +34,13 @@ use andante_campaign::proto;
 /// Campaigns whose stranded money is shown one by one: enough to act on, few enough for every scrape.
 pub const TOP_STRANDED: usize = 20;
 
+/// The gauge of a cluster setting. Times are printed as whole numbers.
+#[derive(Debug)]
+enum SettingGauge {
+    Time(Gauge),
+    Share(Gauge<f64, std::sync::atomic::AtomicU64>),
+}
+
 /// Declares the metrics of a node: field and type, then name, unit and text. The text is the field's doc, the help that
 /// Prometheus shows, and the meaning in the manual.
 macro_rules! metrics {
@@ -51,7 +58,7 @@ macro_rules! metrics {
             pub transport: TransportMetrics,
             $(#[doc = $help] $visibility $field: $type,)+
             /// The cluster's settings, in the order of [`ClusterSettings::MEANINGS`].
-            cluster_settings: Vec<Gauge>,
+            cluster_settings: Vec<SettingGauge>,
             /// Campaigns in `campaign_stranded_micros`.
             stranded_campaigns: Mutex<Vec<String>>,
         }
@@ -67,7 +74,10 @@ macro_rules! metrics {
                     $($field: registrar.add($name, $unit, $help),)+
                     cluster_settings: ClusterSettings::MEANINGS
                         .iter()
-                        .map(|(field, meaning)| registrar.add(field.trim_end_matches("_ms"), "ms", meaning))
+                        .map(|(field, meaning)| match field.strip_suffix("_ms") {
+                            Some(name) => SettingGauge::Time(registrar.add(name, "ms", meaning)),
+                            None => SettingGauge::Share(registrar.add(field, "ratio", meaning)),
+                        })
                         .collect(),
                     stranded_campaigns: Mutex::default(),
                     registry: registrar.registry,
@@ -263,7 +273,10 @@ impl Metrics {
     /// Shows the cluster's settings in force on this node.
     pub fn set_cluster_settings(&self, settings: &ClusterSettings) {
         for (gauge, (_, value)) in self.cluster_settings.iter().zip(settings.fields()) {
-            gauge.set(gauge_value(value));
+            match gauge {
+                SettingGauge::Time(gauge) => _ = gauge.set(value as i64),
+                SettingGauge::Share(gauge) => _ = gauge.set(value),
+            }
         }
     }
 

@@ -1,10 +1,11 @@
 //! The cluster's settings in the directory: written by the first node, obeyed by all, changed by operators.
 //!
 //! - A node that finds none in the directory writes those of its configuration; of several such nodes the first wins.
+//! - `promoted_share` and `skip_margin` came with feature level 4. Until then each node uses its own values. When the
+//!   cluster reaches that level, the first node writes its values in the same way.
 //! - Every node follows the directory. Actors and clock read [`SettingsInForce`] for every decision.
 //! - A node that was down may have missed a change. [`SettingsInForce::confirmed`] says whether the directory's leader
-//!   has
-//!   confirmed its settings since its start.
+//!   has confirmed its settings since its start.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -22,7 +23,7 @@ use tokio::{
 use super::records;
 use crate::{
     directory_setting,
-    feature::CLUSTER_SETTINGS,
+    feature::{self, CLUSTER_SETTINGS, GUARDRAILS},
     metrics::Metrics,
     settings::{ClusterSettings, SettingsError, SettingsInForce, VersionedSettings},
     topology::Topology,
@@ -43,12 +44,14 @@ pub enum SettingsChangeError {
     Invalid(Vec<SettingsError>),
     /// Some nodes may run programs that obey only their own configuration; nothing changed. Upgrade them.
     #[error(
-        "the cluster's feature level is {level}. Its settings can be changed from level {CLUSTER_SETTINGS} on, when \
-         every node runs a program that obeys them"
+        "the cluster's feature level is {level}. These settings can be changed from level {needed} on, when every node \
+         runs a program that obeys them"
     )]
     FeatureLevel {
         /// The cluster's.
         level: u32,
+        /// The level that the change needs.
+        needed: u32,
     },
     /// The settings have changed since the caller read them; nothing changed. Read them again.
     #[error("the cluster's settings have changed since they were read")]
@@ -65,8 +68,17 @@ pub enum SettingsChangeError {
 }
 
 fn encode(settings: ClusterSettings) -> Vec<u8> {
-    let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms } = settings;
-    records::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms }.encode_to_vec()
+    let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
+    let (promoted_share, skip_margin) = (Some(settings.promoted_share), Some(settings.skip_margin));
+    records::ClusterSettings {
+        skew_margin_ms,
+        close_grace_ms,
+        retry_window_ms,
+        heal_after_ms,
+        promoted_share,
+        skip_margin,
+    }
+    .encode_to_vec()
 }
 
 /// The cluster's settings in a directory, and without any the defaults.
@@ -74,21 +86,41 @@ fn encode(settings: ClusterSettings) -> Vec<u8> {
 /// # Errors
 /// They can't be read.
 pub fn cluster_settings_of(directory: &Directory) -> anyhow::Result<ClusterSettings> {
-    Ok(find(directory)?.map_or_else(ClusterSettings::default, |found| found.settings))
+    Ok(find(directory, ClusterSettings::default())?.map_or_else(ClusterSettings::default, |found| found.settings))
 }
 
-/// The directory's settings; `None`: there are none yet.
-fn find(directory: &Directory) -> anyhow::Result<Option<VersionedSettings>> {
+/// The directory's settings, or `None` if there are none yet. `own` stands in for those that the directory lacks.
+fn find(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<VersionedSettings>> {
     let Some(setting) = directory.settings.get(SETTING) else { return Ok(None) };
     let decoded = records::ClusterSettings::decode(setting.value.clone())?;
-    let records::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms } = decoded;
-    let settings = ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms };
+    let records::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = decoded;
+    let promoted_share = decoded.promoted_share.unwrap_or(own.promoted_share);
+    let skip_margin = decoded.skip_margin.unwrap_or(own.skip_margin);
+    let settings =
+        ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin };
     settings.validate()?;
     Ok(Some(VersionedSettings { settings, revision: setting.revision }))
 }
 
-fn found(directory: &Directory) -> anyhow::Result<Option<VersionedSettings>> {
-    find(directory).context("the cluster's settings in the directory can't be used")
+fn found(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<VersionedSettings>> {
+    find(directory, own).context("the cluster's settings in the directory can't be used")
+}
+
+/// Whether the cluster has reached the level of `promoted_share` and `skip_margin`, and its settings lack them.
+fn lacks_guardrails(directory: &Directory) -> bool {
+    let stored = directory.settings.get(SETTING).map(|setting| records::ClusterSettings::decode(setting.value.clone()));
+    feature::level(directory) >= GUARDRAILS && matches!(stored, Some(Ok(stored)) if stored.promoted_share.is_none())
+}
+
+/// Writes this node's `promoted_share` and `skip_margin` whenever the directory lacks them. Returns when the host stops.
+async fn complete(host: &Host, in_force: &SettingsInForce) {
+    let mut directory = host.directory();
+    while directory.wait_for(|directory| lacks_guardrails(directory)).await.is_ok() {
+        if let Err(error) = change(host, in_force.get(), |_| {}, None, Instant::now() + CONFIRM_TIMEOUT).await {
+            tracing::debug!(%error, "the settings of feature level {GUARDRAILS} could not be stored yet");
+        }
+        sleep(CONFIRM_PAUSE).await;
+    }
 }
 
 /// Reads the cluster's settings. Writes the configured ones first if there are none.
@@ -97,7 +129,7 @@ pub(super) async fn load_or_create(
     configured: ClusterSettings,
     deadline: Instant,
 ) -> anyhow::Result<VersionedSettings> {
-    if let Some(there) = found(&host.directory().borrow())? {
+    if let Some(there) = found(&host.directory().borrow(), configured)? {
         return Ok(there);
     }
     let revision = match host.put_setting(SETTING, Some(encode(configured).into()), Some(0), deadline).await {
@@ -106,7 +138,7 @@ pub(super) async fn load_or_create(
         Err(error) => return Err(error).context("the cluster's settings could not be stored"),
     };
     directory_setting::catch_up(host, SETTING, revision, deadline).await;
-    found(&host.directory().borrow())?.context("the cluster's settings did not arrive in time")
+    found(&host.directory().borrow(), configured)?.context("the cluster's settings did not arrive in time")
 }
 
 /// The cluster's settings in a node's configuration.
@@ -148,13 +180,15 @@ pub(super) fn start(
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut directory = host.directory();
-        let mut confirmed = std::pin::pin!(until_current(&host));
+        let mut confirmed = Box::pin(until_current(&host));
+        let mut completing = Box::pin(complete(&host, &in_force));
         loop {
             apply(&host, &topology, &metrics, &in_force, &directory.borrow_and_update().clone());
             tokio::select! {
                 changed = directory.changed() => if changed.is_err() {
                     return;
                 },
+                () = &mut completing => return,
                 () = &mut confirmed, if !in_force.confirmed() => {
                     // Missed changes have arrived by now.
                     apply(&host, &topology, &metrics, &in_force, &directory.borrow_and_update().clone());
@@ -184,7 +218,7 @@ pub(super) fn apply(
     in_force: &SettingsInForce,
     directory: &Directory,
 ) {
-    match found(directory) {
+    match found(directory, in_force.get()) {
         Ok(Some(there)) if in_force.advance(there) => {
             tracing::info!(settings = ?there.settings, "the cluster's settings have changed");
             // Another task may have applied newer ones meanwhile.
@@ -203,16 +237,17 @@ pub(super) fn apply(
 }
 
 /// Changes the settings, based on `expected_revision` (`None`: on any). A change that is already in force succeeds with
-/// any revision, so that one whose answer was lost can be repeated.
+/// any revision, so that one whose answer was lost can be repeated. `own` are the settings in force on this node.
 pub(super) async fn change(
     host: &Host,
+    own: ClusterSettings,
     change: impl Fn(&mut ClusterSettings),
     expected_revision: Option<u64>,
     deadline: Instant,
 ) -> Result<VersionedSettings, SettingsChangeError> {
     let changed = directory_setting::change(host, SETTING, deadline, |directory| {
         let level = directory.cluster.as_ref().map_or(0, |cluster| cluster.feature_level);
-        let there = find(directory).map_err(|error| SettingsChangeError::Unusable(format!("{error:#}")))?;
+        let there = find(directory, own).map_err(|error| SettingsChangeError::Unusable(format!("{error:#}")))?;
         let changed = changed(there, level, &change, expected_revision)?;
         Ok::<_, SettingsChangeError>((encode(changed), changed))
     });
@@ -228,7 +263,7 @@ fn changed(
     expected_revision: Option<u64>,
 ) -> Result<ClusterSettings, SettingsChangeError> {
     if level < CLUSTER_SETTINGS {
-        return Err(SettingsChangeError::FeatureLevel { level });
+        return Err(SettingsChangeError::FeatureLevel { level, needed: CLUSTER_SETTINGS });
     }
     let there = there.ok_or_else(|| SettingsChangeError::Unusable("there are none".into()))?;
     let mut settings = there.settings;
@@ -236,6 +271,10 @@ fn changed(
     let problems = settings.problems();
     if !problems.is_empty() {
         return Err(SettingsChangeError::Invalid(problems));
+    }
+    let guardrails = |settings: ClusterSettings| (settings.promoted_share, settings.skip_margin);
+    if level < GUARDRAILS && guardrails(settings) != guardrails(there.settings) {
+        return Err(SettingsChangeError::FeatureLevel { level, needed: GUARDRAILS });
     }
     if settings != there.settings && expected_revision.is_some_and(|expected| expected != there.revision) {
         return Err(SettingsChangeError::Stale { revision: there.revision });
@@ -255,6 +294,8 @@ mod tests {
             close_grace_ms: 30_000,
             retry_window_ms: 600_000,
             heal_after_ms: 300_000,
+            promoted_share: 1.0,
+            skip_margin: 0.3,
         },
         revision: 7,
     };
@@ -266,17 +307,32 @@ mod tests {
 
     #[test]
     fn the_directory_gives_back_what_was_put_in_and_nothing_else() {
-        assert_eq!(find(&Directory::default()).expect("nothing is no error"), None);
-        let settings =
-            ClusterSettings { skew_margin_ms: 8_000, close_grace_ms: 0, retry_window_ms: 1_000, heal_after_ms: 0 };
+        assert_eq!(find(&Directory::default(), DEFAULT.settings).expect("nothing is no error"), None);
+        let settings = ClusterSettings {
+            skew_margin_ms: 8_000,
+            close_grace_ms: 0,
+            retry_window_ms: 1_000,
+            heal_after_ms: 0,
+            promoted_share: 0.2,
+            skip_margin: 0.5,
+        };
         let versioned = VersionedSettings { settings, revision: 7 };
-        assert_eq!(find(&holding(encode(settings))).expect("decodes"), Some(versioned));
+        assert_eq!(find(&holding(encode(settings)), DEFAULT.settings).expect("decodes"), Some(versioned));
 
         // No program of this level writes such values.
         let beyond = encode(ClusterSettings { skew_margin_ms: 60_001, ..settings });
         for (bad, why) in [(beyond, "skew_margin_ms"), (Vec::new(), "skew_margin_ms"), (vec![0xff], "varint")] {
-            let error = format!("{:#}", found(&holding(bad)).expect_err("can't be used"));
+            let error = format!("{:#}", found(&holding(bad), DEFAULT.settings).expect_err("can't be used"));
             assert!(error.contains("can't be used") && error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_node_keeps_its_own_promoted_share_until_the_directory_has_one() {
+        let older = records::ClusterSettings { skew_margin_ms: 5_000, retry_window_ms: 1_000, ..Default::default() };
+        let own = ClusterSettings { promoted_share: 0.2, ..DEFAULT.settings };
+        for (stored, share) in [(older.encode_to_vec(), 0.2), (encode(DEFAULT.settings), 1.0)] {
+            assert_eq!(find(&holding(stored), own).unwrap().unwrap().settings.promoted_share, share);
         }
     }
 
@@ -313,7 +369,10 @@ mod tests {
         for revision in [None, Some(7)] {
             assert!(matches!(changed(Some(DEFAULT), 2, margin(8_000), revision), Ok(settings) if settings == good));
         }
-        assert!(matches!(changed(Some(DEFAULT), 1, margin(8_000), None), Err(FeatureLevel { level: 1 })));
+        assert!(matches!(changed(Some(DEFAULT), 1, margin(8_000), None), Err(FeatureLevel { level: 1, needed: 2 })));
+        let share = |settings: &mut ClusterSettings| settings.promoted_share = 0.2;
+        assert!(matches!(changed(Some(DEFAULT), 3, share, None), Err(FeatureLevel { level: 3, needed: 4 })));
+        assert!(changed(Some(DEFAULT), 4, share, None).is_ok());
         assert!(matches!(changed(None, 2, margin(8_000), None), Err(Unusable(_))));
         assert!(matches!(changed(Some(DEFAULT), 2, margin(8_000), Some(6)), Err(Stale { revision: 7 })));
         assert!(changed(Some(DEFAULT), 2, margin(5_000), Some(6)).is_ok(), "already done");

@@ -168,7 +168,9 @@ impl Node {
         expected_revision: Option<u64>,
         deadline: Instant,
     ) -> Result<VersionedSettings, SettingsChangeError> {
-        let changed = cluster_settings::change(&self.host, change, expected_revision, deadline).await?;
+        let changed =
+            cluster_settings::change(&self.host, self.cluster_settings.get(), change, expected_revision, deadline)
+                .await?;
         let directory = self.host.directory().borrow().clone();
         // The task that follows the directory may not have seen the change yet.
         cluster_settings::apply(&self.host, &self.topology, &self.metrics, &self.cluster_settings, &directory);

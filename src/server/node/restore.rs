@@ -158,9 +158,15 @@ impl Node {
         }
         self.host.raise_incarnation(incarnation.into(), deadline).await?;
         self.campaigns.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
-        // The time before healing has nothing to do with the campaigns: it stays.
+        // The time before healing has nothing to do with the campaigns: it stays. An older backup has only the
+        // defaults of the guardrails, so the stricter value of each applies.
         let apply = |settings: &mut ClusterSettings| {
-            *settings = ClusterSettings { heal_after_ms: settings.heal_after_ms, ..backup.settings };
+            *settings = ClusterSettings {
+                heal_after_ms: settings.heal_after_ms,
+                promoted_share: settings.promoted_share.min(backup.settings.promoted_share),
+                skip_margin: settings.skip_margin.min(backup.settings.skip_margin),
+                ..backup.settings
+            };
         };
         self.change_cluster_settings(apply, None, deadline).await?;
         let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation });

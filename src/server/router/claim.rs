@@ -17,6 +17,7 @@ use crate::{
 };
 use andante_api::v1::{self, ClaimStatus};
 use andante_campaign::{
+    guardrails::slate_placements,
     proto::{Kind, Outcome},
     quote::{Quote, QuoteError, cluster_tag},
     score::Intent,
@@ -62,6 +63,9 @@ impl Router {
                 Err(status) => results[position] = refused(status),
             }
         }
+        let room = slate_placements(request.slate_size, self.settings.get().promoted_share).unwrap_or(usize::MAX);
+        // The quotes beyond the slate's share get their turn if earlier ones are refused.
+        let mut surplus = open.split_off(open.len().min(room));
         let (mut backoff, mut in_line) = (RETRY, Vec::new());
         loop {
             let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
@@ -84,6 +88,14 @@ impl Router {
                     }
                 }
             }
+            if !surplus.is_empty() {
+                let placed = results.iter().filter(|result| result.placement.is_some()).count();
+                let free = (room - placed - open.len()).min(surplus.len());
+                open.extend(surplus.drain(..free));
+                if free > 0 && Instant::now() < deadline {
+                    continue;
+                }
+            }
             if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
                 break;
             }
@@ -94,6 +106,10 @@ impl Router {
         for (position, quote) in open {
             self.cell_of(&quote).inspect(|cell| cell.claim_timed_out(self.topology.clock.monotonic_ms()));
             results[position] = refused(ClaimStatus::Unavailable);
+        }
+        for (position, quote) in surplus {
+            self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
+            results[position] = refused(ClaimStatus::PromotedShare);
         }
         first_positions.into_values().for_each(|position| self.topology.metrics.claim(results[position].status()));
         repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
@@ -225,6 +241,7 @@ fn refused(status: ClaimStatus) -> v1::ClaimResult {
         ClaimStatus::FrequencyCap => "the listener has reached the campaign's frequency cap",
         ClaimStatus::NoBudget => "the rest of the campaign's budget has been billed or reserved since the offer",
         ClaimStatus::Unavailable => "no token could be issued before the deadline",
+        ClaimStatus::PromotedShare => "the slate already has the cluster's share of promoted tracks",
     };
     v1::ClaimResult { status: status.into(), placement: None, detail: detail.into() }
 }

@@ -28,7 +28,7 @@ pub(super) fn decisions<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placi
                 detail: detail(reason).into(),
                 score,
                 price_micros: view.settings.price_micros,
-                relevance_needed: cell.relevance_needed(&scoring.query),
+                relevance_needed: cell.relevance_needed(&scoring.query, scoring.candidates.tracks[position]),
             });
         }
     }
@@ -69,12 +69,14 @@ fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::BudgetExhausted => "the campaign's budget is exhausted",
         DecisionReason::InvalidRelevance => "the relevance is not a number from 0 to 1,000,000",
         DecisionReason::RelevanceFloor => "the relevance is below the campaign's floor",
-        DecisionReason::Pacing => "pacing saves the budget for more relevant candidates",
+        DecisionReason::Pacing => "pacing saves the budget for more relevant candidates, or for later",
         DecisionReason::FrequencyCap => "the listener has reached the campaign's frequency cap",
         DecisionReason::BudgetReserved => "the remaining budget is reserved for placements that have no outcome yet",
         DecisionReason::NoAllowance => "the campaign is waiting for its next allowance",
         DecisionReason::Outbid => "another campaign got the track",
         DecisionReason::NoSlot => "candidates with higher scores filled the slots or the promoted share",
+        DecisionReason::HeldBack => "the track is held back, because listeners skip it far more often than is usual",
+        DecisionReason::ListenerLimit => "the campaign's frequency cap cannot count another listener",
         DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",
     }
 }

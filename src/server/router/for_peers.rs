@@ -46,7 +46,8 @@ impl Router {
             (false, false) => Intent::Preview,
         };
         let query = self.score_query(request.listener, surface, &request.market, intent);
-        let query = ScoreQuery { typical_relevance, seed: request.seed, ..query };
+        let skip_margin = self.settings.get().skip_margin;
+        let query = ScoreQuery { typical_relevance, skip_margin, seed: request.seed, ..query };
         let catalog = self.topology.catalog.pin();
         for (i, (track, relevance)) in request.tracks.iter().zip(&request.relevances).enumerate() {
             let entries = catalog.entries(*track).map_or(&[][..], AsRef::as_ref);

@@ -44,7 +44,7 @@ use self::{
     sources::Sources,
     surfaces::Surfaces,
 };
-use crate::{feature, settings::Settings, shard::Proposer, topology::Topology};
+use crate::{feature, settings::SettingsInForce, shard::Proposer, topology::Topology};
 use andante_api::v1;
 use andante_campaign::{
     score::Intent,
@@ -59,7 +59,7 @@ pub struct Router {
     /// The highest feature level of the cluster that the router has seen.
     level: AtomicU32,
     surfaces: Surfaces,
-    settings: Arc<Settings>,
+    settings: SettingsInForce,
     demand: Demand,
     sources: Sources,
     /// The proposer of each shard's outcomes, with its task.
@@ -68,10 +68,10 @@ pub struct Router {
 
 impl Router {
     /// Starts the proposers of all shards. `keys` are the keys of delivery tokens.
-    pub(crate) fn start(topology: Arc<Topology>, keys: TokenKeys, settings: Arc<Settings>) -> Arc<Self> {
+    pub(crate) fn start(topology: Arc<Topology>, keys: TokenKeys, settings: SettingsInForce) -> Arc<Self> {
         let Topology { host, shards, clock, metrics, .. } = &*topology;
         let start = |shard| Proposer::start(host.clone(), shard, clock.clone(), metrics.clone());
-        let proposers = shards.iter().map(|shard| start(shard.id)).collect();
+        let proposers = shards.iter().cloned().map(start).collect();
         let router = Arc::new(Self {
             cluster_id: host.identity().cluster_id,
             keys: ArcSwap::from_pointee(keys),

@@ -19,7 +19,7 @@ use andante_api::{
 };
 use andante_campaign::{
     proto::{self, Kind},
-    token::TokenError,
+    token::{TRACK_MASK, TokenDetails, TokenError},
 };
 
 /// The events of one request for one shard: their positions, and the outcomes to settle.
@@ -51,6 +51,10 @@ impl Router {
                 Ok(token) => {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
+                    let (track, surface) = match token.details {
+                        TokenDetails::V1 { .. } => (0, 0),
+                        TokenDetails::V2(origin) => (origin.track & TRACK_MASK, origin.surface.into()),
+                    };
                     let outcome = proto::Outcome {
                         campaign: token.campaign,
                         incarnation: token.incarnation,
@@ -61,6 +65,9 @@ impl Router {
                         listener: token.listener,
                         last: event.last,
                         hold_out: token.is_hold_out(),
+                        track,
+                        surface,
+                        usual_skips_permille: 0,
                     };
                     group.outcomes.push(feature::outcome(level, outcome));
                 }

@@ -9,7 +9,7 @@ use crate::{
 use andante_api::v1;
 use andante_campaign::{
     explain::LostReason,
-    guardrails::max_placements,
+    guardrails::{max_placements, slate_placements},
     merge::{Offer, Selection, best_per_candidate},
     score::Intent,
     token::Origin,
@@ -35,7 +35,11 @@ impl Placing {
     pub(super) fn new<L>(router: &Router, scoring: &Scoring<L>, offers: Vec<Offer>) -> Self {
         let (request, intent, candidates) = (scoring.request, scoring.query.intent, &scoring.candidates);
         let wanted = if intent == Intent::Offers { u32::MAX } else { request.slots }.min(candidates.distinct() as u32);
-        let winners_max = max_placements(wanted, candidates.distinct(), router.settings.promoted_share);
+        let share = router.settings.get().promoted_share;
+        let winners_max = match slate_placements(request.slate_size, share) {
+            Some(placements) => placements.min(wanted as usize),
+            None => max_placements(wanted, candidates.distinct(), share),
+        };
         let lost = if winners_max < wanted as usize { LostReason::PromotedShare } else { LostReason::NoSlot };
         let bids = if request.explain { offers.clone() } else { Vec::new() };
         let highest = || best_per_candidate(candidates.len(), &offers).into_iter().flatten().collect();

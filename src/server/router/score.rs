@@ -113,6 +113,7 @@ impl Router {
                 &request.model,
                 candidates.relevances.iter().copied(),
             ),
+            skip_margin: self.settings.get().skip_margin,
             seed: self.sources.seed(listener),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
@@ -160,7 +161,7 @@ impl Router {
         }
     }
 
-    /// The query of a request, with the time now. Its source is not known yet.
+    /// The query of a request, with the time now. The fields that only bids need are neutral.
     pub(super) fn score_query(&self, listener: u64, surface: u64, market: &[u8], intent: Intent) -> ScoreQuery {
         ScoreQuery {
             now_ms: self.topology.clock.now_ms(),
@@ -170,6 +171,7 @@ impl Router {
             market: market.try_into().unwrap_or_default(),
             intent,
             typical_relevance: 1.0,
+            skip_margin: 1.0,
             seed: 0,
         }
     }

@@ -31,14 +31,20 @@ const HEAL_AFTER_MIN_MS: u64 = 5_000;
 const HEAL_AFTER_MAX_MS: u64 = 7 * DAY_MS;
 
 /// The values of a cluster that is not configured otherwise.
-pub(super) const DEFAULT: ClusterSettings =
-    ClusterSettings { skew_margin_ms: 5_000, close_grace_ms: 30_000, retry_window_ms: 600_000, heal_after_ms: 300_000 };
+pub(super) const DEFAULT: ClusterSettings = ClusterSettings {
+    skew_margin_ms: 5_000,
+    close_grace_ms: 30_000,
+    retry_window_ms: 600_000,
+    heal_after_ms: 300_000,
+    promoted_share: 1.0,
+    skip_margin: 0.3,
+};
 
 documented! {
     /// Settings on which all nodes of a cluster agree. A shard's leader puts them into its commands, so that replicas
     /// never differ; leaders of different shards agree through the directory.
-    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(deny_unknown_fields)]
+    #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+    #[serde(default, deny_unknown_fields)]
     pub struct ClusterSettings {
         /// The largest difference between the nodes' clocks that the cluster tolerates. A larger margin keeps unused
         /// money reserved longer.
@@ -50,6 +56,12 @@ documented! {
         pub retry_window_ms: u64,
         /// How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never.
         pub heal_after_ms: u64,
+        /// The largest share of a slate that may be promoted. With 0.2, a slate of 10 tracks gets at most 2 placements.
+        /// If a request does not give the size of its slate, the share applies to its candidates.
+        pub promoted_share: f64,
+        /// A track is held back if its share of skips exceeds the usual share by more than this. With 0.3, and a usual
+        /// share of 0.25, that is from 0.55 on. At 1 no track is held back.
+        pub skip_margin: f64,
     }
 }
 
@@ -60,19 +72,16 @@ impl Default for ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Name and value of each field. The names are the same in the configuration and in the API.
-    pub fn fields(&self) -> [(&'static str, u64); 4] {
-        let mut copy = *self;
-        copy.fields_mut().map(|(field, value)| (field, *value))
-    }
-
-    fn fields_mut(&mut self) -> [(&'static str, &mut u64); 4] {
-        let Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms } = self;
+    /// Name and value of each field. The names are the same in the configuration and in the API. Those that end in `_ms`
+    /// are whole numbers, and the others are shares.
+    pub fn fields(&self) -> [(&'static str, f64); 6] {
         [
-            ("skew_margin_ms", skew_margin_ms),
-            ("close_grace_ms", close_grace_ms),
-            ("retry_window_ms", retry_window_ms),
-            ("heal_after_ms", heal_after_ms),
+            ("skew_margin_ms", self.skew_margin_ms as f64),
+            ("close_grace_ms", self.close_grace_ms as f64),
+            ("retry_window_ms", self.retry_window_ms as f64),
+            ("heal_after_ms", self.heal_after_ms as f64),
+            ("promoted_share", self.promoted_share),
+            ("skip_margin", self.skip_margin),
         ]
     }
 
@@ -82,23 +91,36 @@ impl ClusterSettings {
     }
 
     /// Changes the field of this name; `false`: there is none.
-    pub fn set(&mut self, field: &str, value: u64) -> bool {
-        let found = self.fields_mut().into_iter().find(|(name, _)| *name == field);
-        found.map(|(_, current)| *current = value).is_some()
+    pub fn set(&mut self, field: &str, value: f64) -> bool {
+        match field {
+            "skew_margin_ms" => self.skew_margin_ms = value as u64,
+            "close_grace_ms" => self.close_grace_ms = value as u64,
+            "retry_window_ms" => self.retry_window_ms = value as u64,
+            "heal_after_ms" => self.heal_after_ms = value as u64,
+            "promoted_share" => self.promoted_share = value,
+            "skip_margin" => self.skip_margin = value,
+            _ => return false,
+        }
+        true
     }
 
     /// Every field that is out of its limits.
     pub fn problems(&self) -> Vec<SettingsError> {
-        let checked = self.fields().map(|(field, value)| {
-            let (min, max) = match field {
-                "skew_margin_ms" => (SKEW_MARGIN_MIN_MS, SKEW_MARGIN_MAX_MS),
-                "close_grace_ms" => (0, CLOSE_GRACE_MAX_MS),
-                "retry_window_ms" => (RETRY_WINDOW_MIN_MS, RETRY_WINDOW_MAX_MS),
-                _ if value == 0 => return Ok(()),
-                _ => (HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS),
-            };
-            within(field, value, min, max)
-        });
+        let share = |field, value: f64| {
+            let reason = || format!("must be above 0 and at most 1, but is {value}");
+            if value > 0.0 && value <= 1.0 { Ok(()) } else { Err(SettingsError { field, reason: reason() }) }
+        };
+        let checked = [
+            within("skew_margin_ms", self.skew_margin_ms, SKEW_MARGIN_MIN_MS, SKEW_MARGIN_MAX_MS),
+            within("close_grace_ms", self.close_grace_ms, 0, CLOSE_GRACE_MAX_MS),
+            within("retry_window_ms", self.retry_window_ms, RETRY_WINDOW_MIN_MS, RETRY_WINDOW_MAX_MS),
+            match self.heal_after_ms {
+                0 => Ok(()),
+                after_ms => within("heal_after_ms", after_ms, HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS),
+            },
+            share("promoted_share", self.promoted_share),
+            share("skip_margin", self.skip_margin),
+        ];
         checked.into_iter().filter_map(Result::err).collect()
     }
 
@@ -127,20 +149,24 @@ impl ClusterSettings {
 /// Settings in the API.
 impl From<ClusterSettings> for v1::ClusterSettings {
     fn from(settings: ClusterSettings) -> Self {
-        let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms } = settings;
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms }
+        let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
+        let (promoted_share, skip_margin) = (Some(settings.promoted_share), Some(settings.skip_margin));
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
     }
 }
 
+/// The settings that nodes before feature level 4 do not send get their defaults.
 impl From<v1::ClusterSettings> for ClusterSettings {
     fn from(settings: v1::ClusterSettings) -> Self {
-        let v1::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms } = settings;
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms }
+        let v1::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
+        let promoted_share = settings.promoted_share.unwrap_or(DEFAULT.promoted_share);
+        let skip_margin = settings.skip_margin.unwrap_or(DEFAULT.skip_margin);
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
     }
 }
 
 /// The cluster's settings and their version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub struct VersionedSettings {
     /// The values.
     pub settings: ClusterSettings,
@@ -213,11 +239,11 @@ mod tests {
             ("retry_window_ms", 1_000, 24 * 3_600_000),
             ("heal_after_ms", 5_000, 7 * 24 * 3_600_000),
         ];
-        assert_eq!(limits.map(|(field, ..)| field), ClusterSettings::default().fields().map(|(field, _)| field));
+        assert_eq!(limits.map(|(field, ..)| field), ClusterSettings::default().fields().map(|(field, _)| field)[..4]);
         for (field, min, max) in limits {
-            let with = |value| {
+            let with = |value: u64| {
                 let mut settings = ClusterSettings::default();
-                assert!(settings.set(field, value));
+                assert!(settings.set(field, value as f64));
                 settings.validate().map_err(|error| error.to_string())
             };
             assert_eq!((with(min), with(max)), (Ok(()), Ok(())), "{field}");
@@ -232,11 +258,18 @@ mod tests {
 
     #[test]
     fn all_bad_fields_are_told_and_unknown_ones_set_nothing() {
-        let bad = ClusterSettings { skew_margin_ms: 0, close_grace_ms: 600_001, retry_window_ms: 0, heal_after_ms: 1 };
+        let bad = ClusterSettings {
+            skew_margin_ms: 0,
+            close_grace_ms: 600_001,
+            retry_window_ms: 0,
+            heal_after_ms: 1,
+            promoted_share: 0.0,
+            skip_margin: 1.01,
+        };
         let fields: Vec<_> = bad.problems().into_iter().map(|problem| problem.field).collect();
         assert_eq!(fields, bad.fields().map(|(field, _)| field));
         let mut same = bad;
-        assert!(!same.set("tick_ms", 1) && same == bad);
+        assert!(!same.set("tick_ms", 1.0) && same == bad);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use tokio::{
     time::{Duration, Instant, sleep_until},
 };
 
+use super::Shard;
 use crate::{clock::NodeClock, feature, metrics::Metrics};
 use andante_campaign::proto::{self, OutcomeStatus};
 
@@ -109,7 +110,7 @@ impl Proposer {
     /// Starts the batching task. It ends when all handles are dropped and the queue is empty.
     pub(crate) fn start(
         host: Arc<Host>,
-        shard: ShardId,
+        shard: Arc<Shard>,
         clock: Arc<NodeClock>,
         metrics: Arc<Metrics>,
     ) -> (Self, tokio::task::JoinHandle<()>) {
@@ -147,7 +148,7 @@ impl Proposer {
 /// The log that outcomes are written to.
 struct Target {
     host: Arc<Host>,
-    shard: ShardId,
+    shard: Arc<Shard>,
     clock: Arc<NodeClock>,
     metrics: Arc<Metrics>,
 }
@@ -242,14 +243,15 @@ async fn propose(target: &Target, jobs: Vec<Job>) -> (usize, Duration) {
 
 async fn settle_all(target: &Target, mut jobs: Vec<Job>) {
     let Target { host, shard, clock, metrics } = target;
-    let shard = *shard;
+    let (shard, usual_skips) = (shard.id, &shard.usual_skips);
     let mut retried = false;
     let mut backoff = RETRY;
     loop {
         let now = Instant::now();
         let last = jobs.iter().map(|job| job.deadline).max().unwrap_or(now);
         let until = last.checked_sub(REPLY_RESERVE).unwrap_or(last).min(now + TRY_TIMEOUT);
-        let outcomes = jobs.iter().flat_map(|job| job.outcomes.iter().cloned()).collect();
+        let mut outcomes: Vec<_> = jobs.iter().flat_map(|job| job.outcomes.iter().copied()).collect();
+        usual_skips.lock().stamp(&mut outcomes);
         let kind = feature::outcomes(feature::level(&host.directory().borrow()), outcomes, clock.now_ms());
         let command = proto::Command { kind: Some(kind) };
         let result = Box::pin(host.submit(shard, Bytes::from(command.encode_to_vec()), until)).await;

@@ -469,6 +469,8 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
         close_grace_ms: 30_000,
         retry_window_ms: 700_000,
         heal_after_ms: 300_000,
+        promoted_share: Some(1.0),
+        skip_margin: Some(0.3),
     };
     assert_eq!(read.settings, Some(formed), "those of the node that formed the cluster");
 
@@ -477,8 +479,13 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
         update_mask: Some(prost_types::FieldMask { paths: paths.iter().map(|p| (*p).to_owned()).collect() }),
         etag: etag.into(),
     };
-    let beyond =
-        v1::ClusterSettings { skew_margin_ms: 60_001, close_grace_ms: 1, retry_window_ms: 999, heal_after_ms: 4_999 };
+    let beyond = v1::ClusterSettings {
+        skew_margin_ms: 60_001,
+        close_grace_ms: 1,
+        retry_window_ms: 999,
+        heal_after_ms: 4_999,
+        ..formed
+    };
     let all = ["skew_margin_ms", "close_grace_ms", "retry_window_ms", "heal_after_ms"];
     let refused = client.update_cluster_settings(update(beyond, &all, "")).await.expect_err("is refused");
     let expected = "settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is 60001 ms";

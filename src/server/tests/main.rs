@@ -3,6 +3,8 @@
 mod api;
 mod cluster_router;
 mod connections;
+mod explain;
+mod guardrails;
 mod holders;
 mod leadership;
 #[cfg(andante_mutants)]

@@ -1,10 +1,14 @@
 //! The form in which a node sends campaigns to a node that has no replica of their shard.
 
-use andante_campaign::{guardrails::FrequencyLimit, score};
+use andante_campaign::{
+    guardrails::FrequencyLimit,
+    quality::{Qualities, Quality},
+    score,
+};
 
 use crate::{
     cell::{Cell, CellSettings, View},
-    peer::v1::{ListedCampaign, Weights},
+    peer::v1::{ListedCampaign, Throttle, TrackQuality, Weights},
 };
 
 /// The longest list of tracks, surfaces or markets that is accepted. It is far above the limit of a campaign.
@@ -30,6 +34,8 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         recalled_below: settings.recalled_below,
         exhausted: cell.funds().is_exhausted(),
         weights: Some(to_wire(&cell.view().weights)),
+        relative_floor: settings.relative_floor,
+        qualities: qualities_to_wire(&cell.view().qualities),
     }
 }
 
@@ -53,22 +59,51 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
         start_ms: campaign.start_ms,
         end_ms: campaign.end_ms,
         price_micros: campaign.price_micros,
+        relative_floor: campaign.relative_floor,
         frequency: FrequencyLimit { cap: campaign.frequency_cap, window_ms: campaign.frequency_window_ms },
         active: campaign.active,
     };
-    View { settings: settings.into(), weights: from_wire(campaign.weights.unwrap_or_default()) }
+    let weights = from_wire(campaign.weights.unwrap_or_default());
+    View { settings: settings.into(), weights, qualities: qualities_from_wire(campaign.qualities) }
 }
 
 /// Weights, as nodes send them.
 pub(crate) fn to_wire(weights: &score::Weights) -> Weights {
-    let score::Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor } = *weights;
-    let [offer_mu, preview_mu] = [offer_mu, preview_mu].map(|other| (other != mu).then_some(other));
-    Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor }
+    let score::Weights { mu, value_scale, price_scale, boost_cap, relevance_floor, probe_chance, .. } = *weights;
+    let [offer_mu, preview_mu] = [weights.offer_mu, weights.preview_mu].map(|other| (other != mu).then_some(other));
+    let score::Throttle { at_ms, credit, credit_per_ms } = weights.throttle;
+    let throttle = (weights.throttle != score::Throttle::OPEN).then_some(Throttle { at_ms, credit, credit_per_ms });
+    Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor, probe_chance, throttle }
 }
 
 /// Weights from another node.
 pub(crate) fn from_wire(weights: Weights) -> score::Weights {
-    let Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor } = weights;
-    let [offer_mu, preview_mu] = [offer_mu, preview_mu].map(|other| other.unwrap_or(mu));
-    score::Weights { mu, offer_mu, preview_mu, value_scale, price_scale, boost_cap, relevance_floor }
+    let Weights { mu, value_scale, price_scale, boost_cap, relevance_floor, probe_chance, .. } = weights;
+    let [offer_mu, preview_mu] = [weights.offer_mu, weights.preview_mu].map(|other| other.unwrap_or(mu));
+    let throttle = weights.throttle.map_or(score::Throttle::OPEN, |Throttle { at_ms, credit, credit_per_ms }| {
+        score::Throttle { at_ms, credit, credit_per_ms }
+    });
+    score::Weights {
+        mu,
+        offer_mu,
+        preview_mu,
+        value_scale,
+        price_scale,
+        boost_cap,
+        relevance_floor,
+        probe_chance,
+        throttle,
+    }
+}
+
+/// The qualities of a campaign's tracks, as nodes send them.
+pub(crate) fn qualities_to_wire(qualities: &Qualities) -> Vec<TrackQuality> {
+    let to_wire = |&(track, Quality { factor, excess_skips })| TrackQuality { track, factor, excess_skips };
+    qualities.tracks().iter().map(to_wire).collect()
+}
+
+/// The qualities of a campaign's tracks from another node.
+pub(crate) fn qualities_from_wire(qualities: Vec<TrackQuality>) -> Qualities {
+    let from_wire = |TrackQuality { track, factor, excess_skips }| (track, Quality { factor, excess_skips });
+    qualities.into_iter().take(LIST_MAX).map(from_wire).collect()
 }

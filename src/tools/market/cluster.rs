@@ -18,31 +18,29 @@ use std::{
 };
 
 use andante_campaign::{
-    book::{Book, Effect},
+    book::{Book, CampaignState, Effect},
     controller::{Controller, GRANT_AHEAD_MS, StepTime, restore_pacer, schedule::Moment},
     explain::Losses,
-    proto::{CloseExpired, Command, Create, Holder, Kind, Outcome, Settle, Tick, command},
+    proto::{CloseExpired, Command, Create, Holder, Outcome, Spec, Tick, Update, command},
+    quality::usual::UsualSkips,
+    token::TRACK_MASK,
     traffic::Shape,
 };
 use andante_cluster::ShardId;
 use andante_server::{
     actor::{Executor, TimerQueue},
     cell::{Cell, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
+    feature::{self, FEATURE_LEVEL},
     settings::Settings,
 };
 
-use super::START_MS;
+use super::{START_MS, record::Balance, world::Fate};
 
 /// The position of the node that leads the shard.
 const LEADER: usize = 0;
 
 /// The time from a tick until its log entry is applied. It covers a round trip and a sync of the disks.
 const COMMIT_MS: u64 = 10;
-
-/// The length of every reported stream. It is long enough to be billed.
-const STREAM_MS: u64 = 60_000;
-/// The length of every skipped play.
-const SKIP_MS: u64 = 10_000;
 
 /// A cluster with the market's campaigns. A campaign is named by its position in the order of creation.
 pub(super) struct Cluster {
@@ -59,6 +57,9 @@ pub(super) struct Cluster {
     /// The log entry that is proposed and not yet applied.
     entry: Option<Tick>,
     outcomes: BinaryHeap<Reverse<PendingOutcome>>,
+    usual_skips: UsualSkips,
+    /// The stranded money that each campaign's actor reports.
+    stranded_micros: Vec<u64>,
     /// The lost placements that the controllers have seen.
     lost: Losses,
     /// The most recent epoch of a holder.
@@ -73,6 +74,14 @@ struct Node {
     expiries: BTreeSet<(u64, usize)>,
 }
 
+/// A token with the fields that a real token would carry.
+pub(super) struct Placed {
+    pub(super) campaign: usize,
+    pub(super) token: Taken,
+    pub(super) track: u64,
+    pub(super) surface: u32,
+}
+
 /// An outcome that a caller will report.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct PendingOutcome {
@@ -80,15 +89,19 @@ struct PendingOutcome {
     campaign: usize,
     number: u32,
     sequence: u32,
-    kind: Kind,
-    last: bool,
+    track: u64,
+    surface: u32,
+    fate: Fate,
 }
 
 impl Cluster {
     /// Starts `nodes` nodes and creates the campaigns, which expect their traffic to follow `week`.
-    pub(super) fn new(nodes: usize, campaigns: impl Iterator<Item = Create>, week: Arc<Shape>) -> Self {
+    pub(super) fn new(nodes: usize, campaigns: impl Iterator<Item = Spec>, week: Arc<Shape>) -> Self {
         let (settings, mut book) = (Settings::default(), Book::new());
-        let create = |create| book.apply(&Command { kind: Some(command::Kind::Create(create)) }).campaign;
+        let create = |spec| {
+            let create = Create { request_id: String::new(), spec: Some(spec), now_ms: START_MS };
+            book.apply(&Command { kind: Some(command::Kind::Create(create)) }).campaign
+        };
         let keys: Vec<u64> =
             campaigns.map(create).map(|created| created.expect("the settings are valid").key).collect();
         let node = |position| {
@@ -117,6 +130,8 @@ impl Cluster {
             wakes: TimerQueue::default(),
             entry: None,
             outcomes: BinaryHeap::new(),
+            usual_skips: UsualSkips::default(),
+            stranded_micros: vec![0; keys.len()],
             lost: Losses::default(),
             epoch: 0,
             now_ms: START_MS,
@@ -128,8 +143,32 @@ impl Cluster {
         &self.nodes[node].cells[campaign]
     }
 
-    pub(super) fn book(&self) -> &Book {
-        &self.book
+    /// A campaign's money.
+    pub(super) fn balance(&self, campaign: usize) -> Balance {
+        let CampaignState { ledger, counters, .. } = self.state(campaign);
+        Balance {
+            budget_micros: ledger.budget_micros(),
+            settled_micros: ledger.settled_micros(),
+            open_micros: ledger.open_micros(),
+            stranded_micros: self.stranded_micros[campaign],
+            billed: counters.billed,
+        }
+    }
+
+    fn state(&self, campaign: usize) -> &CampaignState {
+        self.book.campaign(self.cell(LEADER, campaign).key).expect("campaigns stay")
+    }
+
+    pub(super) fn skip_margin(&self) -> f64 {
+        self.settings.skip_margin
+    }
+
+    /// Changes a campaign's price, as its owner would.
+    pub(super) fn set_price(&mut self, campaign: usize, price_micros: u64) {
+        let spec = Spec { price_micros, ..Spec::clone(&self.state(campaign).spec) };
+        let update = Update { spec: Some(spec), now_ms: self.now_ms, ..Update::default() };
+        self.apply(feature::settings_change(FEATURE_LEVEL, update));
+        self.nodes.iter().for_each(|node| node.cells[campaign].publish_settings(self.state(campaign)));
     }
 
     pub(super) fn lost(&self) -> &Losses {
@@ -146,7 +185,7 @@ impl Cluster {
 
     /// Makes one attempt to claim an offer at this node. Like the router, it asks the leader if the node has no token.
     pub(super) fn claim(&self, node: usize, campaign: usize, query: &ScoreQuery) -> Result<Taken, ClaimRefused> {
-        let state = self.book.campaign(self.cell(node, campaign).key).expect("campaigns stay");
+        let state = self.state(campaign);
         let attempt = |cell: &Cell| {
             cell.claim(query, state.revision as u32, || cell.awaits_allowance(state, holder(LEADER, 0).node_id))
         };
@@ -156,10 +195,10 @@ impl Cluster {
         }
     }
 
-    /// Has a caller report an outcome of this token at `due_ms`. `last` marks the last report of the play.
-    pub(super) fn report_at(&mut self, due_ms: u64, campaign: usize, token: Taken, kind: Kind, last: bool) {
-        let Taken { number, sequence, .. } = token;
-        self.outcomes.push(Reverse(PendingOutcome { due_ms, campaign, number, sequence, kind, last }));
+    /// Has a caller report the outcome of a placement at `due_ms`.
+    pub(super) fn report_at(&mut self, due_ms: u64, placed: Placed, fate: Fate) {
+        let Placed { campaign, token: Taken { number, sequence, .. }, track, surface } = placed;
+        self.outcomes.push(Reverse(PendingOutcome { due_ms, campaign, number, sequence, track, surface, fate }));
     }
 
     /// Runs all events up to and including `until_ms`. Ticks with nothing to do are skipped.
@@ -238,7 +277,8 @@ impl Cluster {
     fn settle(&mut self) {
         let mut outcomes = Vec::new();
         while self.outcomes.peek().is_some_and(|Reverse(outcome)| outcome.due_ms <= self.now_ms)
-            && let Some(Reverse(PendingOutcome { campaign, number, sequence, kind, last, .. })) = self.outcomes.pop()
+            && let Some(Reverse(PendingOutcome { campaign, number, sequence, track, surface, fate, .. })) =
+                self.outcomes.pop()
         {
             let Cell { key, incarnation, .. } = **self.cell(LEADER, campaign);
             outcomes.push(Outcome {
@@ -246,14 +286,18 @@ impl Cluster {
                 incarnation,
                 number,
                 sequence,
-                kind: kind.into(),
-                stream_ms: if kind == Kind::Skip { SKIP_MS } else { STREAM_MS },
-                last,
+                kind: fate.kind.into(),
+                stream_ms: fate.stream_ms,
+                last: fate.last,
+                track: track & TRACK_MASK,
+                surface,
                 ..Outcome::default()
             });
         }
         if !outcomes.is_empty() {
-            self.apply(command::Kind::Settle(Settle { outcomes, one_play: true, now_ms: self.now_ms }));
+            self.usual_skips.stamp(&mut outcomes);
+            self.apply(feature::outcomes(FEATURE_LEVEL, outcomes, self.now_ms));
+            self.book.last_effects().played.iter().for_each(|played| self.usual_skips.observe(played));
         }
     }
 
@@ -272,9 +316,12 @@ impl Cluster {
         let decision = actor.step(at, campaign, shard_time_ms);
         self.lost.add(&decision.traffic.lost);
         entry.checkpoints.extend(decision.checkpoint);
+        if let Some(status) = decision.status {
+            self.stranded_micros[position] = status.stranded_micros;
+        }
         if decision.idle {
             entry.checkpoints.extend(actor.retire(at.now_ms));
-            self.actors[position] = None;
+            (self.actors[position], self.stranded_micros[position]) = (None, 0);
             self.wakes.remove(key);
         } else {
             entry.grants.extend(decision.grants);

@@ -1,15 +1,11 @@
 //! How a market went.
 
-use andante_campaign::{
-    book::Book,
-    explain::{Losses, LostReason},
-    traffic::HOUR_MS,
-};
+use andante_campaign::{explain::Losses, proto::Kind};
 use serde::Serialize;
 
 use super::{
-    START_MS,
-    world::{PAIRS, World},
+    record::{Balance, Record, Tally},
+    world::PAIRS,
 };
 
 /// Campaigns with as many plays or more hold to their plan by the hour.
@@ -18,22 +14,9 @@ const STEADY_PLAYS: u64 = 300;
 /// Placements of a pair from which on its shares are no matter of chance.
 const SURE_PLACEMENTS: usize = 2_000;
 
-/// The opportunities and the placements of one campaign.
-pub(super) struct Tally {
-    key: u64,
-    /// The values of all opportunities.
-    pub(super) seen: Vec<f32>,
-    /// The values of those that got a placement.
-    pub(super) taken: Vec<f32>,
-    /// The time of each placement.
-    pub(super) taken_ms: Vec<u64>,
-}
-
-impl Tally {
-    pub(super) fn new(key: u64) -> Self {
-        Self { key, seen: Vec::new(), taken: Vec::new(), taken_ms: Vec::new() }
-    }
-}
+/// A campaign is on plan if it is within this share of its budget, or within this many plays.
+const ON_PLAN_SHARE: f64 = 0.1;
+const ON_PLAN_PLAYS: f64 = 2.0;
 
 /// The result of a market.
 #[derive(Clone, Debug, Serialize)]
@@ -55,8 +38,35 @@ pub struct Report {
     pub hours: Vec<HourShare>,
     /// Most by which the two differ.
     pub hour_gap: f64,
-    /// Opportunities lost after pacing had accepted them, by reason.
+    /// The opportunities that were lost, by reason. A live market does not know them.
     pub lost: Vec<Lost>,
+    /// Placements.
+    pub placements: u64,
+    /// The placements that listeners skipped.
+    pub skips: u64,
+    /// Like `utilisation`, without the campaigns that mostly promote disliked tracks. It is 0 if no campaign is left.
+    pub liked_utilisation: [f64; 3],
+    /// The placements that had the old price more than two seconds after an edit.
+    pub at_old_price: u64,
+    /// The state of the market after an eighth of the flight, and after each of its first three quarters.
+    pub progress: Vec<Progress>,
+}
+
+/// The state of a market at one time of the flight. All figures are shares.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Progress {
+    /// The part of the flight that is over.
+    pub flight: f64,
+    /// The part of the traffic that has come, which is what the plan wants billed.
+    pub planned: f64,
+    /// The billed part of a budget, as the mean of all campaigns.
+    pub billed: f64,
+    /// The campaigns that are within ten points or two plays of the plan.
+    pub on_plan: f64,
+    /// The part of all budgets that the cluster reports as stranded.
+    pub stranded_reported: f64,
+    /// The part of all budgets that is reserved and will not be billed.
+    pub stranded: f64,
 }
 
 /// Opportunities lost for one reason.
@@ -91,16 +101,10 @@ pub struct HourShare {
 }
 
 impl Report {
-    pub(super) fn new(world: &World, book: &Book, tallies: &[Tally], losses: &Losses, traffic: &[u64]) -> Self {
-        let states: Vec<_> = tallies.iter().map(|tally| book.campaign(tally.key).expect("campaigns stay")).collect();
-        let utilisation = |campaigns: &[usize]| {
-            let money = |at: &usize| [states[*at].ledger.settled_micros(), states[*at].ledger.budget_micros()];
-            let all = campaigns.iter().map(money);
-            let mut shares: Vec<f64> = all.clone().map(|[billed, budget]| billed as f64 / budget as f64).collect();
-            shares.sort_by(f64::total_cmp);
-            let [billed, budget] = all.fold([0, 0], |sum, of| [sum[0] + of[0], sum[1] + of[1]]);
-            [shares[shares.len() / 20], shares[shares.len() / 2], billed as f64 / budget as f64]
-        };
+    /// `balances` are those of all campaigns after the last outcome.
+    pub(super) fn new(record: &Record, balances: &[Balance], losses: &Losses) -> Self {
+        let Record { world, tallies, .. } = record;
+        let utilisation = |campaigns: &[usize]| utilisation(campaigns.iter().map(|at| &balances[*at]));
         let mut by_size: Vec<usize> = (0..tallies.len()).collect();
         by_size.sort_by_key(|at| world.campaigns[*at].plays);
         let sizes = by_size
@@ -112,60 +116,100 @@ impl Report {
                 value_ratio: value_ratio(class.iter().map(|at| &tallies[*at])),
             })
             .collect();
+        let liked: Vec<usize> = by_size.iter().copied().filter(|at| !world.campaigns[*at].is_disliked).collect();
 
-        let pairs =
-            (0..PAIRS.min(tallies.len() / 2)).map(|pair| [2 * pair, 2 * pair + 1].map(|at| tallies[at].taken.len()));
+        let pairs = tallies.chunks_exact(2).take(PAIRS).map(|pair| [0, 1].map(|at| pair[at].placements.len()));
         let shares = pairs.filter(|[a, b]| a + b >= SURE_PLACEMENTS).map(|[a, b]| a.min(b) as f64 / (a + b) as f64);
 
-        let hours = hours(world, tallies, traffic);
-        let lost = |reason: LostReason| Lost { reason: reason.text(), count: losses[reason] };
+        let hours = hours(record);
+        let placements = || tallies.iter().flat_map(|tally| &tally.placements);
+        let at_old_price =
+            tallies.iter().zip(&world.campaigns).map(|(tally, plan)| tally.at_old_price(plan.price_micros));
+        let lost = losses.each().map(|(reason, count)| Lost { reason: reason.text(), count });
         Report {
-            requests: traffic.iter().sum(),
-            billed: states.iter().map(|state| state.counters.billed).sum(),
-            overspend_micros: states
+            requests: record.hours.iter().sum(),
+            billed: balances.iter().map(|balance| balance.billed).sum(),
+            overspend_micros: balances
                 .iter()
-                .map(|state| state.ledger.lowest_budget_micros().saturating_sub(state.ledger.budget_micros()))
+                .map(|balance| (balance.settled_micros + balance.open_micros).saturating_sub(balance.budget_micros))
                 .sum(),
             utilisation: utilisation(&by_size),
             sizes,
             equal_share: shares.fold(0.5, f64::min),
             hour_gap: hours.iter().map(|hour| (hour.spend - hour.traffic).abs()).fold(0.0, f64::max),
             hours,
-            lost: LostReason::ALL.map(lost).into_iter().filter(|lost| lost.count > 0).collect(),
+            lost: lost.filter(|lost| lost.count > 0).collect(),
+            placements: placements().count() as u64,
+            skips: placements().filter(|placed| placed.fate.is_some_and(|fate| fate.kind == Kind::Skip)).count() as u64,
+            liked_utilisation: utilisation(&liked),
+            at_old_price: at_old_price.sum::<usize>() as u64,
+            progress: record.samples.iter().map(|(at_ms, balances)| progress(record, *at_ms, balances)).collect(),
         }
     }
 }
 
+fn utilisation<'a>(balances: impl Iterator<Item = &'a Balance> + Clone) -> [f64; 3] {
+    let mut shares: Vec<f64> = balances.clone().map(billed_share).collect();
+    if shares.is_empty() {
+        return [0.0; 3];
+    }
+    shares.sort_by(f64::total_cmp);
+    let [billed, budget] = balances.fold([0, 0], |sum, of| [sum[0] + of.settled_micros, sum[1] + of.budget_micros]);
+    [shares[shares.len() / 20], shares[shares.len() / 2], billed as f64 / budget as f64]
+}
+
+fn billed_share(balance: &Balance) -> f64 {
+    balance.settled_micros as f64 / balance.budget_micros as f64
+}
+
+fn progress(record: &Record, at_ms: u64, balances: &[Balance]) -> Progress {
+    let (world, campaigns) = (record.world, balances.len() as f64);
+    let planned = world.week.mass(world.start_ms, at_ms) / world.week.mass(world.start_ms, world.end_ms);
+    let on_plan = balances.iter().zip(&world.campaigns).filter(|(balance, plan)| {
+        // A difference of exactly the tolerance must not fail by rounding.
+        (billed_share(balance) - planned).abs() <= ON_PLAN_SHARE.max(ON_PLAN_PLAYS / plan.plays as f64) + 1e-9
+    });
+    let sum = |of: fn(&Balance) -> u64| balances.iter().map(of).sum::<u64>() as f64;
+    let billing_micros: u64 = record.tallies.iter().map(|tally| tally.billing_micros(at_ms)).sum();
+    let budgets = sum(|balance| balance.budget_micros);
+    Progress {
+        flight: (at_ms - world.start_ms) as f64 / (world.end_ms - world.start_ms) as f64,
+        planned,
+        billed: balances.iter().map(billed_share).sum::<f64>() / campaigns,
+        on_plan: on_plan.count() as f64 / campaigns,
+        stranded_reported: sum(|balance| balance.stranded_micros) / budgets,
+        stranded: (sum(|balance| balance.open_micros) - billing_micros as f64).max(0.0) / budgets,
+    }
+}
+
 fn value_ratio<'a>(tallies: impl Iterator<Item = &'a Tally>) -> f64 {
-    let sum = |values: &[f32]| values.iter().map(|value| f64::from(*value)).sum::<f64>();
     let (mut taken, mut best) = (0.0, 0.0);
     for tally in tallies {
         let mut seen = tally.seen.clone();
         seen.sort_unstable_by(|a, b| b.total_cmp(a));
-        taken += sum(&tally.taken);
-        best += sum(&seen[..tally.taken.len()]);
+        taken += tally.placements.iter().map(|placement| placement.value).sum::<f64>();
+        best += seen.iter().take(tally.placements.len()).map(|value| f64::from(*value)).sum::<f64>();
     }
-    taken / best
+    if best > 0.0 { taken / best } else { 0.0 }
 }
 
-fn hours(world: &World, tallies: &[Tally], traffic: &[u64]) -> Vec<HourShare> {
+/// The spend of the larger campaigns by the hour. It is empty if none of them has a placement.
+fn hours(record: &Record) -> Vec<HourShare> {
     // Each campaign counts the same, however large.
-    let mut spend = vec![0.0; traffic.len()];
-    let steady = tallies.iter().zip(&world.campaigns).filter(|(_, plan)| plan.plays >= STEADY_PLAYS);
-    for (tally, _) in steady {
-        let hour = |taken_ms: &u64| ((taken_ms - START_MS) / HOUR_MS) as usize;
-        let each = 1.0 / tally.taken_ms.len().max(1) as f64;
-        tally.taken_ms.iter().for_each(|taken_ms| spend[hour(taken_ms).min(traffic.len() - 1)] += each);
+    let mut spend = vec![0.0; record.hours.len()];
+    let steady = record.tallies.iter().zip(&record.world.campaigns).filter(|(_, plan)| plan.plays >= STEADY_PLAYS);
+    for (Tally { placements, .. }, _) in steady {
+        let all_micros = placements.iter().map(|placement| placement.price_micros).sum::<u64>() as f64;
+        for placement in placements {
+            spend[record.hour(placement.at_ms)] += placement.price_micros as f64 / all_micros;
+        }
     }
-    let (all_spend, all_traffic) = (spend.iter().sum::<f64>(), traffic.iter().sum::<u64>() as f64);
+    let (all_spend, all_traffic) = (spend.iter().sum::<f64>(), record.hours.iter().sum::<u64>() as f64);
     let (mut spent, mut seen) = (0.0, 0.0);
-    spend
-        .iter()
-        .zip(traffic)
-        .map(|(spend, traffic)| {
-            spent += spend / all_spend;
-            seen += *traffic as f64 / all_traffic;
-            HourShare { spend: spent, traffic: seen }
-        })
-        .collect()
+    let hours = spend.iter().zip(&record.hours).map(|(spend, traffic)| {
+        spent += spend / all_spend;
+        seen += *traffic as f64 / all_traffic;
+        HourShare { spend: spent, traffic: seen }
+    });
+    if all_spend > 0.0 { hours.collect() } else { Vec::new() }
 }

@@ -251,6 +251,13 @@ impl campaign::CampaignService for FakeNode {
         Err(Status::unimplemented("not part of the fake"))
     }
 
+    async fn explain_campaign(
+        &self,
+        _request: Request<v1::ExplainCampaignRequest>,
+    ) -> Result<Response<v1::ExplainCampaignResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
     async fn watch_pacing(
         &self,
         _request: Request<v1::WatchPacingRequest>,

@@ -2,7 +2,7 @@
 
 use andante_tools::{
     backtest::KnownWeek,
-    market::{Options, Report, run},
+    market::{Options, Report, Reports, run},
 };
 
 /// A fraction of the default market: enough to tell, and done in seconds.
@@ -49,4 +49,61 @@ fn the_first_campaigns_of_a_cluster_do_nearly_as_well() {
 #[test]
 fn a_new_scale_of_relevance_changes_nothing() {
     holds(&market(Options { rescale: 10.0, ..Options::default() }));
+}
+
+const MINUTE_MS: u64 = 60_000;
+
+/// A market of 50 campaigns with these budgets and little traffic.
+fn small_market(plays: [u64; 2], options: Options) -> Report {
+    let report = run(&Options { campaigns: 50, requests: 4_000, plays: Some(plays), ..options });
+    assert_eq!(report.overspend_micros, 0);
+    report
+}
+
+#[test]
+fn small_budgets_stay_on_plan_for_two_hours_and_buy_good_opportunities() {
+    let report = small_market([10, 100], Options { flight_ms: 120 * MINUTE_MS, ..Options::default() });
+    for at in &report.progress {
+        assert!((at.billed - at.planned).abs() <= 0.05 && at.on_plan >= 0.9, "{at:?}");
+    }
+    assert!(report.sizes.iter().all(|class| class.value_ratio >= 0.6), "{:?}", report.sizes);
+}
+
+#[test]
+fn small_budgets_are_delivered_in_a_day_that_is_played_in_ten_minutes() {
+    let report = small_market([10, 30], Options { flight_ms: 10 * MINUTE_MS, speed: 144, ..Options::default() });
+    assert!(report.utilisation[2] >= 0.95, "{:?}", report.utilisation);
+}
+
+#[test]
+fn ten_minutes_are_enough_if_every_placement_is_finished_and_edits_take_effect_at_once() {
+    let short = Options { flight_ms: 10 * MINUTE_MS, nodes: 3, edits: true, ..Options::default() };
+    let report = small_market([30, 200], Options { reports: Reports::Complete, ..short });
+    assert!(report.utilisation[0] >= 0.97, "{:?}", report.utilisation);
+    assert_eq!(report.at_old_price, 0);
+}
+
+#[test]
+fn the_stranded_money_of_callers_who_never_release_tokens_is_reported_truly() {
+    let options = Options { flight_ms: 120 * MINUTE_MS, reports: Reports::NeverReleased, ..Options::default() };
+    for at in &small_market([100, 200], options).progress {
+        assert!(at.stranded >= 0.15 && (at.stranded_reported - at.stranded).abs() <= 0.05, "{at:?}");
+    }
+}
+
+#[test]
+fn disliked_tracks_get_few_placements_and_the_other_budgets_are_delivered() {
+    let report = market(Options { disliked: 0.2, ..Options::default() });
+    // Placing all tracks alike gives 23 % skips, and placing only the liked ones would give 10 %.
+    assert!(report.skips as f64 <= 0.14 * report.placements as f64, "{} of {}", report.skips, report.placements);
+    assert!(report.liked_utilisation[2] >= 0.97, "{:?}", report.liked_utilisation);
+}
+
+#[test]
+fn odd_input_leaves_the_spend_as_it_was() {
+    let [usual, odd] =
+        [false, true].map(|odd_input| small_market([100, 300], Options { odd_input, ..Options::default() }));
+    for (usual, odd) in usual.progress.iter().zip(&odd.progress) {
+        assert!((usual.billed - odd.billed).abs() <= 0.02, "{usual:?} {odd:?}");
+    }
 }

@@ -95,7 +95,7 @@ fn claim_fault(offer: &Offer, result: &ClaimResult, may_have_expired: bool) -> O
         (_, Some(_)) => Some("but has a placement"),
         (S::Expired, None) => (!may_have_expired).then_some("before the offer expired"),
         (S::NotRunning | S::FrequencyCap | S::NoBudget | S::Unavailable, None) => None,
-        (S::Unspecified | S::InvalidQuote | S::OtherCluster | S::CampaignChanged, None) => {
+        (S::Unspecified | S::InvalidQuote | S::OtherCluster | S::CampaignChanged | S::PromotedShare, None) => {
             Some("although the quote was valid")
         }
     }

@@ -34,6 +34,7 @@ class CampaignSettings(TypedDict, total=False):
     min_stream: timedelta
     hold: timedelta
     relevance_floor: float
+    relative_floor: float
     boost_cap: float
     frequency_cap: int
     frequency_window: timedelta
@@ -86,6 +87,7 @@ class Campaign:
     min_stream: timedelta
     hold: timedelta
     relevance_floor: float
+    relative_floor: float
     boost_cap: float
     frequency_cap: int
     frequency_window: timedelta
@@ -151,6 +153,7 @@ FIELDS: dict[str, tuple[str, Callable[[str, Any], object]]] = {
     "min_stream": ("min_stream_ms", duration_to_ms),
     "hold": ("hold_ms", duration_to_ms),
     "relevance_floor": ("relevance_floor", _unchanged),
+    "relative_floor": ("relative_floor", _unchanged),
     "boost_cap": ("boost_cap", _unchanged),
     "frequency_cap": ("frequency_cap", _unchanged),
     "frequency_window": ("frequency_window_ms", duration_to_ms),
@@ -195,6 +198,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         min_stream=spec.min_stream_ms * MILLISECOND,
         hold=spec.hold_ms * MILLISECOND,
         relevance_floor=spec.relevance_floor,
+        relative_floor=spec.relative_floor,
         boost_cap=spec.boost_cap,
         frequency_cap=spec.frequency_cap,
         frequency_window=spec.frequency_window_ms * MILLISECOND,

@@ -154,6 +154,15 @@ class CampaignCalls:
         reply = await self._call("ImportCampaigns", records, Effect.IDEMPOTENT, deadline_s)
         return cast("messages.ImportCampaignsResponse", reply)
 
+    async def explain_campaign(self, name: str, *, deadline_s: float = DEADLINE_S) -> messages.ExplainCampaignResponse:
+        """Checks every condition for a campaign's delivery. `blocked_by` in the result names the first one that blocks.
+
+        Raises:
+            NotFoundError: There is no such campaign.
+        """
+        reply = await self._call("ExplainCampaign", messages.ExplainCampaignRequest(name=name), Effect.NONE, deadline_s)
+        return cast("messages.ExplainCampaignResponse", reply)
+
     async def watch_pacing(
         self, name: str, *, interval: timedelta = timedelta(seconds=1), deadline_s: float = DEADLINE_S
     ) -> AsyncGenerator[Pacing, None]:

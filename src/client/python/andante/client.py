@@ -93,6 +93,7 @@ class Client:
     end_campaign = _blocking(CampaignCalls.end_campaign)
     delete_campaign = _blocking(CampaignCalls.delete_campaign)
     import_campaigns = _blocking(CampaignCalls.import_campaigns)
+    explain_campaign = _blocking(CampaignCalls.explain_campaign)
     watch_pacing = _iterating(CampaignCalls.watch_pacing)
 
     @overload

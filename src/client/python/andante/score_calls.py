@@ -54,6 +54,8 @@ class ScoreCalls:
     ) -> Slate:
         """Requests offers, builds the slate and claims the offers that it uses.
 
+        At most the cluster's promoted share of the slate is promoted.
+
         If no node answers in time, the result is the slate without promotion, and its `error` says why. The arguments
         mean the same as in `offers`, `claim` and `Ranking`.
 
@@ -76,7 +78,10 @@ class ScoreCalls:
             )
             ranking = Ranking(relevances, reply.offers, choose, only_moved=only_moved)
             wanted = ranking.to_claim()
-            results = await self.claim(wanted, hold_out=hold_out, request_id=request_id, deadline_s=claim_deadline_s)
+            slate_size = len(ranking.slate().tracks) if wanted else 0
+            results = await self.claim(
+                wanted, slate_size=slate_size, hold_out=hold_out, request_id=request_id, deadline_s=claim_deadline_s
+            )
         except TransientError as error:
             return replace(ranking.slate(), error=error)
         ranking.record(wanted, results)
@@ -136,6 +141,7 @@ class ScoreCalls:
         self,
         offers: Iterable[Offer | bytes],
         *,
+        slate_size: int = 0,
         hold_out: bool = False,
         hold: timedelta = timedelta(0),
         request_id: str = "",
@@ -147,6 +153,8 @@ class ScoreCalls:
 
         Args:
             offers: The offers to claim. If there are none, no call is made.
+            slate_size: The number of tracks in the slate. The call then places at most the cluster's promoted share of
+                them, and earlier offers go first. Zero sets no limit.
             hold_out: Claims for a hold-out group. The placements never bill, and you must not lift their tracks.
             hold: An earlier expiry for the tokens. Zero means each campaign's own hold time.
             request_id: An id for tracing.
@@ -160,7 +168,9 @@ class ScoreCalls:
         hold_ms = duration_to_ms("hold", hold)
         if not quotes:
             return []
-        request = ClaimRequest(quotes=quotes, hold_out=hold_out, hold_ms=hold_ms, request_id=request_id)
+        request = ClaimRequest(
+            quotes=quotes, slate_size=slate_size, hold_out=hold_out, hold_ms=hold_ms, request_id=request_id
+        )
         reply = await repeat(self._nodes, lambda n: ScoreServiceStub(n).Claim, request, Effect.EACH_TIME, deadline_s)
         return list(reply.results)
 

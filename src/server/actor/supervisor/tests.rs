@@ -150,6 +150,7 @@ impl Stage {
             market: *b"DE",
             intent: Intent::Slots,
             typical_relevance: 1.0,
+            skip_margin: 0.3,
             seed: 0,
         })
     }
@@ -424,6 +425,7 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
             market: *b"DE",
             intent: Intent::Slots,
             typical_relevance: 1.0,
+            skip_margin: 0.3,
             seed: 0,
         };
         let _ = stage.cell(key).bid(&query, track_key("track"), 1.0);

@@ -417,9 +417,9 @@ pub struct MarketWeekWriter {
     #[prost(uint64, tag = "3")]
     pub last_hour: u64,
 }
-/// All settings, in milliseconds, each within its limits. A change writes all of them. A new field therefore needs a
+/// All settings, each within its limits. A change writes all of them. A new field therefore needs a
 /// feature level, so that no older node can drop it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct ClusterSettings {
     /// Clocks may differ by this much.
     #[prost(uint64, tag = "1")]
@@ -433,4 +433,10 @@ pub struct ClusterSettings {
     /// Time a node may be unreachable before its replicas are rebuilt elsewhere; 0 disables it.
     #[prost(uint64, tag = "4")]
     pub heal_after_ms: u64,
+    /// The largest share of a slate that may be promoted. Each node uses its own while this is not set. Feature level 4.
+    #[prost(double, optional, tag = "5")]
+    pub promoted_share: ::core::option::Option<f64>,
+    /// The excess of skips above which a track is held back. Each node uses its own while this is not set. Feature level 4.
+    #[prost(double, optional, tag = "6")]
+    pub skip_margin: ::core::option::Option<f64>,
 }

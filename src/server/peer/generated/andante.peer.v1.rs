@@ -143,7 +143,7 @@ pub struct Taken {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3")]
+    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4")]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
@@ -160,6 +160,9 @@ pub mod read_campaigns_request {
         /// Campaigns in the order of their names.
         #[prost(message, tag = "3")]
         List(super::ListCampaigns),
+        /// The checklist of the campaign with this name. Feature level 4.
+        #[prost(string, tag = "4")]
+        Checklist(::prost::alloc::string::String),
     }
 }
 /// Which campaigns to list.
@@ -199,6 +202,9 @@ pub struct ReadCampaignsResponse {
     /// Requested shards that the node does not answer for.
     #[prost(message, repeated, tag = "3")]
     pub silent: ::prost::alloc::vec::Vec<SilentShard>,
+    /// An encoded andante.v1.ExplainCampaignResponse, if the request asked for it and the campaign exists. Feature level 4.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub checklist: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -321,6 +327,38 @@ pub struct ListedCampaign {
     /// Holders must return the unissued tokens of all allowances with a lower number. Feature level 4.
     #[prost(uint32, tag = "17")]
     pub recalled_below: u32,
+    /// The relevance floor, as a multiple of the typical relevance. Feature level 4.
+    #[prost(double, tag = "18")]
+    pub relative_floor: f64,
+    /// The qualities of its tracks, as the sending node knows them. Feature level 4.
+    #[prost(message, repeated, tag = "19")]
+    pub qualities: ::prost::alloc::vec::Vec<TrackQuality>,
+}
+/// The quality of a track, if it is not neutral.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct TrackQuality {
+    /// The bits of the track's hash that tokens have.
+    #[prost(uint64, tag = "1")]
+    pub track: u64,
+    /// The factor on the value of its opportunities.
+    #[prost(float, tag = "2")]
+    pub factor: f32,
+    /// By how much its share of skips is above the usual one.
+    #[prost(float, tag = "3")]
+    pub excess_skips: f32,
+}
+/// The limit on the offers and slots that a cell may win with one set of weights.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Throttle {
+    /// The time of the actor's step, in UTC milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The cell bids while it has fewer wins than this.
+    #[prost(float, tag = "2")]
+    pub credit: f32,
+    /// The growth of the credit after that step.
+    #[prost(float, tag = "3")]
+    pub credit_per_ms: f32,
 }
 /// The parameters for scoring a campaign's candidates.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -346,6 +384,12 @@ pub struct Weights {
     /// The multiplier for previews. If it is unset, `mu` applies. Feature level 4.
     #[prost(double, optional, tag = "7")]
     pub preview_mu: ::core::option::Option<f64>,
+    /// The probability that a track which is held back competes for a candidate anyway. Feature level 4.
+    #[prost(double, tag = "8")]
+    pub probe_chance: f64,
+    /// The limit on a cell's wins. If it is unset, there is none. Feature level 4.
+    #[prost(message, optional, tag = "9")]
+    pub throttle: ::core::option::Option<Throttle>,
 }
 /// The reports of a node's cells to the leader of their shards.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -421,6 +465,10 @@ pub struct CellReport {
     /// True if the cell has no allowance, or if its allowance will soon be used up or expire.
     #[prost(bool, tag = "10")]
     pub runs_out: bool,
+    /// Set if a recent request had one of the campaign's tracks and missed its targeting. It holds the request's market, or
+    /// is empty if the request missed the surfaces. Feature level 4.
+    #[prost(bytes = "vec", optional, tag = "11")]
+    pub off_target: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 /// Traffic of a campaign on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -470,6 +518,15 @@ pub struct Seen {
     /// The candidates of previews that would have been opportunities. Feature level 4.
     #[prost(uint64, tag = "15")]
     pub previews: u64,
+    /// Opportunities of tracks that are held back. Feature level 4.
+    #[prost(uint64, tag = "16")]
+    pub lost_held_back: u64,
+    /// Placements lost because the frequency cap could not count another listener. Feature level 4.
+    #[prost(uint64, tag = "17")]
+    pub lost_listener_limit: u64,
+    /// Claims refused because their slate had its share of promoted tracks. Feature level 4.
+    #[prost(uint64, tag = "18")]
+    pub lost_slates: u64,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -517,6 +574,9 @@ pub struct CellAnswer {
     /// True if the campaign's free money does not pay for another token. Feature level 4.
     #[prost(bool, tag = "5")]
     pub nothing_free: bool,
+    /// The qualities of the campaign's tracks. Feature level 4.
+    #[prost(message, repeated, tag = "6")]
+    pub qualities: ::prost::alloc::vec::Vec<TrackQuality>,
 }
 /// An allowance that was applied for a holder.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

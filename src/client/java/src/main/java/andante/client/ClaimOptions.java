@@ -10,15 +10,28 @@ import java.util.List;
  *
  * @param holdOut whether the listener is in a hold-out group and does not get the promotion. The tokens never bill.
  * @param hold an earlier expiry for the tokens, from one second to one hour. Zero means each campaign's own hold time.
+ * @param slateSize the number of tracks in the slate. The claim then places at most the cluster's promoted share of
+ *     them. Zero sets no limit.
  */
-public record ClaimOptions(boolean holdOut, Duration hold) {
+public record ClaimOptions(boolean holdOut, Duration hold, int slateSize) {
     /** An ordinary claim. */
     public static final ClaimOptions DEFAULT = new ClaimOptions(false, Duration.ZERO);
     /** A claim for a hold-out group. */
     public static final ClaimOptions HOLD_OUT = new ClaimOptions(true, Duration.ZERO);
 
+    /** Options without the size of a slate. */
+    public ClaimOptions(boolean holdOut, Duration hold) {
+        this(holdOut, hold, 0);
+    }
+
+    /** Returns these options for a slate of this many tracks. */
+    public ClaimOptions withSlateSize(int size) {
+        return new ClaimOptions(holdOut, hold, size);
+    }
+
     ClaimRequest request(List<Offer> offers) {
         ClaimRequest.Builder request = ClaimRequest.newBuilder().setHoldOut(holdOut).setHoldMs(hold.toMillis());
+        request.setSlateSize(slateSize);
         offers.forEach(offer -> request.addQuotes(offer.getQuote()));
         return request.build();
     }

@@ -1,0 +1,307 @@
+//! Finds what blocks a running campaign, and projects its delivery.
+//!
+//! Pacing makes up for losses by lowering its threshold. A loss therefore blocks only if the candidates that remain
+//! cannot pay for the plan any more.
+
+use super::{Funnel, LostReason};
+use crate::{limits::USUAL_TRACK_MS, proto::Counters};
+
+/// A campaign that has delivered this share of its plan is on plan.
+const ON_PLAN_SHARE: f64 = 0.95;
+/// If too few candidates remain, every stage that loses this share blocks.
+const LOSS_SEVERE: f64 = 0.9;
+/// The stage that loses most blocks from this share on, if there would be enough candidates without losses.
+const LOSS_LARGE: f64 = 0.5;
+/// Pacing does not make up for a higher share of lost contests.
+const CONTESTS_LOST_MAX: f64 = 0.95;
+/// Pacing does not make up for missing tokens. They block from this share of the accepted opportunities on.
+const TOKENS_MISSING_MAX: f64 = 0.25;
+/// It takes this many placements to show that they are not reported or do not bill.
+const PLACEMENTS_MIN: u64 = 20;
+
+/// The reasons that can block a running campaign, in the order in which a candidate meets them.
+const ORDER: [LostReason; 17] = {
+    use LostReason::*;
+    [
+        NoTraffic,
+        OnlyPreviews,
+        RelevanceFloor,
+        HeldBack,
+        FrequencyCap,
+        ListenerLimit,
+        SharedTrack,
+        NoSlot,
+        PromotedShare,
+        SlateFull,
+        NotClaimed,
+        NotReported,
+        ReportedLate,
+        NotBilled,
+        NothingFree,
+        NoAllowance,
+        LittleTraffic,
+    ]
+};
+
+/// Where a campaign's money stands. Amounts are in plays.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Money {
+    pub(crate) budget: f64,
+    pub(crate) planned: f64,
+    pub(crate) billed: f64,
+    /// The tokens that were issued from open allowances.
+    pub(crate) issued: f64,
+    /// Those that are neither billed nor released, and those of them that are expected to bill.
+    pub(crate) pending: f64,
+    pub(crate) expected: f64,
+    pub(crate) billable_share: f64,
+    /// How often the money of a token that is never released can still return within the flight.
+    pub(crate) holds_left: f64,
+    /// The time since the flight began or the campaign was last changed.
+    pub(crate) running_ms: u64,
+}
+
+/// What blocks a running campaign.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Diagnosis {
+    /// Its recent traffic.
+    pub funnel: Funnel,
+    /// Why the campaign is behind its plan. It is `None` if the campaign is on plan.
+    pub explanation: Option<LostReason>,
+    /// The plays that are expected to be billed by the end of the flight, if nothing changes.
+    pub projected_plays: f64,
+    /// One bit for each reason that blocks.
+    blocking: u32,
+}
+
+impl Diagnosis {
+    pub(crate) fn new(funnel: Funnel, money: &Money, counters: &Counters, now_ms: u64) -> Self {
+        let mut diagnosis = Self { funnel, ..Self::default() };
+        let unbilled = main_unbilled(counters);
+        let mut reach = 0.0;
+        match funnel.silence(now_ms) {
+            Some(reason) => diagnosis.block(reason),
+            None => reach = diagnosis.judge_traffic(money, unbilled),
+        }
+        let plays_known = counters.released + counters.expired + counters.skips.max(counters.short_streams);
+        let has_no_outcome = plays_known + counters.billed + counters.streams + counters.impressions == 0;
+        let is_unreported =
+            has_no_outcome && money.pending >= PLACEMENTS_MIN as f64 && money.running_ms > USUAL_TRACK_MS;
+        let never_bills = counters.billed == 0 && plays_known + counters.streams >= PLACEMENTS_MIN;
+        if is_unreported || never_bills {
+            diagnosis.block(if is_unreported { LostReason::NotReported } else { unbilled });
+            diagnosis.explanation = diagnosis.first();
+            return diagnosis;
+        }
+        let stranded = money.pending - money.expected;
+        if money.budget - money.billed - money.pending < 1.0 && stranded >= 0.5 {
+            diagnosis.block(LostReason::NothingFree);
+        }
+        let left = (money.budget - money.billed - money.expected).max(0.0);
+        diagnosis.projected_plays = money.billed + money.expected + (left * reach.min(1.0)).min(spendable(money));
+        diagnosis.explanation = diagnosis.explain(money);
+        diagnosis
+    }
+
+    /// Finds the stages that block. Returns the share of the needed plays that the traffic can provide.
+    fn judge_traffic(&mut self, money: &Money, unbilled: LostReason) -> f64 {
+        let funnel = self.funnel;
+        let (candidates, needed) = (funnel.candidates(), funnel.needed());
+        let reach =
+            if needed > 0.0 { candidates * funnel.placeable_share() * money.billable_share / needed } else { 1.0 };
+        let lost_share =
+            |reason| if reason == unbilled { 1.0 - money.billable_share } else { funnel.lost_share(reason) };
+        let is_of_tokens = |reason: &LostReason| matches!(reason, LostReason::NothingFree | LostReason::NoAllowance);
+        let stages = || ORDER.into_iter().filter(|reason| !is_of_tokens(reason));
+        if reach < 1.0 {
+            let worst = stages().map(lost_share).fold(0.0, f64::max);
+            let limit = if candidates >= needed { worst.clamp(LOSS_LARGE, LOSS_SEVERE) } else { LOSS_SEVERE };
+            // The assumed billable share of a new campaign is 0.5, which says nothing about its placements.
+            stages().filter(|reason| lost_share(*reason) >= limit && worst > LOSS_LARGE).for_each(|r| self.block(r));
+            if candidates < needed || self.blocking == 0 {
+                self.block(LostReason::LittleTraffic);
+            }
+        }
+        for reason in ORDER {
+            let is_contest = LostReason::CONTESTS.contains(&reason);
+            let max = if is_of_tokens(&reason) { TOKENS_MISSING_MAX } else { CONTESTS_LOST_MAX };
+            if (is_contest || is_of_tokens(&reason)) && funnel.lost_share(reason) > max {
+                self.block(reason);
+            }
+        }
+        reach
+    }
+
+    fn explain(&self, money: &Money) -> Option<LostReason> {
+        let due = ON_PLAN_SHARE * money.planned;
+        let delivered = money.billed + money.expected;
+        match self.first() {
+            // The owner must hear of these even before the campaign falls behind.
+            first @ Some(LostReason::NoTraffic | LostReason::OnlyPreviews | LostReason::HeldBack) => first,
+            first @ Some(_) if delivered < due => first,
+            // Nobody can deliver a part of a play.
+            _ if money.billed >= due || money.planned - money.billed < 2.0 => None,
+            _ if delivered < due => Some(LostReason::CatchingUp),
+            first => first.or(Some(LostReason::AwaitsOutcomes)),
+        }
+    }
+
+    fn block(&mut self, reason: LostReason) {
+        self.blocking |= 1 << reason as u32;
+    }
+
+    /// Whether this reason keeps the campaign from delivering its budget.
+    pub fn blocks(&self, reason: LostReason) -> bool {
+        self.blocking & (1 << reason as u32) != 0
+    }
+
+    /// The first reason that blocks.
+    pub fn first(&self) -> Option<LostReason> {
+        ORDER.into_iter().find(|reason| self.blocks(*reason))
+    }
+}
+
+/// The main reason why placements did not bill.
+fn main_unbilled(counters: &Counters) -> LostReason {
+    let skipped = counters.skips.max(counters.short_streams);
+    // A skipped play is released if its report was the last one, and expires otherwise.
+    let unreported =
+        counters.expired.saturating_sub(counters.refused_closed + skipped.saturating_sub(counters.released));
+    // A stream does not bill a campaign that pays for impressions.
+    let reported = counters.released.max(skipped).max(counters.streams.saturating_sub(counters.billed));
+    if counters.refused_closed > unreported.max(reported) {
+        LostReason::ReportedLate
+    } else if unreported > reported {
+        LostReason::NotReported
+    } else {
+        LostReason::NotBilled
+    }
+}
+
+/// The plays that the unbilled budget can still pay for, if the money of stranded tokens returns only after the hold time.
+fn spendable(money: &Money) -> f64 {
+    let stranded = money.pending - money.expected;
+    let free = (money.budget - money.billed - money.pending).max(0.0);
+    let stranded_share = stranded / money.issued.max(1.0);
+    // Money that is released is used again at once. Of the rest, this share is stranded in each round.
+    let stuck = stranded_share / (stranded_share + money.billable_share);
+    let spent_in = |rounds: f64| 1.0 - stuck.powf(rounds);
+    free * spent_in(money.holds_left.floor() + 1.0) + stranded * spent_in(money.holds_left.floor())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::{LostReason::*, *};
+    use crate::{explain::Losses, pacing::StepInput};
+
+    const NOW_MS: u64 = 100_000;
+
+    /// Half of the flight is over and a tenth of the budget is billed.
+    const BEHIND: Money = Money {
+        budget: 10_000.0,
+        planned: 5_000.0,
+        billed: 1_000.0,
+        issued: 0.0,
+        pending: 0.0,
+        expected: 0.0,
+        billable_share: 0.8,
+        holds_left: 10.0,
+        running_ms: 3_600_000,
+    };
+
+    /// The same traffic each second, of which the plan needs ten plays.
+    fn funnel(opportunities: u64, offered: u64, claimed: u64, lost: &[(LostReason, u64)]) -> Funnel {
+        let mut step = StepInput { opportunities, offered, claimed, takes: claimed, ..StepInput::default() };
+        lost.iter().for_each(|(reason, count)| step.lost[*reason] = *count);
+        let mut funnel = Funnel::default();
+        while step.now_ms < NOW_MS {
+            step.now_ms += 1_000;
+            funnel.observe(&step, 0.01);
+        }
+        funnel
+    }
+
+    fn diagnose(funnel: Funnel, money: Money) -> Diagnosis {
+        Diagnosis::new(funnel, &money, &Counters { billed: money.billed as u64, ..Counters::default() }, NOW_MS)
+    }
+
+    #[test]
+    fn a_loss_is_named_only_if_pacing_cannot_make_up_for_it() {
+        for (funnel, expected) in [
+            (Funnel::default(), NoTraffic),
+            (funnel(5, 5, 5, &[]), LittleTraffic),
+            (funnel(11, 11, 11, &[]), LittleTraffic),
+            (funnel(5, 5, 0, &[]), NotClaimed),
+            (funnel(100, 100, 5, &[]), NotClaimed),
+            (funnel(1_000, 250, 13, &[]), CatchingUp),
+            (funnel(5, 5, 5, &[(RelevanceFloor, 20)]), RelevanceFloor),
+            (funnel(100, 13, 13, &[(RelevanceFloor, 9_000)]), CatchingUp),
+            (funnel(100, 1, 1, &[(HeldBack, 99)]), HeldBack),
+            (funnel(100, 13, 13, &[(HeldBack, 50)]), CatchingUp),
+            (funnel(100, 100, 5, &[(SlateFull, 90)]), SlateFull),
+            (funnel(100, 13, 13, &[(NoSlot, 40)]), CatchingUp),
+            (funnel(100, 5, 5, &[(NoSlot, 15), (SharedTrack, 80)]), SharedTrack),
+            (funnel(100_000, 1, 1, &[(FrequencyCap, 250)]), FrequencyCap),
+            (funnel(100, 0, 0, &[(ListenerLimit, 100)]), ListenerLimit),
+            (funnel(100, 0, 0, &[(NoAllowance, 13)]), NoAllowance),
+        ] {
+            assert_eq!(diagnose(funnel, BEHIND).explanation, Some(expected), "{funnel:?}");
+        }
+    }
+
+    #[test]
+    fn placements_that_never_bill_are_explained_by_their_outcomes() {
+        let none = Counters::default();
+        let money = Money { billed: 0.0, issued: 9_000.0, pending: 9_000.0, expected: 4_900.0, ..BEHIND };
+        for (counters, running_ms, expected) in [
+            (none, 60_000, AwaitsOutcomes),
+            (none, 600_000, NotReported),
+            (Counters { expired: 50, ..none }, 60_000, NotReported),
+            (Counters { expired: 50, refused_closed: 40, ..none }, 60_000, ReportedLate),
+            (Counters { expired: 50, short_streams: 60, ..none }, 60_000, NotBilled),
+            (Counters { released: 50, ..none }, 60_000, NotBilled),
+            (Counters { streams: 50, ..none }, 60_000, NotBilled),
+        ] {
+            let diagnosis = Diagnosis::new(funnel(100, 13, 13, &[]), &Money { running_ms, ..money }, &counters, NOW_MS);
+            assert_eq!(diagnosis.explanation, Some(expected), "{counters:?}");
+        }
+    }
+
+    #[test]
+    fn the_projection_follows_the_traffic_and_the_stranded_money() {
+        let projected = |funnel, money| diagnose(funnel, money).projected_plays;
+        let ample = funnel(100, 13, 13, &[]);
+        assert_eq!((projected(ample, BEHIND), projected(Funnel::default(), BEHIND)), (10_000.0, 1_000.0));
+        assert!((projected(funnel(5, 5, 5, &[]), BEHIND) - 4_600.0).abs() < 50.0);
+        // Half of the tokens are stranded until after the flight.
+        let held = Money { issued: 2_000.0, pending: 1_000.0, billable_share: 0.5, holds_left: 0.2, ..BEHIND };
+        assert_eq!(projected(ample, held), 5_000.0);
+        let diagnosis = diagnose(ample, Money { pending: 9_000.0, issued: 10_000.0, ..held });
+        assert_eq!((diagnosis.explanation, diagnosis.projected_plays), (Some(NothingFree), 1_000.0));
+    }
+
+    #[test]
+    fn a_campaign_that_issues_tokens_again_no_longer_waits_for_an_allowance() {
+        let mut funnel = funnel(100, 0, 0, &[(NoAllowance, 13)]);
+        funnel.observe(&StepInput { now_ms: NOW_MS, opportunities: 100, takes: 13, ..StepInput::default() }, 0.01);
+        assert_eq!(diagnose(funnel, BEHIND).explanation, Some(CatchingUp));
+    }
+
+    proptest! {
+        #[test]
+        fn a_campaign_that_is_behind_always_has_an_explanation(
+            (opportunities, offered, claimed) in (0..200u64, 0..50u64, 0..50u64),
+            lost in prop::array::uniform10(prop_oneof![3 => Just(0), 1 => 0..100u64]),
+            (billed, pending, expected_share) in (1.0..4_700.0f64, 0.0..5_000.0f64, 0.0..1.0f64),
+        ) {
+            let lost: Vec<_> = Losses::new(lost).each().collect();
+            let money = Money { billed, issued: pending, pending, expected: pending * expected_share, ..BEHIND };
+            let diagnosis = diagnose(funnel(opportunities, offered, claimed, &lost), money);
+            prop_assert!(diagnosis.explanation.is_some());
+            prop_assert!(diagnosis.first().is_none_or(|first| diagnosis.explanation == Some(first)));
+            prop_assert!((billed..=money.budget + 1e-6).contains(&diagnosis.projected_plays));
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! What recently became of a campaign's candidates, stage by stage.
+
+use super::{LostReason, NO_TRAFFIC_MS};
+use crate::pacing::StepInput;
+
+/// The counts keep this share at each step with traffic, so the last 50 steps weigh most.
+const KEEP: f64 = 0.98;
+/// The counts also fade with time, because a campaign with little traffic steps seldom.
+const MEMORY_MS: f64 = 600_000.0;
+
+/// Decayed counts of a campaign's recent traffic.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Funnel {
+    lost: [f32; LostReason::COUNTED],
+    opportunities: f32,
+    wins: f32,
+    takes: f32,
+    /// The time in which they were counted, and the plays that the plan needed in that time.
+    elapsed_ms: f32,
+    needed: f32,
+    last_traffic_ms: u64,
+    last_preview_ms: u64,
+}
+
+impl Funnel {
+    /// Counts a step. `needed_per_ms` is the rate of plays that would spend the rest of the budget in time.
+    pub(crate) fn observe(&mut self, step: &StepInput, needed_per_ms: f64) {
+        if step.previews > 0 {
+            self.last_preview_ms = step.now_ms;
+        }
+        if step.opportunities + step.claimed == 0 && step.lost.is_empty() {
+            return;
+        }
+        let last_ms = std::mem::replace(&mut self.last_traffic_ms, step.now_ms);
+        let elapsed_ms = if last_ms == 0 { 0.0 } else { step.now_ms.saturating_sub(last_ms) as f64 };
+        let keep = KEEP * (-elapsed_ms / MEMORY_MS).exp();
+        let add = |sum: &mut f32, more: f64| *sum = (f64::from(*sum) * keep + more) as f32;
+        self.lost.iter_mut().zip(step.lost.each()).for_each(|(sum, (_, count))| add(sum, count as f64));
+        add(&mut self.opportunities, step.opportunities as f64);
+        add(&mut self.wins, step.wins() as f64);
+        add(&mut self.takes, step.takes as f64);
+        add(&mut self.elapsed_ms, elapsed_ms);
+        add(&mut self.needed, needed_per_ms * elapsed_ms);
+        if step.takes > 0 && step.lost[LostReason::NoAllowance] == 0 {
+            // The allowance that the campaign was waiting for has arrived.
+            self.lost[LostReason::NoAllowance as usize] = 0.0;
+        }
+    }
+
+    /// Forgets the counts, because the settings have changed.
+    pub(crate) fn restart(&mut self) {
+        *self =
+            Self { last_traffic_ms: self.last_traffic_ms, last_preview_ms: self.last_preview_ms, ..Self::default() };
+    }
+
+    /// Why the campaign has no traffic, if it has none.
+    pub(super) fn silence(&self, now_ms: u64) -> Option<LostReason> {
+        let is_recent = |at_ms: u64| at_ms > 0 && now_ms < at_ms + NO_TRAFFIC_MS;
+        let reason = if is_recent(self.last_preview_ms) { LostReason::OnlyPreviews } else { LostReason::NoTraffic };
+        (!is_recent(self.last_traffic_ms)).then_some(reason)
+    }
+
+    fn lost(&self, reason: LostReason) -> f64 {
+        self.lost[reason as usize].into()
+    }
+
+    /// The candidates that matched the targeting.
+    pub(super) fn candidates(&self) -> f64 {
+        f64::from(self.opportunities) + self.lost(LostReason::RelevanceFloor)
+    }
+
+    pub(super) fn needed(&self) -> f64 {
+        self.needed.into()
+    }
+
+    /// The candidates per millisecond that matched the targeting. It is `None` until a rate can be measured.
+    pub fn candidates_per_ms(&self) -> Option<f64> {
+        self.per_ms(self.candidates())
+    }
+
+    /// The plays per millisecond that the plan needed meanwhile.
+    pub fn needed_per_ms(&self) -> Option<f64> {
+        self.per_ms(self.needed())
+    }
+
+    /// The candidates per millisecond whose tracks were held back.
+    pub(crate) fn held_back_per_ms(&self) -> Option<f64> {
+        self.per_ms(self.lost(LostReason::HeldBack))
+    }
+
+    fn per_ms(&self, count: f64) -> Option<f64> {
+        (self.elapsed_ms > 0.0).then(|| count / f64::from(self.elapsed_ms))
+    }
+
+    /// The share that this reason takes of what reaches its stage. It is 0 for a reason that is no stage.
+    pub fn lost_share(&self, reason: LostReason) -> f64 {
+        let [opportunities, wins, takes] = [self.opportunities, self.wins, self.takes].map(f64::from);
+        let (lost, passed) = match reason {
+            LostReason::RelevanceFloor => (self.lost(reason), opportunities),
+            LostReason::HeldBack => (self.lost(reason), (opportunities - self.lost(reason)).max(0.0)),
+            LostReason::SlateFull => (self.lost(reason), takes),
+            LostReason::NotClaimed => {
+                let claimed = takes + self.lost(LostReason::SlateFull);
+                ((wins - claimed).max(0.0), claimed)
+            }
+            _ if (reason as usize) < LostReason::COUNTED => (self.lost(reason), wins),
+            _ => return 0.0,
+        };
+        // Half a candidate counts as passed, so that one loss does not look like the loss of everything.
+        lost / (lost + passed + 0.5)
+    }
+
+    /// The share of the candidates that could become placements if pacing accepted all of them.
+    pub(super) fn placeable_share(&self) -> f64 {
+        use LostReason::{HeldBack, NotClaimed, RelevanceFloor, SlateFull};
+        let stages = [RelevanceFloor, HeldBack, NotClaimed, SlateFull];
+        let contests: f64 = LostReason::CONTESTS.into_iter().map(|reason| self.lost(reason)).sum();
+        let won = 1.0 - contests / (contests + f64::from(self.wins) + 0.5);
+        won * stages.into_iter().map(|reason| 1.0 - self.lost_share(reason)).product::<f64>()
+    }
+}

@@ -1,0 +1,84 @@
+//! Learns the share of a campaign's placements that bill.
+
+/// The prior of the billable share weighs as much as this number of placements.
+const SHARE_PRIOR: f64 = 20.0;
+
+/// Older placements fade beyond this number, so that the share follows a change.
+const SHARE_MEMORY: f64 = 5_000.0;
+
+/// Lowest billable share believed: with a lower one, a few tokens would be planned to hold the whole budget.
+const MIN_BILLABLE_SHARE: f64 = 0.001;
+
+/// Learned probability that a placement becomes billable.
+///
+/// Counts placements whose outcome is known. A placement without any report is known only when its allowance closes,
+/// so the share is too high until then.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct BillableShare {
+    prior: f64,
+    billed: f64,
+    known: f64,
+}
+
+impl BillableShare {
+    /// Only the owner's guess, clamped to what is plausible.
+    pub(super) fn new(prior: f64) -> Self {
+        let prior = if prior.is_finite() { prior.clamp(MIN_BILLABLE_SHARE, 1.0) } else { 1.0 };
+        BillableShare { prior, billed: 0.0, known: 0.0 }
+    }
+
+    /// Continues from stored counts.
+    pub(super) fn restore(prior: f64, billed: f64, known: f64) -> Self {
+        let mut share = BillableShare::new(prior);
+        if billed.is_finite() && known.is_finite() && billed >= 0.0 && known >= billed {
+            (share.billed, share.known) = (billed, known);
+        }
+        share
+    }
+
+    /// Placements that were billed, and others that were skipped, released or never reported.
+    pub(super) fn observe(&mut self, billed: u64, unbilled: u64) {
+        self.billed += billed as f64;
+        self.known += (billed + unbilled) as f64;
+        if self.known > SHARE_MEMORY {
+            let keep = SHARE_MEMORY / self.known;
+            self.billed *= keep;
+            self.known *= keep;
+        }
+    }
+
+    /// The probability, in [`MIN_BILLABLE_SHARE`] to 1.
+    pub(super) fn mean(&self) -> f64 {
+        ((SHARE_PRIOR * self.prior + self.billed) / (SHARE_PRIOR + self.known)).clamp(MIN_BILLABLE_SHARE, 1.0)
+    }
+
+    /// Counts to store: billed, known.
+    pub(super) fn counts(&self) -> (f64, f64) {
+        (self.billed, self.known)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_share_moves_from_the_prior_to_what_happens_and_follows_a_change() {
+        let mut share = BillableShare::new(0.5);
+        assert_eq!(share.mean(), 0.5);
+        share.observe(100, 900);
+        assert!((share.mean() - 0.1).abs() < 0.01, "{}", share.mean());
+        for _ in 0..30 {
+            share.observe(800, 200);
+        }
+        assert!((share.mean() - 0.8).abs() < 0.01, "{}", share.mean());
+    }
+
+    #[test]
+    fn nonsense_priors_and_counts_are_not_believed() {
+        assert_eq!(BillableShare::new(f64::NAN).mean(), 1.0);
+        assert_eq!(BillableShare::new(0.0).mean(), MIN_BILLABLE_SHARE);
+        assert_eq!(BillableShare::restore(0.5, 5.0, 3.0), BillableShare::new(0.5));
+        assert_eq!(BillableShare::restore(0.5, f64::INFINITY, f64::INFINITY), BillableShare::new(0.5));
+    }
+}

@@ -1,0 +1,129 @@
+//! Answers `ExplainCampaign`. This file collects the facts on the campaign's leader, and [`checks`] words them.
+
+mod checks;
+
+use andante_api::v1::{self, CampaignPhase, CheckResult};
+use andante_campaign::{
+    book::CampaignState,
+    explain::NO_TRAFFIC_MS,
+    quality::{Quality, plays::Recent},
+    token::{TRACK_MASK, campaign_key},
+};
+use prost::Message as _;
+use tokio::time::{Duration, Instant, sleep};
+
+use super::{
+    Campaigns, Read, ReadError,
+    explanation::{DISK_FULL, FAILED, QUARANTINED, silent_until},
+    reads::part_of,
+};
+use crate::{
+    cell::{HolderState, track_key},
+    peer,
+    shard::Role,
+};
+use checks::Facts;
+
+/// An actor publishes its status once a second, so a status of this age is as fresh as can be expected.
+const FRESH_MS: u64 = 1_500;
+/// The longest wait for a fresh status, and the time between two looks at it.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(50);
+
+impl Campaigns {
+    /// The checklist of a campaign. It is `None` only if no campaign has this name.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub(crate) async fn checklist(
+        &self,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Option<v1::ExplainCampaignResponse>, ReadError> {
+        self.refresh_status(name, deadline).await;
+        let remote = |response: peer::v1::ReadCampaignsResponse| {
+            v1::ExplainCampaignResponse::decode(response.checklist?.as_slice()).ok()
+        };
+        let read = Read::Checklist(name.to_owned());
+        Box::pin(self.read_one(self.shard_of(name), &read, deadline, || self.checklist_here(name), remote)).await
+    }
+
+    /// If this node runs the campaign's actor, waits briefly until its status covers the latest traffic.
+    pub(super) async fn refresh_status(&self, name: &str, deadline: Instant) {
+        let shard = self.topology.shards.get(self.shard_of(name)).filter(|shard| shard.hosts_actors());
+        let Some(cell) = shard.and_then(|shard| shard.cell(campaign_key(name))) else { return };
+        let (asked_ms, until) = (self.topology.clock.now_ms(), part_of(deadline).min(Instant::now() + WAIT_MAX));
+        while cell.state() == HolderState::Running
+            && cell.status().at_ms + FRESH_MS < asked_ms
+            && Instant::now() < until
+        {
+            cell.schedule().request_step();
+            sleep(POLL).await;
+        }
+    }
+
+    /// The checklist from the local replica. Only the leader knows the campaign's traffic.
+    pub(super) fn checklist_here(&self, name: &str) -> Option<v1::ExplainCampaignResponse> {
+        let pacing = self.pacing_here(name)?;
+        let (now_ms, shard) = (pacing.now_ms, self.topology.shards.get(self.shard_of(name))?);
+        let campaign = shard.book().stored(pacing.view.campaign.key)?.state();
+        let (cell, is_leader) = (shard.cell(campaign.key)?, shard.role() == Role::Leading);
+        let (status, settings) = (cell.status(), self.cluster_settings.get());
+        let (phase, has_actor) = (pacing.view.phase(now_ms), is_leader && cell.state() == HolderState::Running);
+        let is_current = has_actor && silent_until(&cell, now_ms) < status.at_ms + NO_TRAFFIC_MS;
+        let diagnosis = (is_current && phase == CampaignPhase::Running).then_some(status.diagnosis);
+        let tracks = track_qualities(&campaign, settings.skip_margin, now_ms);
+        let trouble = match cell.state() {
+            _ if is_leader && self.topology.host.disk_full() => Some(DISK_FULL),
+            HolderState::Quarantined => Some(QUARANTINED),
+            HolderState::Failed => Some(FAILED),
+            HolderState::Running | HolderState::Dormant => None,
+        };
+        let checks = checks::all(&Facts {
+            campaign: &campaign,
+            pacing: &pacing,
+            is_leader,
+            trouble,
+            diagnosis,
+            off_target: cell.off_target(now_ms),
+            promoted_share: settings.promoted_share,
+            tracks_held_back: tracks.iter().filter(|track| track.held_back).count(),
+        });
+        let (budget_micros, settled_micros) = (campaign.ledger.budget_micros(), campaign.ledger.settled_micros());
+        let projected_micros = diagnosis
+            .map_or(0, |diagnosis| (diagnosis.projected_plays * campaign.spec.price_micros as f64).round() as u64);
+        Some(v1::ExplainCampaignResponse {
+            blocked_by: checks
+                .iter()
+                .find(|check| check.result() == CheckResult::Blocks)
+                .map_or(0, |check| check.condition),
+            checks,
+            explanation: pacing.view.explanation,
+            budget_micros,
+            settled_micros,
+            planned_micros: pacing.planned_micros,
+            projected_micros: projected_micros.min(budget_micros).max(settled_micros),
+            tracks,
+        })
+    }
+}
+
+/// The campaign's tracks that have recent plays, with the lowest quality first.
+fn track_qualities(campaign: &CampaignState, skip_margin: f64, now_ms: u64) -> Vec<v1::TrackQuality> {
+    let quality_of = |track_id: &String| {
+        let at = campaign.tracks.binary_search_by_key(&(track_key(track_id) & TRACK_MASK), |plays| plays.track).ok()?;
+        let recent = Recent::of(&campaign.tracks[at], now_ms);
+        let quality = Quality::of(&recent);
+        (recent.plays > 0.0).then(|| v1::TrackQuality {
+            track_id: track_id.clone(),
+            plays: recent.plays,
+            skip_share: recent.skips / recent.plays,
+            usual_skip_share: recent.usual_skip_share,
+            quality: quality.factor.into(),
+            held_back: quality.is_held_back(skip_margin),
+        })
+    };
+    let mut tracks: Vec<_> = campaign.spec.tracks.iter().filter_map(quality_of).collect();
+    tracks.sort_by(|one, other| one.quality.total_cmp(&other.quality));
+    tracks
+}

@@ -1,0 +1,136 @@
+//! `ExplainCampaign` names the reason for each kind of poor delivery, wherever the traffic and the question arrive.
+
+use std::time::Duration;
+
+use andante_api::v1::{
+    self, CheckResult, DeliveryCondition as Condition, OutcomeKind, campaign_service_client::CampaignServiceClient,
+};
+use andante_server::settings::Settings;
+use andante_testkit::{
+    served::{spec, why},
+    trio::{NODES, PATIENCE, Trio, request},
+};
+use tonic::Code;
+
+/// A campaign and the ranker that sends its traffic.
+#[derive(Clone)]
+struct Case {
+    spec: v1::CampaignSpec,
+    /// It is `None` if the ranker sends nothing.
+    request: Option<v1::ScoreRequest>,
+    /// The slate's size in the claim. It is `None` if the ranker does not claim.
+    claim: Option<u32>,
+    /// The ranker's report for each placement, and whether it is the last one.
+    report: (OutcomeKind, bool),
+}
+
+impl Case {
+    /// A budget that no test can deliver, and a ranker whose listeners stream every offer.
+    fn new(name: &str) -> Self {
+        Self {
+            spec: v1::CampaignSpec { budget_micros: 1_000_000_000_000, ..spec(name) },
+            request: Some(v1::ScoreRequest { offers: true, ..request(name, 0) }),
+            claim: Some(0),
+            report: (OutcomeKind::Stream, true),
+        }
+    }
+
+    fn request(&mut self) -> &mut v1::ScoreRequest {
+        self.request.as_mut().expect("the ranker sends requests")
+    }
+
+    async fn play(&self, trio: &Trio, node: usize) {
+        let (router, Some(request)) = (trio.node(node).router(), &self.request) else { return };
+        let reply = router.score(request, trio.deadline()).await;
+        let mut placements = reply.placements;
+        if let Some(slate_size) = self.claim.filter(|_| !reply.offers.is_empty()) {
+            let quotes = reply.offers.into_iter().map(|offer| offer.quote).collect();
+            let claim = v1::ClaimRequest { quotes, slate_size, ..Default::default() };
+            placements.extend(router.claim(&claim, trio.deadline()).await.into_iter().filter_map(|r| r.placement));
+        }
+        let (kind, last) = self.report;
+        let stream_ms = if kind == OutcomeKind::Stream { 60_000 } else { 1_000 };
+        for v1::Placement { token, .. } in placements {
+            let events = vec![v1::OutcomeEvent { token, kind: kind.into(), stream_ms, last }];
+            router.report(&v1::ReportRequest { events }, trio.deadline()).await;
+        }
+    }
+}
+
+type Change = fn(&mut Case);
+
+const CASES: [(&str, Condition, Change); 18] = [
+    ("little-traffic", Condition::EnoughTraffic, |_| {}),
+    ("paused", Condition::Active, |_| {}),
+    ("scheduled", Condition::InFlight, |case| case.spec.start_ms = case.spec.end_ms - 60_000),
+    ("exhausted", Condition::BudgetLeft, |case| case.spec.budget_micros = case.spec.price_micros),
+    ("wrong-ids", Condition::TracksRequested, |case| case.request = None),
+    ("other-market", Condition::Markets, |case| case.spec.markets = vec!["SE".into()]),
+    ("other-surface", Condition::Surfaces, |case| case.spec.surfaces = vec!["mix".into()]),
+    ("previews", Condition::BillableRequests, |case| case.request().offers = false),
+    ("floor", Condition::RelevanceFloor, |case| case.spec.relevance_floor = 5.0),
+    ("relative-floor", Condition::RelevanceFloor, |case| case.spec.relative_floor = 2.0),
+    ("disliked", Condition::TrackQuality, |case| case.report = (OutcomeKind::Skip, true)),
+    ("capped", Condition::FrequencyCap, |case| case.spec.frequency_cap = 1),
+    ("cheap", Condition::Price, |case| {
+        case.spec.track_ids = vec!["track-little-traffic".into()];
+        (case.spec.price_micros, case.request) = (1, None);
+    }),
+    ("weak", Condition::Slots, |case| {
+        case.spec.boost_cap = 0.001;
+        let rival = v1::Candidate { track_id: "track-little-traffic".into(), relevance: 1.0 };
+        case.request().candidates.push(rival);
+        (case.request().offers, case.request().slots) = (false, 1);
+    }),
+    ("full-slates", Condition::PromotedShare, |case| case.claim = Some(1)),
+    ("unclaimed", Condition::OffersClaimed, |case| case.claim = None),
+    ("unused", Condition::PlacementsBill, |case| case.report = (OutcomeKind::NotUsed, false)),
+    ("stranded", Condition::MoneyFree, |case| {
+        (case.spec.budget_micros, case.report) = (case.spec.price_micros, (OutcomeKind::Skip, false));
+    }),
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_reason_for_poor_delivery_is_named_first() {
+    let trio = Trio::with(1, Settings { promoted_share: 0.9, ..Settings::default() }).await;
+    let leader = trio.leader("any").expect("the cluster has formed");
+    let api = trio.serve((leader + 1) % NODES).await;
+    let mut client = CampaignServiceClient::new(api.channel.clone());
+    let mut cases = Vec::new();
+    for (name, expected, change) in CASES {
+        let mut case = Case::new(name);
+        change(&mut case);
+        let create = v1::CreateCampaignRequest { request_id: name.into(), spec: Some(case.spec.clone()) };
+        client.create_campaign(create).await.expect("creates");
+        cases.push((case, expected));
+    }
+    client.pause_campaign(v1::PauseCampaignRequest { name: "paused".into(), ..Default::default() }).await.unwrap();
+    let explain =
+        async |name: &str| client.clone().explain_campaign(v1::ExplainCampaignRequest { name: name.into() }).await;
+
+    // All reasons must be named in the same round, so that none is named only in passing.
+    let began = tokio::time::Instant::now();
+    let explained = loop {
+        for _ in 0..10 {
+            futures::future::join_all(cases.iter().map(|(case, _)| case.play(&trio, (leader + 2) % NODES))).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let all = futures::future::join_all(cases.iter().map(|(case, _)| explain(&case.spec.name))).await;
+        let all: Vec<_> = all.into_iter().map(|reply| reply.expect("explains").into_inner()).collect();
+        let wrong = cases.iter().zip(&all).find(|((_, expected), reply)| reply.blocked_by() != *expected);
+        let Some(((case, _), reply)) = wrong else { break all };
+        assert!(began.elapsed() < PATIENCE, "{}: {reply:#?}", case.spec.name);
+    };
+    for ((case, expected), reply) in cases.iter().zip(&explained) {
+        let first = reply.checks.iter().find(|check| check.result() != CheckResult::Passes).expect("one blocks");
+        assert_eq!((first.condition(), first.result()), (*expected, CheckResult::Blocks), "{}", case.spec.name);
+        assert!(!first.finding.is_empty() && !first.advice.is_empty(), "{first:?}");
+        assert!((reply.settled_micros..=reply.budget_micros).contains(&reply.projected_micros));
+        let is_behind = reply.planned_micros >= 2 * (reply.settled_micros + case.spec.price_micros);
+        assert!(!is_behind || !reply.explanation.is_empty(), "{}", case.spec.name);
+    }
+    let [track] = &explained[10].tracks[..] else { panic!("{:?}", explained[10].tracks) };
+    assert!(track.held_back && track.skip_share == 1.0 && track.quality < 1.0, "{track:?}");
+    assert!(explained[0].projected_micros < explained[0].budget_micros / 10);
+    assert_eq!(why(explain("nobody").await).0, Code::NotFound);
+}

@@ -1,0 +1,108 @@
+//! What protects listeners: the quality of tracks, and the promoted share of a slate.
+
+use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeKind};
+use andante_server::settings::Settings;
+use andante_testkit::{
+    served::{Served, TIMEOUT, score_request, spec},
+    trio::{NODES, Trio},
+};
+use tokio::time::Instant;
+
+fn deadline() -> Instant {
+    Instant::now() + TIMEOUT
+}
+
+/// A campaign that bids for every candidate.
+fn eager(name: &str, tracks: &[&str]) -> v1::CampaignSpec {
+    let track_ids = tracks.iter().map(|track| (*track).to_owned()).collect();
+    v1::CampaignSpec { track_ids, budget_micros: 1_000_000_000_000, ..spec(name) }
+}
+
+fn for_offers(tracks: &[&str]) -> v1::ScoreRequest {
+    let candidates = tracks.iter().map(|track| v1::Candidate { track_id: (*track).into(), relevance: 1.0 }).collect();
+    v1::ScoreRequest { offers: true, explain: true, candidates, ..score_request("", 0) }
+}
+
+async fn claim(served: &Served, quotes: Vec<Vec<u8>>, slate_size: u32) -> Vec<v1::ClaimResult> {
+    served.node.router().claim(&v1::ClaimRequest { quotes, slate_size, ..Default::default() }, deadline()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
+    let served = Served::start().await;
+    served.create(eager("a", &["loved", "disliked"])).await;
+    let (router, request) = (served.node.router(), for_offers(&["loved", "disliked"]));
+    // Plays one request, and returns whether the disliked track was held back, and whether it was placed.
+    let play = async || {
+        let reply = router.score(&request, deadline()).await;
+        let results = claim(&served, reply.offers.into_iter().map(|offer| offer.quote).collect(), 0).await;
+        let mut is_placed = false;
+        for v1::Placement { track_id, token, .. } in results.into_iter().filter_map(|result| result.placement) {
+            is_placed |= track_id == "disliked";
+            let stream_ms = if track_id == "loved" { 60_000 } else { 5_000 };
+            let events = vec![v1::OutcomeEvent { token, kind: OutcomeKind::Skip.into(), stream_ms, last: true }];
+            router.report(&v1::ReportRequest { events }, deadline()).await;
+        }
+        assert_ne!(reply.decisions[0].reason(), DecisionReason::HeldBack);
+        (reply.decisions[1].reason() == DecisionReason::HeldBack, is_placed)
+    };
+    let until = deadline();
+    while !play().await.0 {
+        assert!(Instant::now() < until, "the track was not held back");
+    }
+    let mut probes = 0;
+    for _ in 0..400 {
+        probes += u32::from(play().await.1);
+    }
+    assert!((1..=50).contains(&probes), "it keeps a twentieth of its traffic, but got {probes} of 400");
+
+    served
+        .node
+        .change_cluster_settings(|settings| settings.skip_margin = 1.0, None, deadline())
+        .await
+        .expect("changes");
+    for _ in 0..20 {
+        assert!(!play().await.0);
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slate_gets_at_most_its_promoted_share() {
+    use ClaimStatus::{InvalidQuote, NotRunning, Placed, PromotedShare};
+    let served = Served::start_with(Settings { promoted_share: 0.25, ..Settings::default() }).await;
+    let tracks = ["a", "b", "c", "d"];
+    for track in tracks {
+        served.create(eager(track, &[track])).await;
+    }
+    let mut offers = Vec::new();
+    for (slate_size, expected) in [(0, 1), (3, 0), (11, 2), (100, 4)] {
+        offers = served
+            .node
+            .router()
+            .score(&v1::ScoreRequest { slate_size, ..for_offers(&tracks) }, deadline())
+            .await
+            .offers;
+        assert_eq!(offers.len(), expected, "a slate of {slate_size}");
+    }
+    let pause = v1::PauseCampaignRequest { name: "a".into(), ..Default::default() };
+    served.campaign().pause_campaign(pause).await.expect("pauses");
+    let quotes: Vec<_> = [vec![0]].into_iter().chain(offers.into_iter().map(|offer| offer.quote)).collect();
+    for (slate_size, expected) in [
+        (11, [InvalidQuote, NotRunning, Placed, Placed, PromotedShare]),
+        (3, [InvalidQuote, PromotedShare, PromotedShare, PromotedShare, PromotedShare]),
+        (0, [InvalidQuote, NotRunning, Placed, Placed, Placed]),
+    ] {
+        let statuses: Vec<_> =
+            claim(&served, quotes.clone(), slate_size).await.iter().map(v1::ClaimResult::status).collect();
+        assert_eq!(statuses, expected, "a slate of {slate_size}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_use_the_promoted_share_of_the_cluster() {
+    let settings = [0.2, 0.5, 1.0].map(|promoted_share| Settings { promoted_share, ..Settings::default() });
+    let trio = Trio::each(1, settings.into()).await;
+    assert!((0..NODES).all(|i| trio.node(i).cluster_settings().promoted_share == 0.2));
+}
