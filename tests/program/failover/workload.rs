@@ -186,7 +186,10 @@ impl Shared {
                 sleep(mode.pause).await;
             }
             let campaigns = (0..CANDIDATES).map(|i| (turn * 7 + i * busy / CANDIDATES) % busy);
-            self.play(request(campaigns, SLOTS)).await;
+            // The campaigns with the most streams win every contest for slots. Some requests therefore have no contest,
+            // so that all campaigns and shards get billings.
+            let count = if (turn / mode.workers).is_multiple_of(2) { CANDIDATES } else { SLOTS as usize };
+            self.play(request(campaigns.take(count), SLOTS)).await;
         }
     }
 
