@@ -41,6 +41,8 @@ pub(super) struct Attempts<'a> {
     unusable: u32,
     /// Addresses that could not be reached or used.
     unreached: Unreached,
+    /// Those whose last attempt met a connection that the node had retired. That says nothing about the next connection.
+    retired: Vec<String>,
     /// The last error that a server sent: it says more than a broken connection.
     server_status: Option<Status>,
 }
@@ -81,6 +83,7 @@ impl<'a> Attempts<'a> {
             reached: false,
             unusable: 0,
             unreached: Unreached::default(),
+            retired: Vec::new(),
             server_status: None,
         }
     }
@@ -159,6 +162,10 @@ impl<'a> Attempts<'a> {
         if matches!(failure, Failure::NotSent | Failure::Unusable) {
             self.unusable += u32::from(failure == Failure::Unusable);
             self.unreached.note(&endpoint.url, innermost(&status));
+            self.retired.retain(|url| *url != endpoint.url);
+            if failure == Failure::NotSent && !causes(&status).any(|cause| cause.is::<ConnectError>()) {
+                self.retired.push(endpoint.url.clone());
+            }
         } else {
             self.reached = true;
         }
@@ -196,9 +203,7 @@ impl<'a> Attempts<'a> {
                 let status = Status::unavailable(format!("no address can be used: {}", self.unreached));
                 return Err(CallError::NotDone { deadline: self.deadline, status });
             }
-            // A connection that the node has retired says nothing about the next one.
-            let no_connection = || causes(&status).any(|cause| cause.is::<ConnectError>());
-            if self.client.fail_fast && (failure == Failure::Unusable || no_connection()) {
+            if self.client.fail_fast && self.retired.is_empty() {
                 return Err(self.error(status));
             }
         }
@@ -256,4 +261,44 @@ fn is_timeout(status: &Status) -> bool {
 /// The most specific cause; what a server said has none.
 fn innermost(status: &Status) -> String {
     causes(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{error::Error, io, sync::Arc};
+
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use parking_lot::Mutex;
+    use tonic::body::Body;
+
+    use super::*;
+    use crate::ClientConfig;
+
+    fn caused(cause: impl Error + Send + Sync + 'static) -> Status {
+        let mut status = Status::unavailable("text");
+        status.set_source(Arc::new(cause));
+        status
+    }
+
+    /// The status of a request on a connection that has just been closed.
+    async fn retired() -> Status {
+        let (io, _server) = tokio::io::duplex(4_096);
+        let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(io));
+        let (mut sender, connection) = handshake.await.unwrap();
+        drop(connection);
+        caused(sender.send_request(hyper::Request::new(Body::empty())).await.unwrap_err())
+    }
+
+    #[tokio::test]
+    async fn a_client_that_fails_fast_connects_again_after_a_retired_connection() {
+        let refused = || caused(ConnectError(io::Error::from(io::ErrorKind::ConnectionRefused).into()));
+        let config = ClientConfig { fail_fast: true, ..ClientConfig::new(["127.0.0.1:1", "127.0.0.1:2"]) };
+        let client = Client::production(config).unwrap();
+        for (second_round, is_answered) in [(vec![], true), (vec![refused(), refused()], false)] {
+            let failures = Mutex::new([retired().await, refused()].into_iter().chain(second_round));
+            let send = |_, _| std::future::ready(failures.lock().next().map_or_else(|| Ok(Response::new(())), Err));
+            let answer = client.call(Kind::Read, Duration::from_secs(600), &(), send).await;
+            assert_eq!(answer.is_ok(), is_answered, "{answer:?}");
+        }
+    }
 }
