@@ -77,7 +77,7 @@ impl Stage {
             listener: 1,
             ..proto::Outcome::default()
         };
-        let settle = proto::Settle { outcomes: vec![outcome], one_play: true, now_ms: 1 };
+        let settle = proto::Settle { outcomes: vec![outcome], one_play: true, now_ms: 1, overflows: true };
         self.apply(Command::Settle(settle)).outcomes().next().unwrap()
     }
 
