@@ -50,7 +50,9 @@ fn timed_the_offline_market_agrees_with_a_live_cluster() {
     for pointer in shares {
         let [offline, live] = [&offline, &live].map(|report| figure(report, &pointer));
         show(format!("{pointer}: {offline:.3} offline and {live:.3} live"));
-        assert!((offline - live).abs() <= 0.03, "{pointer}");
+        // Stranded money depends on the moments of the grants. Two live runs differ in it by up to five points.
+        let tolerance = if pointer.contains("stranded") { 0.05 } else { 0.03 };
+        assert!((offline - live).abs() <= tolerance, "{pointer}");
     }
     for pointer in ["/placements", "/skips"] {
         let [offline, live] = [&offline, &live].map(|report| figure(report, pointer));
