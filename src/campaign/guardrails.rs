@@ -115,7 +115,7 @@ pub fn max_placements(slots: u32, candidates: usize, promoted_share: f64) -> usi
 
 /// How many placements a slate of this size may have, rounded down. It is `None` if the caller gave no size.
 pub fn slate_placements(slate_size: u32, promoted_share: f64) -> Option<usize> {
-    // A product such as 100 × 0.29 is slightly below its exact value.
+    // In floating point, 100 × 0.29 is just below 29. The small addition keeps it from being rounded down to 28.
     (slate_size > 0).then(|| (f64::from(slate_size) * promoted_share + 1e-9) as usize)
 }
 

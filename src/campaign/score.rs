@@ -34,9 +34,10 @@ pub struct Weights {
     pub throttle: Throttle,
 }
 
-/// How many offers and slots a cell may win with one set of weights.
+/// Limits the offers and slots that a cell may win until the pacer publishes new weights.
 ///
-/// A threshold alone cannot pace a few plays. It lets the best opportunities so far pass, and at first most of them are.
+/// The pacing threshold is learned from past opportunities, so it is too low at the start of a flight. Without this limit,
+/// a budget of a few plays would be spent before the threshold has risen.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Throttle {
     /// The time of the pacer's step, in UTC milliseconds.

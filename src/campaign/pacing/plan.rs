@@ -15,13 +15,15 @@ const TAIL: f64 = 0.8;
 const MISSED_PLAYS: f64 = 0.05;
 const FEW_PLAYS: f64 = 20.0;
 
-/// The time for the last plays is at most this share of the flight, or the time of this many plays if that is longer.
-/// The share is halved if the money of an unreported token would not return within it anyway.
+/// A small campaign aims to finish early, so that it has time to replace placements that do not bill. That spare time is
+/// at most `LAST_PLAYS_SHARE` of the flight, or the planned time of `LAST_PLAYS` plays if that is longer. The share is
+/// halved if an unreported token would keep its money reserved for longer than the spare time.
 const LAST_PLAYS_SHARE: f64 = 0.1;
 const LAST_PLAYS: f64 = 1.3;
 
-/// A budget of `n` plays makes up for a difference within this many times `n²` plays. The standard deviation from the
-/// plan is then about 4 % of the budget. From about 330 plays on, that window is the whole flight.
+/// Sets how quickly a campaign returns to its plan. With a budget of `n` plays, it corrects any difference over the next
+/// `WINDOW × n²` plays. For example, a budget of 100 plays does so over 30 plays. Spend then stays within about 4 % of the
+/// budget from the plan. A budget of about 330 plays or more uses the whole rest of its flight.
 const WINDOW: f64 = 0.003;
 /// A campaign that is behind spends at most this many times as fast as the rest of its flight requires.
 const HASTE_MAX: f64 = 3.0;

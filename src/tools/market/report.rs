@@ -61,7 +61,7 @@ pub struct Progress {
     pub planned: f64,
     /// The billed part of a budget, as the mean of all campaigns.
     pub billed: f64,
-    /// The campaigns that are within ten points or two plays of the plan.
+    /// The share of campaigns whose spend differs from the plan by at most a tenth of their budget, or by two plays.
     pub on_plan: f64,
     /// The part of all budgets that the cluster reports as stranded.
     pub stranded_reported: f64,
