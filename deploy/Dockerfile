@@ -1,4 +1,5 @@
-# The image contains only the statically linked program, and does not run as root. Build it from the repository's root:
+# The image contains the statically linked program and the public CA certificates, and does not run as root.
+# Build it from the repository's root:
 #   docker build -f deploy/Dockerfile -t andante .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
@@ -8,6 +9,7 @@ COPY . .
 ENV RUSTFLAGS="-C target-feature=+crt-static"
 RUN cargo build --locked --profile dist --bin andante --target "$(rustc --print host-tuple)" \
     && install -D -t /image target/*/dist/andante \
+    && install -D -m 644 -t /image/etc/ssl/certs /etc/ssl/certs/ca-certificates.crt \
     && mkdir /image/data \
     && mkdir -m 1777 /image/tmp
 

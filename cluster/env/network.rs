@@ -5,8 +5,11 @@ use std::{io, net::SocketAddr};
 use async_trait::async_trait;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream, lookup_host},
 };
+
+/// A TCP segment of this size fits into the smallest packet that IPv6 allows, and through all usual tunnels.
+const SMALL_SEGMENT_BYTES: u32 = 1_200;
 
 /// A connection.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -26,6 +29,12 @@ pub trait Incoming: Send + 'static {
 pub trait Network: Send + Sync + 'static {
     /// Connects to `host:port`.
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Io>>;
+
+    /// Connects like [`Network::connect`], but both ends send only small packets. They also pass a path that drops large
+    /// packets without telling the sender.
+    async fn connect_with_small_packets(&self, addr: &str) -> io::Result<Box<dyn Io>> {
+        self.connect(addr).await
+    }
     /// Listens on an address.
     async fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn Incoming>>;
 }
@@ -40,6 +49,22 @@ impl Network for TcpNetwork {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
+    }
+
+    async fn connect_with_small_packets(&self, addr: &str) -> io::Result<Box<dyn Io>> {
+        let mut error = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+        for address in lookup_host(addr).await? {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            socket2::SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+            match socket.connect(address).await {
+                Ok(stream) => {
+                    stream.set_nodelay(true)?;
+                    return Ok(Box::new(stream));
+                }
+                Err(failed) => error = failed,
+            }
+        }
+        Err(error)
     }
 
     async fn listen(&self, addr: SocketAddr) -> io::Result<Box<dyn Incoming>> {

@@ -1,3 +1,5 @@
 //! The report of a node about its groups, as it is sent.
 
-pub use crate::proto::{FollowerReport, GroupReport, LeaderReport, LoadReport, ReportResponse as NodeReport};
+pub use crate::proto::{
+    FollowerReport, GroupReport, LeaderReport, LinkReport, LoadReport, ReportResponse as NodeReport,
+};

@@ -315,7 +315,7 @@ fn some_cluster() -> impl Strategy<Value = PlanInput> {
             Replicas { nodes: target.clone(), target, ..Replicas::default() }
         });
         let replicas = (0..).map(ShardId).zip(replicas).collect();
-        PlanInput { nodes, replicas, loads, has_standbys: false }
+        PlanInput { nodes, replicas, loads, has_standbys: false, replication_factor: 0 }
     })
 }
 
@@ -561,6 +561,7 @@ fn who_has_much_more_to_keep_than_others_exchanges_shards_with_them() {
             .collect(),
         replicas: (0..).map(ShardId).zip(shards.into_iter().map(|(here, _)| here)).collect(),
         has_standbys: true,
+        replication_factor: 0,
     };
     assert_eq!(most(&observed).1, 2 * GIB);
     let steps = plan(&observed, Goal::Balance).expect("there is always a way");
@@ -582,7 +583,7 @@ fn who_has_much_more_to_do_than_others_exchanges_shards_with_them() {
     let with = |calls: [u64; 6]| {
         let load = |calls: u64| Load { reads_per_s: calls / 2, writes_per_s: calls - calls / 2, bytes: 0 };
         let loads = (0..).map(ShardId).zip(calls.map(load)).collect();
-        PlanInput { nodes: nodes.clone(), replicas: replicas.clone(), loads, has_standbys: true }
+        PlanInput { nodes: nodes.clone(), replicas: replicas.clone(), loads, has_standbys: true, replication_factor: 0 }
     };
     let level = |calls| plan(&with(calls), Goal::Balance).expect("there is always a way");
     assert_eq!(level([900, 0, 0, 0, 0, 0]), [], "not worth a change");
@@ -686,7 +687,7 @@ fn votes_for_the_directory_move_like_replicas() {
         let directory = Directory { nodes, ..Directory::default() };
         let directory_voters = vec![voters.iter().copied().collect()];
         let seen = Observation { directory_voters, away: [(5, Duration::ZERO)].into(), ..Observation::default() };
-        let (observed, goal) = (seen.observed_voters(&directory), Goal::Move { shard, from, to });
+        let (observed, goal) = (seen.observed_voters(&directory, false), Goal::Move { shard, from, to });
         let steps = plan(&observed, goal)?;
         assert_eq!(check(&observed, goal, &steps), Ok(()));
         Ok(steps.into_iter().map(|step| step.to).collect())

@@ -144,7 +144,8 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /startedz, port: http }
+            # This also fails while the node is cut off from a working majority.
+            httpGet: { path: /servingz, port: http }
             periodSeconds: 5
             timeoutSeconds: 2
           lifecycle:
@@ -202,6 +203,8 @@ spec:
             matchLabels: { app.kubernetes.io/name: andante }
       ports:
         - { port: 7402 }
+        # A node that has lost its volume asks the others for a new join token on this port.
+        - { port: 7400 }
     # Clients in namespaces with this label. They also need an access token.
     - from:
         - namespaceSelector:
@@ -220,6 +223,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: andante }
       ports:
         - { port: 7402 }
+        - { port: 7400 }
     # DNS. The rule allows any destination, because the resolver may be a pod (port 5353 on OpenShift), a cache on the
     # machine, or a service outside the cluster.
     - ports:

@@ -189,6 +189,23 @@ tests:
               summary: "Node node-2:7401 can reach only 1 of the other nodes that are up"
               runbook: deploy/alerts.md#andantelinksbroken
 
+  - name: a node reaches another one only through a third
+    interval: 1m
+    input_series:
+      - { series: 'up{job="andante",instance="node-1:7401"}', values: '1x10' }
+      - { series: 'up{job="andante",instance="node-2:7401"}', values: '1x10' }
+      - { series: 'up{job="andante",instance="node-3:7401"}', values: '1x10' }
+      - { series: 'andante_transport_working_links{job="andante",instance="node-1:7401"}', values: '2x10' }
+      - { series: 'andante_relayed_peers{job="andante",instance="node-1:7401"}', values: '1x10' }
+    alert_rule_test:
+      - alertname: AndanteLinksBroken
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { instance: "node-1:7401", job: andante, severity: warning }
+            exp_annotations:
+              summary: "Node node-1:7401 can reach only 1 of the other nodes that are up"
+              runbook: deploy/alerts.md#andantelinksbroken
+
   - name: one snapshot after the other fails
     interval: 1m
     input_series:

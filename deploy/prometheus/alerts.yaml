@@ -56,8 +56,10 @@ groups:
           runbook: deploy/alerts.md#andanteshardsleaderless
 
       - alert: AndanteLinksBroken
-        # Links to nodes that are down do not count as broken.
-        expr: andante_transport_working_links < on (job) group_left () (count by (job) (up{job="andante"} == 1) - 1)
+        # Links to nodes that are down do not count as broken, but links through a third node do.
+        expr: >-
+          andante_transport_working_links - (andante_relayed_peers or 0 * andante_transport_working_links)
+          < on (job) group_left () (count by (job) (up{job="andante"} == 1) - 1)
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -32,3 +32,6 @@ pub const EVENTS_MAX: usize = 1_000;
 pub const PAGE_SIZE_MAX: u32 = 1_000;
 /// Campaigns per page without a request for a number.
 pub const PAGE_SIZE_DEFAULT: u32 = 100;
+
+/// The user agent of Andante's own clients begins with this. A node that is cut off tells them that it is not serving.
+pub const CLIENT_AGENT: &str = "andante-client";

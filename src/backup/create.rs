@@ -14,13 +14,14 @@ use tokio::{
 };
 
 use crate::{
-    BackupError, MANIFEST, Manifest, ShardEntry,
+    BackupError, BackupSettings, MANIFEST, Manifest, ShardEntry,
     files::{self, ShardWriter},
     manifest::FORMAT,
 };
 use andante_api::v1;
 use andante_client::Client;
 use andante_cluster::host::offline::COPIES;
+use andante_server::feature::RESTORED_LEDGERS;
 
 /// The number of shards that are backed up at once, so that one is written while another one arrives.
 const CONCURRENT_SHARDS: usize = 2;
@@ -41,7 +42,13 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
     let prepared = dir.to_owned();
     blocking(move || prepare(&prepared)).await?;
     let begun = client.describe_cluster().await?;
-    let shards = stream::iter(0..begun.shards).map(|shard| back_up(client, dir, shard, progress));
+    // Below this level, a backup must stay readable for the previous program.
+    let keeps_ledgers = begun.feature_level >= RESTORED_LEDGERS;
+    let shards = stream::iter(0..begun.shards).map(|shard| async move {
+        let (entry, ledgers) = back_up(client, dir, shard, progress).await?;
+        let dir = dir.to_owned();
+        blocking(move || entry.with_final_ledgers(&dir, if keeps_ledgers { &ledgers } else { &[] })).await
+    });
     let shards: Vec<ShardEntry> = shards.buffered(CONCURRENT_SHARDS).try_collect().await?;
     // The feature level is read after the campaigns, so that it is high enough for all of them.
     let v1::DescribeClusterResponse { cluster_id, incarnation, feature_level, settings, .. } =
@@ -52,7 +59,7 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
         incarnation,
         feature_level,
         begun_ms: begun.now_ms,
-        settings: settings.unwrap_or_default().into(),
+        settings: BackupSettings::new(settings.unwrap_or_default(), feature_level),
         campaigns: 0,
         digest: String::new(),
         shards,
@@ -84,16 +91,17 @@ pub(crate) fn prepare(dir: &Path) -> Result<(), BackupError> {
             name => return Err(occupied(format!("is not empty: it contains {name}. Choose another directory"))),
         }
     }
+    files::private_dir(dir).map_err(io())?;
     leftovers.iter().try_for_each(|path| fs::remove_file(path).map_err(BackupError::io(path)))
 }
 
-/// Backs up one shard, with retries.
+/// Backs up one shard's campaigns, with retries. Also returns its final ledgers, of which a shard keeps a limited number.
 async fn back_up(
     client: &Client,
     dir: &Path,
     shard: u32,
     progress: &(dyn Fn(u64) + Sync),
-) -> Result<ShardEntry, BackupError> {
+) -> Result<(ShardEntry, Vec<Vec<u8>>), BackupError> {
     let mut attempts = 1;
     loop {
         match try_back_up(client, dir, shard, progress).await {
@@ -111,22 +119,24 @@ async fn try_back_up(
     dir: &Path,
     shard: u32,
     progress: &(dyn Fn(u64) + Sync),
-) -> Result<ShardEntry, BackupError> {
+) -> Result<(ShardEntry, Vec<Vec<u8>>), BackupError> {
     let broken = |why: String| BackupError::Broken { shard, why };
     let path = dir.join(files::shard_file(shard));
     let mut parts = client.read_shard(shard).await?;
     let (to_disk, written) = mpsc::channel(PENDING_PARTS);
     let writing = {
-        let (dir, path) = (dir.to_owned(), path.clone());
-        spawn_blocking(move || write(&dir, shard, written).map_err(BackupError::io(&path)))
+        let path = path.clone();
+        spawn_blocking(move || write(&path, written).map_err(BackupError::io(&path)))
     };
+    let mut ledgers = Vec::new();
     let summary = loop {
         let part = parts.message().await.map_err(|status| broken(status.message().to_owned()))?;
-        let v1::ReadShardResponse { campaigns, summary } =
+        let v1::ReadShardResponse { campaigns, summary, final_ledgers } =
             part.ok_or_else(|| broken("the stream ended early".into()))?;
         if let Some(summary) = summary {
             break summary;
         }
+        ledgers.extend(final_ledgers);
         progress(campaigns.len() as u64);
         if to_disk.send(campaigns).await.is_err() {
             // Writing failed. The error is returned below, when the writer is awaited.
@@ -140,11 +150,11 @@ async fn try_back_up(
         return Err(broken("the campaigns that arrived do not match the node's summary".into()));
     }
     blocking(move || writer.publish().map_err(BackupError::io(&path))).await?;
-    Ok(ShardEntry::new(shard, content, summary.applied_index, summary.next_incarnation))
+    Ok((ShardEntry::new(shard, content, summary.applied_index, summary.next_incarnation), ledgers))
 }
 
-fn write(dir: &Path, shard: u32, mut parts: mpsc::Receiver<Vec<Vec<u8>>>) -> io::Result<ShardWriter> {
-    let mut writer = ShardWriter::create(dir, shard)?;
+fn write(path: &Path, mut parts: mpsc::Receiver<Vec<Vec<u8>>>) -> io::Result<ShardWriter> {
+    let mut writer = ShardWriter::create(path.to_owned())?;
     while let Some(campaigns) = parts.blocking_recv() {
         campaigns.iter().try_for_each(|campaign| writer.write(campaign))?;
     }

@@ -6,7 +6,7 @@ use prost::Message as _;
 use serde::Serialize;
 
 use crate::{
-    BackupError, Manifest, ShardEntry, create,
+    BackupError, BackupSettings, Manifest, ShardEntry, create,
     files::{self, ShardWriter},
     manifest::{FORMAT, cluster_id_text},
     stopped_book::StoppedBook,
@@ -17,7 +17,7 @@ use andante_cluster::{
     env::Env,
     host::offline::{OfflineError, ReplayLimit, Survivors},
 };
-use andante_server::node::cluster_settings_of;
+use andante_server::{feature::RESTORED_LEDGERS, node::cluster_settings_of};
 
 /// Describes how much of a shard could be read from a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -47,25 +47,27 @@ pub fn create_offline(
 ) -> Result<(Manifest, Vec<ReadShard>), BackupError> {
     let is_new = !dir.exists();
     create::prepare(dir)?;
-    let survivors = Survivors::open(env, dir, &[data_dir.to_owned()], ReplayLimit::Committed).inspect_err(|_| {
-        if is_new {
-            // This fails if the directory is not empty, which is intended.
-            let _ = fs::remove_dir(dir);
-        }
-    })?;
+    let survivors =
+        Survivors::open(env, dir, &[data_dir.to_owned()], ReplayLimit::Committed, None).inspect_err(|_| {
+            if is_new {
+                // This fails if the directory is not empty, which is intended.
+                let _ = fs::remove_dir(dir);
+            }
+        })?;
     let failed = |why: String| OfflineError::Failed { path: data_dir.to_owned(), why };
     let directory = survivors.directory();
     let cluster = directory
         .cluster
         .clone()
         .ok_or_else(|| failed("the node has not received the cluster's metadata yet".into()))?;
+    let settings = cluster_settings_of(directory).map_err(|error| failed(format!("{error:#}")))?;
     let mut manifest = Manifest {
         format: FORMAT,
         cluster_id: cluster_id_text(cluster.id),
         incarnation: cluster.incarnation,
         feature_level: cluster.feature_level,
         begun_ms: env.clock.now_ms(),
-        settings: cluster_settings_of(directory).map_err(|error| failed(format!("{error:#}")))?,
+        settings: BackupSettings::new(settings.into(), cluster.feature_level),
         campaigns: 0,
         digest: String::new(),
         shards: Vec::new(),
@@ -76,7 +78,7 @@ pub fn create_offline(
         let mut machine = StoppedBook::default();
         let summary = survivors.restore(shard, &mut machine)?;
         if summary.best.is_some() {
-            let entry = write(dir, shard, summary.applied.unwrap_or(0), machine)?;
+            let entry = write(dir, shard, summary.applied.unwrap_or(0), machine, cluster.feature_level)?;
             progress(entry.campaigns);
             manifest.shards.push(entry);
         }
@@ -89,7 +91,13 @@ pub fn create_offline(
     Ok((manifest.publish(dir)?, read))
 }
 
-fn write(dir: &Path, shard: ShardId, applied: u64, machine: StoppedBook) -> Result<ShardEntry, BackupError> {
+fn write(
+    dir: &Path,
+    shard: ShardId,
+    applied: u64,
+    machine: StoppedBook,
+    level: u32,
+) -> Result<ShardEntry, BackupError> {
     let StoppedBook { book, .. } = machine;
     if book.is_restoring() {
         let why = "a restore into this shard was started but not finished".into();
@@ -97,12 +105,13 @@ fn write(dir: &Path, shard: ShardId, applied: u64, machine: StoppedBook) -> Resu
     }
     let path = dir.join(files::shard_file(shard.0));
     let io = || BackupError::io(&path);
-    let mut writer = ShardWriter::create(dir, shard.0).map_err(io())?;
-    let ShardBackup { campaigns, next_incarnation, .. } = book.back_up();
+    let mut writer = ShardWriter::create(path.clone()).map_err(io())?;
+    let ShardBackup { campaigns, final_ledgers, next_incarnation, .. } = book.back_up();
     for campaign in campaigns {
         writer.write(&campaign.state().to_backup().encode_to_vec()).map_err(io())?;
     }
     let content = writer.content();
     writer.publish().map_err(io())?;
-    Ok(ShardEntry::new(shard.0, content, applied, next_incarnation))
+    let ledgers = final_ledgers.iter().filter(|_| level >= RESTORED_LEDGERS).map(|ledger| ledger.encode_to_vec());
+    ShardEntry::new(shard.0, content, applied, next_incarnation).with_final_ledgers(dir, &ledgers.collect::<Vec<_>>())
 }

@@ -22,6 +22,14 @@ pub enum BackupError {
     /// The directory does not exist.
     #[error("the directory {} does not exist", .0.display())]
     Missing(PathBuf),
+    /// The directory is the target of a schedule, which keeps each backup in a folder of its own.
+    #[error("{} holds the backups of a schedule. Name one of its folders, such as {}", dir.display(), dir.join(newest).display())]
+    Several {
+        /// The directory that the user named.
+        dir: PathBuf,
+        /// The name of the backup with the latest date.
+        newest: String,
+    },
     /// The backup is incomplete or damaged. The list has one entry for each problem.
     #[error("the backup is incomplete or damaged:{}", Lines(.0))]
     Damaged(Vec<String>),

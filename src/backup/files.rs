@@ -1,8 +1,9 @@
 //! Writes the files of a backup atomically and reads them as streams. All calls block.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, BufReader, BufWriter, Read, Write},
+    os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -19,9 +20,31 @@ pub(crate) fn shard_file(shard: u32) -> String {
     format!("shard-{shard:03}.campaigns")
 }
 
+/// Name of the file with a shard's final ledgers.
+pub(crate) fn ledgers_file(shard: u32) -> String {
+    format!("shard-{shard:03}.ledgers")
+}
+
+/// Creates a directory if necessary, and takes all rights to it away from other users.
+pub(crate) fn private_dir(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    let mode = fs::metadata(dir)?.permissions().mode();
+    if mode & 0o077 != 0 {
+        // Some file systems have no modes, and a mounted volume may belong to another user. New files are private anyway.
+        let _ = fs::set_permissions(dir, Permissions::from_mode(mode & !0o077));
+    }
+    Ok(())
+}
+
+/// Creates or empties a file that only its owner can read.
+pub(crate) fn private_file(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
 /// Returns whether an interrupted backup may leave a file with this name.
 pub(crate) fn is_leftover(name: &str) -> bool {
-    name.starts_with("shard-") && (name.ends_with(".campaigns") || name.ends_with(".part")) || name == "manifest.part"
+    name.starts_with("shard-") && [".campaigns", ".ledgers", ".part"].iter().any(|end| name.ends_with(end))
+        || name == "manifest.part"
 }
 
 /// A file that is renamed to its final name once it is complete and durable.
@@ -32,7 +55,7 @@ struct PendingFile {
 
 impl PendingFile {
     fn create(path: PathBuf) -> io::Result<Self> {
-        let file = BufWriter::with_capacity(BUFFER_BYTES, File::create(path.with_extension(PART))?);
+        let file = BufWriter::with_capacity(BUFFER_BYTES, private_file(&path.with_extension(PART))?);
         Ok(Self { file, path })
     }
 
@@ -82,15 +105,15 @@ impl Tally {
     }
 }
 
-/// Writes a shard's file.
+/// Writes a shard's campaigns or final ledgers.
 pub(crate) struct ShardWriter {
     pending: PendingFile,
     tally: Tally,
 }
 
 impl ShardWriter {
-    pub(crate) fn create(dir: &Path, shard: u32) -> io::Result<Self> {
-        Ok(Self { pending: PendingFile::create(dir.join(shard_file(shard)))?, tally: Tally::default() })
+    pub(crate) fn create(path: PathBuf) -> io::Result<Self> {
+        Ok(Self { pending: PendingFile::create(path)?, tally: Tally::default() })
     }
 
     pub(crate) fn write(&mut self, campaign: &[u8]) -> io::Result<()> {

@@ -15,9 +15,11 @@
 //! |---|---|
 //! | `manifest.json` | The list of the other files, with their checksums. |
 //! | `shard-000.campaigns` | The campaigns of one shard. |
+//! | `shard-000.ledgers` | The final ledgers of its deleted campaigns, if it has any. From feature level 4 on. |
 //!
 //! The manifest is written last, so a directory without it is an incomplete backup. In a shard's file, each campaign is
-//! a 4-byte big-endian length followed by an encoded `andante.book.v1.CampaignBackup`.
+//! a 4-byte big-endian length followed by an encoded `andante.book.v1.CampaignBackup`. A final ledger is an
+//! `andante.book.v1.Campaign` with the same kind of length. Only the backup's owner can read its directory and files.
 //!
 //! Each shard is read at one index of its log. Shards are read at different times, which is safe because a campaign
 //! belongs to only one shard.
@@ -33,7 +35,6 @@ mod files;
 mod manifest;
 pub mod recover;
 mod restore;
-mod s3;
 mod schedule;
 mod stall;
 mod stopped_book;
@@ -43,10 +44,9 @@ mod verify;
 pub use create::create;
 pub use create_offline::{ReadShard, create_offline};
 pub use error::BackupError;
-pub use manifest::{MANIFEST, Manifest, ShardEntry};
-pub use restore::{Restored, restore};
-pub use s3::S3Options;
+pub use manifest::{BackupSettings, LedgersEntry, MANIFEST, Manifest, ShardEntry};
+pub use restore::{LaterSpend, Restored, restore};
 pub use schedule::{Schedule, ScheduleEvent, Scheduler, end_schedule};
 pub use stall::create_and_report_stalls;
-pub use store::{StoredBackup, Target, TargetError};
+pub use store::{BucketOptions, StoredBackup, Target, TargetError};
 pub use verify::verify;

@@ -6,10 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     BackupError,
-    files::{self, Content},
+    files::{self, Content, ShardWriter},
+    store::listing::is_backup_name,
 };
+use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;
-use andante_server::settings::ClusterSettings;
+use andante_server::feature::GUARDRAILS;
 
 /// Name of the manifest's file.
 pub const MANIFEST: &str = "manifest.json";
@@ -31,7 +33,7 @@ pub struct Manifest {
     /// When the backup started according to the cluster's clock, in UTC milliseconds.
     pub begun_ms: u64,
     /// The cluster's settings.
-    pub settings: ClusterSettings,
+    pub settings: BackupSettings,
     /// Number of campaigns.
     pub campaigns: u64,
     /// The digest of the ledgers of all campaigns. It does not depend on the number of shards.
@@ -40,6 +42,63 @@ pub struct Manifest {
     pub shards: Vec<ShardEntry>,
     /// BLAKE3 hash of the fields above.
     pub checksum: String,
+}
+
+/// The cluster's settings in a manifest. The checksum covers the fields as they are written. A field that came with a later
+/// feature level is therefore left out below that level, so that all programs of a level compute the same checksum.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupSettings {
+    skew_margin_ms: u64,
+    close_grace_ms: u64,
+    retry_window_ms: u64,
+    heal_after_ms: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    promoted_share: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    skip_margin: Option<f64>,
+}
+
+impl BackupSettings {
+    pub(crate) fn new(settings: v1::ClusterSettings, feature_level: u32) -> Self {
+        let v1::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
+        let [promoted_share, skip_margin] =
+            [settings.promoted_share, settings.skip_margin].map(|value| value.filter(|_| feature_level >= GUARDRAILS));
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
+    }
+}
+
+impl From<BackupSettings> for v1::ClusterSettings {
+    fn from(settings: BackupSettings) -> Self {
+        let BackupSettings {
+            skew_margin_ms,
+            close_grace_ms,
+            retry_window_ms,
+            heal_after_ms,
+            promoted_share,
+            skip_margin,
+        } = settings;
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
+    }
+}
+
+/// The file with the final ledgers of a shard's deleted campaigns.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LedgersEntry {
+    /// Length of the file.
+    pub bytes: u64,
+    /// BLAKE3 hash of the file.
+    pub checksum: String,
+    /// Number of ledgers.
+    pub ledgers: u64,
+}
+
+/// A file that a manifest lists.
+pub(crate) struct ListedFile<'a> {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    pub(crate) checksum: &'a str,
 }
 
 /// One shard of a backup.
@@ -62,19 +121,52 @@ pub struct ShardEntry {
     pub campaigns: u64,
     /// Digest of their ledgers.
     pub digest: String,
+    /// The final ledgers, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub final_ledgers: Option<LedgersEntry>,
 }
 
 impl ShardEntry {
     pub(crate) fn new(shard: u32, content: Content, applied_index: u64, next_incarnation: u32) -> Self {
         let Content { bytes, checksum, campaigns, digest } = content;
         let (file, digest) = (files::shard_file(shard), digest.to_string());
-        Self { shard, file, bytes, checksum, applied_index, next_incarnation, campaigns, digest }
+        Self { shard, file, bytes, checksum, applied_index, next_incarnation, campaigns, digest, final_ledgers: None }
+    }
+
+    /// Writes the shard's final ledgers into the backup's directory, and lists them. The call blocks.
+    pub(crate) fn with_final_ledgers(self, dir: &Path, ledgers: &[Vec<u8>]) -> Result<Self, BackupError> {
+        if ledgers.is_empty() {
+            return Ok(self);
+        }
+        let path = dir.join(files::ledgers_file(self.shard));
+        let written = ShardWriter::create(path.clone()).and_then(|mut writer| {
+            ledgers.iter().try_for_each(|ledger| writer.write(ledger))?;
+            let content = writer.content();
+            writer.publish().map(|()| content)
+        });
+        let Content { bytes, checksum, campaigns, .. } = written.map_err(BackupError::io(&path))?;
+        Ok(Self { final_ledgers: Some(LedgersEntry { bytes, checksum, ledgers: campaigns }), ..self })
+    }
+
+    /// The shard's files. Their names follow from its number, so a manifest cannot name a path of its own choice.
+    pub(crate) fn files(&self) -> impl Iterator<Item = ListedFile<'_>> {
+        let campaigns = ListedFile { name: files::shard_file(self.shard), bytes: self.bytes, checksum: &self.checksum };
+        let ledgers = self.final_ledgers.iter().map(|LedgersEntry { bytes, checksum, .. }| ListedFile {
+            name: files::ledgers_file(self.shard),
+            bytes: *bytes,
+            checksum,
+        });
+        std::iter::once(campaigns).chain(ledgers)
     }
 }
 
 /// Formats the id of a cluster as the API does.
 pub(crate) fn cluster_id_text(id: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(id))
+}
+
+fn damaged(why: String) -> BackupError {
+    BackupError::Damaged(vec![format!("{MANIFEST}: {why}")])
 }
 
 impl Manifest {
@@ -103,7 +195,17 @@ impl Manifest {
 
     /// Length of all files except the manifest.
     pub fn bytes(&self) -> u64 {
-        self.shards.iter().map(|shard| shard.bytes).sum()
+        self.files().iter().map(|file| file.bytes).sum()
+    }
+
+    /// The number of final ledgers of deleted campaigns.
+    pub fn final_ledgers(&self) -> u64 {
+        self.shards.iter().flat_map(|shard| &shard.final_ledgers).map(|entry| entry.ledgers).sum()
+    }
+
+    /// All files except the manifest.
+    pub(crate) fn files(&self) -> Vec<ListedFile<'_>> {
+        self.shards.iter().flat_map(ShardEntry::files).collect()
     }
 
     /// Reads the manifest in a directory.
@@ -114,22 +216,34 @@ impl Manifest {
         if !dir.is_dir() {
             return Err(BackupError::Missing(dir.to_owned()));
         }
-        let damaged = |why: String| BackupError::Damaged(vec![format!("{MANIFEST}: {why}")]);
         let text = match std::fs::read(dir.join(MANIFEST)) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                return Err(damaged("the file is missing, so this directory holds no complete backup".into()));
+                let mut folders: Vec<String> = std::fs::read_dir(dir)
+                    .map_err(BackupError::io(dir))?
+                    .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+                    .filter(|name| is_backup_name(name) && dir.join(name).join(MANIFEST).is_file())
+                    .collect();
+                folders.sort_unstable();
+                return Err(match folders.pop() {
+                    Some(newest) => BackupError::Several { dir: dir.to_owned(), newest },
+                    None => damaged("the file is missing, so this directory holds no complete backup".into()),
+                });
             }
             Err(error) => return Err(BackupError::io(&dir.join(MANIFEST))(error)),
         };
+        Self::parse(&text)
+    }
+
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, BackupError> {
         // The version is read first, because it is the only field that every format has.
-        let format = serde_json::from_slice::<serde_json::Value>(&text).ok().and_then(|json| json["format"].as_u64());
+        let format = serde_json::from_slice::<serde_json::Value>(text).ok().and_then(|json| json["format"].as_u64());
         if let Some(format) = format.filter(|format| *format > FORMAT.into()) {
             return Err(damaged(format!(
                 "the backup has format {format}, but this program reads only format {FORMAT}. Upgrade Andante"
             )));
         }
-        let manifest: Self = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
+        let manifest: Self = serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
         if manifest.checksum != manifest.hash().to_string() {
             return Err(damaged("the checksum does not match, so the file has been changed".into()));
         }

@@ -3,7 +3,7 @@
 //! 1. [`Recovery::inspect`] reads the data of the stopped nodes and changes nothing. Its [`Report`] says what may be
 //!    lost and how much money will be held back.
 //! 2. [`Recovery::force_single_node`] turns the first of these nodes into a cluster of its own. Each shard is taken
-//!    from the most recent replica.
+//!    from the most recent replica that is not an old copy.
 //!
 //! [`Book::hold_back`] decides which money stays reserved because the lost nodes may have spent it.
 
@@ -14,12 +14,15 @@ use std::{
 
 use serde::Serialize;
 
-use crate::{manifest::cluster_id_text, stopped_book::StoppedBook};
+use crate::{
+    manifest::cluster_id_text,
+    stopped_book::{StoppedBook, describe},
+};
 use andante_campaign::book::{Book, Loss, RecoveredBook, RestoreError};
 use andante_cluster::{
     Record, ShardId,
     env::Env,
-    host::offline::{OfflineError, ReplayLimit, ReplicaSummary, Survivors},
+    host::offline::{OfflineError, OwnWrites, ReplayLimit, ReplicaSummary, Survivors},
 };
 use andante_server::settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS};
 
@@ -36,6 +39,36 @@ pub struct Options {
     pub others: Vec<PathBuf>,
     /// When the lost nodes stopped serving, in UTC milliseconds. `None` means the time of the latest surviving entry.
     pub lost_ms: Option<u64>,
+    /// The node whose side of a [`Fork`] is kept.
+    pub preferred: Option<u64>,
+}
+
+/// A shard of which an old copy has client writes that the true replica lacks. A recovery can keep only one side.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Fork {
+    /// The number of the shard.
+    pub shard: u32,
+    /// What only the true replica has.
+    pub replica: Side,
+    /// What only the old copy has.
+    pub old_copy: Side,
+}
+
+/// The client writes that only one side of a [`Fork`] has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Side {
+    /// The node that has them.
+    pub node: u64,
+    /// The number of log entries with outcomes or changes of campaigns.
+    pub writes: u64,
+    /// The time of the latest one, in UTC milliseconds, or 0 if it is unknown.
+    pub latest_ms: u64,
+}
+
+impl From<OwnWrites> for Side {
+    fn from(own: OwnWrites) -> Self {
+        Self { node: own.node, writes: own.entries, latest_ms: own.latest_ms }
+    }
 }
 
 /// Why a recovery failed.
@@ -50,6 +83,12 @@ pub enum RecoverError {
          an old copy, pass --lost-at with the time when the node stopped serving, so that no money is spent twice"
     )]
     NotNeeded(u64),
+    /// Either choice loses client writes, so the operator must choose. Nothing was changed.
+    #[error(
+        "nothing was changed, because an old copy has writes that the true replica lacks. Choose the data to keep with \
+         --prefer NODE. The writes that only the other side has are then lost"
+    )]
+    Forked(Vec<Fork>),
     /// The state of a shard breaks an invariant. Nothing was changed.
     #[error("the data of shard {shard} is inconsistent: {source}")]
     Shard {
@@ -117,6 +156,8 @@ pub struct Report {
     pub directory: SurvivingReplicas,
     /// One entry for each shard.
     pub shards: Vec<ShardReport>,
+    /// The shards of which one side was chosen with `--prefer`.
+    pub forks: Vec<Fork>,
     /// One entry for each campaign from which money is held back.
     pub held_back: Vec<CampaignReport>,
 }
@@ -142,12 +183,20 @@ impl Recovery {
     /// # Errors
     /// See [`RecoverError`].
     pub fn inspect(env: &Env, options: Options, progress: impl Fn()) -> Result<Self, RecoverError> {
-        let Options { data_dir, others, lost_ms } = options;
+        let Options { data_dir, others, lost_ms, preferred } = options;
         let dirs: Vec<PathBuf> = [vec![data_dir.clone()], others].concat();
-        let survivors = Survivors::open(env, &data_dir, &dirs, ReplayLimit::End)?;
+        let survivors = Survivors::open(env, &data_dir, &dirs, ReplayLimit::End, preferred)?;
         let (node_id, directory) = (survivors.node_id(), survivors.directory());
         if !directory.nodes.contains_key(&node_id) {
             return Err(OfflineError::Removed(node_id).into());
+        }
+        let mut forks = Vec::new();
+        for shard in survivors.shards() {
+            let sides = survivors.fork(shard, describe)?.map(|sides| sides.map(Side::from));
+            forks.extend(sides.map(|[replica, old_copy]| Fork { shard: shard.0, replica, old_copy }));
+        }
+        if preferred.is_none() && !forks.is_empty() {
+            return Err(RecoverError::Forked(forks));
         }
         let mut found = Vec::new();
         for shard in survivors.shards() {
@@ -173,14 +222,16 @@ impl Recovery {
             lost_ms,
             directory: survivors.directory_summary().into(),
             shards: Vec::new(),
+            forks,
             held_back: Vec::new(),
         };
         let mut books = BTreeMap::new();
         for (shard, summary, StoppedBook { book, .. }) in found {
             let is_old_copy = summary.best.is_some_and(|best| summary.old_copies.contains(&best));
+            let is_forked = report.forks.iter().any(|fork| fork.shard == shard.0);
             let loss = Loss {
                 is_complete: summary.is_complete,
-                served_longer: lost_ms > latest_ms || is_old_copy,
+                served_longer: lost_ms > latest_ms || is_old_copy || is_forked,
                 overdue_before_ms: latest_ms.saturating_sub(CLOSE_DELAY_MAX_MS),
             };
             let RecoveredBook { book, was_behind, held_back } =

@@ -3,17 +3,40 @@
 use std::path::{Path, PathBuf};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use prost::Message as _;
+use serde::Serialize;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
-use crate::{BackupError, Manifest, files::ShardReader, verify};
+use crate::{
+    BackupError, Manifest,
+    files::{self, ShardReader},
+    verify,
+};
 use andante_api::v1::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreCampaignsRequest};
-use andante_campaign::backup::LedgersDigest;
+use andante_campaign::{
+    backup::{self, LedgersDigest},
+    book::hold_back_backups,
+    proto::{CampaignBackup, State},
+};
 use andante_client::Client;
 
 /// The maximum size of a batch. Only a batch with a single campaign may be larger.
 const BATCH_BYTES: usize = 1 << 20;
 /// The number of batches in flight. Concurrent batches share the disk syncs of the Raft logs.
 const CONCURRENT_BATCHES: usize = 4;
+
+/// What a restore does about the money that campaigns spent after the backup. The backup does not show that money.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LaterSpend {
+    /// Campaigns run at once, and may spend that money again.
+    #[default]
+    Ignored,
+    /// All free money stays reserved until each flight ends.
+    HeldBack,
+    /// Active campaigns are paused, so that an operator can correct their budgets first.
+    Paused,
+}
 
 /// The result of a restore or its dry run.
 #[derive(Debug, Clone)]
@@ -26,25 +49,32 @@ pub struct Restored {
     pub shards: u32,
     /// Whether this backup had already been restored, so that nothing was changed.
     pub repeated: bool,
+    /// The money that is held back.
+    pub held_back_micros: u64,
+    /// The number of campaigns that were paused.
+    pub paused: u64,
 }
 
 /// Restores a backup into a cluster that has no campaigns. With `dry_run`, it only checks that a restore is possible.
 ///
 /// The cluster may have any number of nodes and shards. The campaigns start to deliver after the cluster has compared
-/// all of them with the backup. An interrupted restore can be repeated. `progress` is called with numbers of campaigns,
-/// first while they are verified and then while they are restored.
+/// all of them with the backup. An interrupted restore can be repeated with the same `later_spend`. `progress` is called with
+/// numbers of campaigns, first while they are verified and then while they are restored.
 ///
 /// # Errors
 /// See [`BackupError`]. No restored campaign delivers until a restore has succeeded.
 pub async fn restore(
     client: &Client,
     dir: &Path,
+    later_spend: LaterSpend,
     dry_run: bool,
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Restored, BackupError> {
     let (source, verify_progress) = (dir.to_owned(), progress.clone());
     let manifest = spawn_blocking(move || verify(&source, verify_progress)).await.expect("the task does not panic")?;
-    let backup_id = manifest.id().to_vec();
+    // Each choice writes different campaigns, so the cluster must see it as a different backup.
+    let mut backup_id = manifest.id().to_vec();
+    backup_id[0] ^= later_spend as u8;
     let begin = BeginRestoreRequest {
         backup_id: backup_id.clone(),
         incarnation: manifest.incarnation,
@@ -55,50 +85,124 @@ pub async fn restore(
         dry_run,
     };
     let BeginRestoreResponse { incarnation, shards, finished } = client.begin_restore(&begin).await?;
-    let restored = Restored { manifest, incarnation, shards, repeated: finished };
-    if dry_run || finished {
+    let restored = Restored { manifest, incarnation, shards, repeated: finished, held_back_micros: 0, paused: 0 };
+    if finished || dry_run && later_spend == LaterSpend::Ignored {
         return Ok(restored);
     }
 
-    let manifest = &restored.manifest;
     let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
-    let files: Vec<PathBuf> = manifest.shards.iter().map(|shard| dir.join(&shard.file)).collect();
-    let reading = spawn_blocking(move || files.iter().try_for_each(|file| read(file, &batches)));
+    let (dir, manifest) = (dir.to_owned(), restored.manifest.clone());
+    let reader = Reader { dir, later_spend, backup_ms: manifest.begun_ms, batches, totals: Totals::default() };
+    let reading = spawn_blocking(move || reader.read(&manifest));
     let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
-    let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |campaigns: Vec<Vec<u8>>| {
-        let (count, backup_id) = (campaigns.len() as u64, backup_id.clone());
-        let progress = &progress;
+    let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |batch: RestoreCampaignsRequest| {
+        let (batch, progress) = (RestoreCampaignsRequest { backup_id: backup_id.clone(), ..batch }, &progress);
         async move {
-            client.restore_campaigns(&RestoreCampaignsRequest { backup_id, campaigns }).await?;
-            progress(count);
+            if !dry_run {
+                client.restore_campaigns(&batch).await?;
+            }
+            progress(batch.campaigns.len() as u64);
             Ok::<_, BackupError>(())
         }
     });
     sent.await?;
-    reading.await.expect("the task does not panic")?;
-    let digest: LedgersDigest = manifest.digest.parse().expect("the digest was verified");
-    let (campaigns, digest) = (manifest.campaigns, digest.to_bytes().to_vec());
-    client.finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest }).await?;
-    Ok(restored)
+    let Totals { read, sent, held_back_micros, paused } = reading.await.expect("the task does not panic")?;
+    if read.to_string() != restored.manifest.digest {
+        return Err(BackupError::Damaged(vec!["a file was changed during the restore".to_owned()]));
+    }
+    if !dry_run {
+        let (campaigns, digest) = (restored.manifest.campaigns, sent.to_bytes().to_vec());
+        client.finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest }).await?;
+    }
+    Ok(Restored { held_back_micros, paused, ..restored })
 }
 
-/// Reads a file in batches. It stops early if the receiver is dropped, because the receiver then reports the error.
-fn read(file: &Path, batches: &mpsc::Sender<Vec<Vec<u8>>>) -> Result<(), BackupError> {
+#[derive(Default)]
+struct Totals {
+    /// The digests of the campaigns as the backup has them, and as the cluster receives them.
+    read: LedgersDigest,
+    sent: LedgersDigest,
+    held_back_micros: u64,
+    paused: u64,
+}
+
+/// Turns the files of a backup into batches. All calls block.
+struct Reader {
+    dir: PathBuf,
+    later_spend: LaterSpend,
+    backup_ms: u64,
+    batches: mpsc::Sender<RestoreCampaignsRequest>,
+    totals: Totals,
+}
+
+impl Reader {
+    /// Sending fails only if the receiver is dropped, and the receiver then reports its own error.
+    fn read(mut self, manifest: &Manifest) -> Result<Totals, BackupError> {
+        for shard in &manifest.shards {
+            for_each_batch(&self.dir.join(&shard.file), |campaigns| {
+                let campaigns = self.prepare(campaigns).map_err(|why| BackupError::Damaged(vec![why]))?;
+                Ok(self.batches.blocking_send(RestoreCampaignsRequest { campaigns, ..Default::default() }).is_ok())
+            })?;
+            if shard.final_ledgers.is_some() {
+                for_each_batch(&self.dir.join(files::ledgers_file(shard.shard)), |final_ledgers| {
+                    Ok(self
+                        .batches
+                        .blocking_send(RestoreCampaignsRequest { final_ledgers, ..Default::default() })
+                        .is_ok())
+                })?;
+            }
+        }
+        Ok(self.totals)
+    }
+
+    /// Applies [`LaterSpend`] to encoded campaigns.
+    fn prepare(&mut self, campaigns: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, String> {
+        let digest = |campaigns: &[Vec<u8>]| campaigns.iter().map(|campaign| LedgersDigest::of(campaign)).sum();
+        let decoded = || campaigns.iter().map(|campaign| backup::decode(campaign)).collect::<Result<Vec<_>, _>>();
+        let encoded = |changed: Vec<CampaignBackup>| changed.iter().map(CampaignBackup::encode_to_vec).collect();
+        let totals = &mut self.totals;
+        totals.read = totals.read + digest(&campaigns);
+        let prepared: Vec<Vec<u8>> = match self.later_spend {
+            LaterSpend::Ignored => campaigns,
+            LaterSpend::HeldBack => {
+                let (changed, micros) = hold_back_backups(decoded()?, self.backup_ms)?;
+                totals.held_back_micros = totals.held_back_micros.saturating_add(micros);
+                encoded(changed)
+            }
+            LaterSpend::Paused => {
+                let mut changed = decoded()?;
+                let ledgers = changed.iter_mut().filter_map(|backup| backup.campaign.as_mut());
+                for campaign in ledgers.filter(|campaign| campaign.state() == State::Active) {
+                    campaign.set_state(State::Paused);
+                    totals.paused += 1;
+                }
+                encoded(changed)
+            }
+        };
+        totals.sent = totals.sent + digest(&prepared);
+        Ok(prepared)
+    }
+}
+
+/// Reads a file in batches, until it ends or `visit` returns false.
+fn for_each_batch(
+    file: &Path,
+    mut visit: impl FnMut(Vec<Vec<u8>>) -> Result<bool, BackupError>,
+) -> Result<(), BackupError> {
     let mut reader = ShardReader::open(file).map_err(BackupError::io(file))?;
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    while let Some(campaign) = reader.next().map_err(BackupError::io(file))? {
-        if bytes + campaign.len() > BATCH_BYTES && !batch.is_empty() {
+    while let Some(entry) = reader.next().map_err(BackupError::io(file))? {
+        if bytes + entry.len() > BATCH_BYTES && !batch.is_empty() {
             bytes = 0;
-            if batches.blocking_send(std::mem::take(&mut batch)).is_err() {
+            if !visit(std::mem::take(&mut batch))? {
                 return Ok(());
             }
         }
-        bytes += campaign.len();
-        batch.push(campaign);
+        bytes += entry.len();
+        batch.push(entry);
     }
     if !batch.is_empty() {
-        // Sending fails only if the receiver is dropped.
-        let _gone = batches.blocking_send(batch);
+        visit(batch)?;
     }
     Ok(())
 }

@@ -25,9 +25,9 @@ use async_recursion::async_recursion as boxed;
 use tokio::{fs, time::sleep};
 
 use crate::{
-    BackupError, Manifest, StoredBackup, Target, TargetError, create_and_report_stalls,
+    BackupError, Manifest, StoredBackup, Target, TargetError, create_and_report_stalls, files,
     store::{
-        listing::{newest, obsolete},
+        listing::{is_in_the_future, newest, obsolete},
         normalize, verify_async,
     },
 };
@@ -93,7 +93,7 @@ struct TargetState {
 }
 
 impl Scheduler {
-    /// Creates a scheduler. A backup for S3-compatible storage is first written to `staging`. A backup for a directory
+    /// Creates a scheduler. A backup for a bucket is first written to `staging`. A backup for a directory
     /// is written directly into that directory.
     ///
     /// # Errors
@@ -107,13 +107,13 @@ impl Scheduler {
         let work_dir = match (&target, staging) {
             (Target::Directory(root), None) => root.clone(),
             // The path is part of the scheduler's name. If it changed, a restarted scheduler would wait for itself.
-            (Target::S3(_), Some(staging)) => normalize(&staging).map_err(BackupError::io(&staging))?,
+            (Target::Bucket(_), Some(staging)) => normalize(&staging).map_err(BackupError::io(&staging))?,
             (Target::Directory(_), Some(_)) => {
-                let why = "--staging applies only to s3:// targets. Leave it out when the target is a directory";
+                let why = "--staging applies only to buckets. Leave it out when the target is a directory";
                 return Err(TargetError::Invalid(why.to_owned()));
             }
-            (Target::S3(_), None) => {
-                let why = "an s3:// target requires --staging DIR, a local directory with enough space for one backup";
+            (Target::Bucket(_), None) => {
+                let why = "a bucket requires --staging DIR, a local directory with enough space for one backup";
                 return Err(TargetError::Invalid(why.to_owned()));
             }
         };
@@ -155,19 +155,22 @@ impl Scheduler {
     /// See [`TargetError`].
     #[boxed]
     pub async fn once(&self, notify: &(dyn Fn(ScheduleEvent<'_>) + Sync)) -> Result<Option<StoredBackup>, TargetError> {
-        let v1::GetServerInfoResponse { cluster_id, .. } = self.info().await?;
+        let v1::GetServerInfoResponse { cluster_id, now_ms, .. } = self.info().await?;
         let mut state = TargetState::default();
-        if !self.is_active(&mut state, &cluster_id, notify).await? {
+        if !self.is_active(&mut state, &cluster_id, now_ms, notify).await? {
             return Ok(None);
         }
-        // A complete backup from an interrupted run is stored first. It is old, so a new one is made as well.
-        if Manifest::read(&self.work_dir.join(MAKING)).is_ok() {
-            self.make(&mut state, &cluster_id, notify).await?;
-        }
-        let made = self.make(&mut state, &cluster_id, notify).await?;
-        // The backup is stored, even if the report does not reach the cluster.
-        let _unreported = self.report(&state).await.is_err();
-        Ok(Some(made))
+        let made = async {
+            // A complete backup from an interrupted run is stored first. It is old, so a new one is made as well.
+            if Manifest::read(&self.work_dir.join(MAKING)).is_ok() {
+                self.make(&mut state, &cluster_id, notify).await?;
+            }
+            self.make(&mut state, &cluster_id, notify).await
+        };
+        let made = made.await;
+        // The next run may have another name, for example in a new pod. If this report is lost, it waits five minutes.
+        let _unreported = self.report(&state, true).await.is_err();
+        made.map(Some)
     }
 
     /// Makes a backup if one is due. Returns the time to wait before the next step.
@@ -177,7 +180,7 @@ impl Scheduler {
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<Duration, TargetError> {
         let v1::GetServerInfoResponse { cluster_id, now_ms, .. } = self.info().await?;
-        if !self.is_active(state, &cluster_id, notify).await? {
+        if !self.is_active(state, &cluster_id, now_ms, notify).await? {
             return Ok(REPORT_EVERY);
         }
         let due_ms = state.latest_ms.map_or(0, |latest_ms| latest_ms + self.schedule.every.as_millis() as u64);
@@ -197,15 +200,16 @@ impl Scheduler {
         &self,
         state: &mut TargetState,
         cluster_id: &str,
+        now_ms: u64,
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<bool, TargetError> {
-        if state.latest_ms.is_none() {
+        if state.latest_ms.is_none_or(|latest_ms| is_in_the_future(latest_ms, now_ms)) {
             let stored = self.target.list().await?;
-            state.latest_ms = Some(newest(&stored, cluster_id).map_or(0, |backup| backup.begun_ms));
+            state.latest_ms = Some(newest(&stored, cluster_id, now_ms).map_or(0, |backup| backup.begun_ms));
         }
         // The report fails on older nodes, and when the directory has no leader. A backup is especially valuable in the
         // second case, so the scheduler keeps its current role.
-        let Ok(other) = self.report(state).await else { return Ok(state.other.is_none()) };
+        let Ok(other) = self.report(state, false).await else { return Ok(state.other.is_none()) };
         if let Some(other) = other.as_ref().filter(|_| other != state.other) {
             notify(ScheduleEvent::StandingBy(other));
         }
@@ -218,14 +222,21 @@ impl Scheduler {
     }
 
     /// Reports the latest backup to the cluster. Returns the name of the active scheduler if that is another process.
-    async fn report(&self, state: &TargetState) -> Result<Option<String>, BackupError> {
+    async fn report(&self, state: &TargetState, leaving: bool) -> Result<Option<String>, BackupError> {
         let request = v1::ReportBackupsRequest {
             target: self.target.to_string(),
             keeper: self.name.clone(),
             every_ms: self.schedule.every.as_millis() as u64,
             latest_ms: state.latest_ms.unwrap_or(0),
+            leaving,
         };
-        let v1::ReportBackupsResponse { other_keeper, .. } = self.client.report_backups(&request).await?;
+        let v1::ReportBackupsResponse { other_keeper, targets } = self.client.report_backups(&request).await?;
+        // After an upgrade the schedule continues under its new name, and the old name must not become overdue.
+        if let Some(former) = self.target.former_name().filter(|_| !targets.contains(&request.target))
+            && targets.iter().any(|target| target == former)
+        {
+            forget(&self.client, former).await?;
+        }
         Ok(Some(other_keeper).filter(|other| !other.is_empty()))
     }
 
@@ -255,7 +266,7 @@ impl Scheduler {
         loop {
             sleep(REPORT_EVERY).await;
             // A failed report is harmless, because the next one repeats it.
-            let _lost = self.report(state).await.is_err();
+            let _lost = self.report(state, false).await.is_err();
         }
     }
 
@@ -281,7 +292,8 @@ impl Scheduler {
         cluster_id: &str,
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<(), TargetError> {
-        for old in obsolete(self.target.list().await?, cluster_id, self.schedule.keep) {
+        let now_ms = self.info().await?.now_ms;
+        for old in obsolete(self.target.list().await?, cluster_id, self.schedule.keep, now_ms) {
             self.target.remove(&old.name).await?;
             notify(ScheduleEvent::Removed(&old.name));
         }
@@ -295,18 +307,26 @@ impl Scheduler {
 /// The target had no schedule, or the cluster did not answer.
 #[boxed]
 pub async fn end_schedule(client: &Client, target: &Target) -> Result<(), TargetError> {
-    let request = v1::ReportBackupsRequest { target: target.to_string(), ..Default::default() };
-    let v1::ReportBackupsResponse { targets, .. } = client.report_backups(&request).await.map_err(BackupError::from)?;
-    if targets.contains(&request.target) {
-        Ok(())
-    } else {
-        Err(TargetError::NoSchedule { target: request.target, targets })
+    let name = target.to_string();
+    let targets = forget(client, &name).await?;
+    if targets.contains(&name) {
+        return Ok(());
     }
+    match target.former_name().filter(|former| targets.iter().any(|target| target == former)) {
+        Some(former) => Ok(forget(client, former).await.map(drop)?),
+        None => Err(TargetError::NoSchedule { target: name, targets }),
+    }
+}
+
+/// Ends the schedule with this name, if there is one. Returns the names of all schedules before that.
+async fn forget(client: &Client, target: &str) -> Result<Vec<String>, BackupError> {
+    let request = v1::ReportBackupsRequest { target: target.to_owned(), ..Default::default() };
+    Ok(client.report_backups(&request).await?.targets)
 }
 
 /// Creates the directory if necessary and locks it. Returns `None` if another process holds the lock.
 fn lock(dir: &Path) -> io::Result<Option<File>> {
-    std::fs::create_dir_all(dir)?;
+    files::private_dir(dir)?;
     let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK))?;
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),

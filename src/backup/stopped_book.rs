@@ -2,9 +2,9 @@
 
 use andante_campaign::{
     book::Book,
-    proto::{Command, command::Kind},
+    proto::{Command, OwnerCommand, command::Kind, owner_command},
 };
-use andante_cluster::{Machine, MachineError, Record, RecordChange};
+use andante_cluster::{Machine, MachineError, Record, RecordChange, host::offline::CommandInfo};
 use bytes::Bytes;
 use prost::Message;
 
@@ -51,6 +51,25 @@ impl Machine for StoppedBook {
     fn digest(&self) -> u64 {
         self.book.digest()
     }
+}
+
+/// Says whether a client asked for an encoded command, and when.
+pub(crate) fn describe(command: &[u8]) -> CommandInfo {
+    let Ok(command) = Command::decode(command) else { return CommandInfo::default() };
+    let client_ms = match &command.kind {
+        None | Some(Kind::Tick(_) | Kind::CloseExpired(_) | Kind::SetShardTime(_) | Kind::Recall(_)) => {
+            return CommandInfo { is_client_write: false, proposed_ms: time_of(&command) };
+        }
+        Some(Kind::Settle(settle)) => settle.now_ms,
+        Some(Kind::Owner(OwnerCommand { command: Some(command), .. })) => match command {
+            owner_command::Command::Create(create) => create.now_ms,
+            owner_command::Command::Update(update) => update.now_ms,
+            owner_command::Command::SetState(set) => set.now_ms,
+            owner_command::Command::Delete(delete) => delete.now_ms,
+        },
+        Some(_) => 0,
+    };
+    CommandInfo { is_client_write: true, proposed_ms: client_ms }
 }
 
 /// Returns the proposal time of the commands that an active shard applies regularly, and 0 for all others.

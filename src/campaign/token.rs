@@ -146,14 +146,16 @@ pub enum TokenError {
     #[error("unknown token version")]
     Version,
     /// Minted with a key that is not, or no longer, valid.
-    #[error("unknown token key")]
+    #[error(
+        "the token's key is unknown. The token is very old, or it was issued by another cluster, for example before a restore"
+    )]
     Key,
     /// Minted with the key after the newest one known here, or by a later incarnation of the cluster: this node may be
     /// behind the others. Retry.
     #[error("this node does not know the token's key yet")]
     KeyAhead,
     /// Damaged or forged.
-    #[error("the token is damaged")]
+    #[error("the token is damaged, or it was issued by another cluster, for example before a restore")]
     Mac,
     /// Minted before the cluster was restored from a backup.
     #[error("the token was issued before the cluster was restored from a backup")]

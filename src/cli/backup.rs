@@ -14,11 +14,11 @@ use super::{
     backup_schedule,
     connect::Common,
     failure::{FAILED, Failure, NOT_FOUND, REFUSED, UNAVAILABLE},
-    look::{bar, counted},
+    look::{bar, counted, money},
     output::Output,
     time, typed,
 };
-use andante_backup::{self as backup, BackupError, Manifest, ReadShard, Restored};
+use andante_backup::{self as backup, BackupError, LaterSpend, Manifest, ReadShard, Restored};
 
 /// Back up a cluster, verify a backup, or restore a backup into a new cluster.
 #[derive(Debug, clap::Args)]
@@ -44,6 +44,9 @@ enum Command {
     ///
     /// The cluster may have any number of nodes and shards. Stop the old cluster first, or both will spend the same
     /// budgets. If the command is interrupted, it is safe to repeat it.
+    ///
+    /// The backup does not show what campaigns spent after it was made. They can spend that money again, unless you pass
+    /// --paused or --hold-back.
     #[command(after_help = RESTORE_HELP)]
     Restore(Restore),
     #[command(flatten)]
@@ -73,7 +76,7 @@ Exit codes:
 const RESTORE_HELP: &str = "\
 Examples:
   andante backup restore /var/backups/andante --dry-run
-  andante backup restore /var/backups/andante
+  andante backup restore /var/backups/andante --paused
 
 Exit codes:
   0     The backup was restored and verified.
@@ -112,6 +115,13 @@ struct Restore {
     /// Verify the backup and check that the cluster can accept it, but change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Pause all active campaigns, so that you can lower their budgets by the later spend before you resume them.
+    #[arg(long, conflicts_with = "hold_back")]
+    paused: bool,
+    /// Reserve all free money until each flight ends, as `cluster recover` does for an old copy. A campaign then delivers
+    /// only if you raise its budget.
+    #[arg(long)]
+    hold_back: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -135,7 +145,7 @@ impl From<BackupError> for Failure {
             BackupError::Offline(error) => return error.into(),
             BackupError::Missing(_) => NOT_FOUND,
             BackupError::Broken { .. } => UNAVAILABLE,
-            BackupError::Damaged(_) | BackupError::Io { .. } => FAILED,
+            BackupError::Damaged(_) | BackupError::Several { .. } | BackupError::Io { .. } => FAILED,
         };
         Failure::new(exit, error.to_string())
     }
@@ -148,6 +158,7 @@ struct Summary {
     incarnation: u64,
     begun_ms: u64,
     campaigns: u64,
+    final_ledgers: u64,
     shards: usize,
     bytes: u64,
     digest: String,
@@ -169,6 +180,7 @@ impl From<&Manifest> for Summary {
             incarnation: manifest.incarnation,
             begun_ms: manifest.begun_ms,
             campaigns: manifest.campaigns,
+            final_ledgers: manifest.final_ledgers(),
             shards: manifest.shards.len(),
             bytes: manifest.bytes(),
             digest: manifest.digest.clone(),
@@ -185,6 +197,11 @@ struct RestoreSummary {
     shards: u32,
     dry_run: bool,
     repeated: bool,
+    /// The time since the backup began, by this machine's clock.
+    age_ms: u64,
+    later_spend: LaterSpend,
+    held_back_micros: u64,
+    paused: u64,
 }
 
 /// The progress display has no bar, because the number of campaigns is not known in advance.
@@ -230,15 +247,33 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 format!("{}\nThe backup is complete.", describe(&dir, shown))
             })?;
         }
-        Command::Restore(Restore { dir, dry_run, common }) => {
+        Command::Restore(Restore { dir, dry_run, paused, hold_back, common }) => {
+            let later_spend = match (paused, hold_back) {
+                (true, _) => LaterSpend::Paused,
+                (_, true) => LaterSpend::HeldBack,
+                _ => LaterSpend::Ignored,
+            };
             let bar = bar(common.json, None, COUNTED);
             let client = common.client()?;
             let shown = bar.clone();
-            let restored = backup::restore(&client, &dir, dry_run, move |campaigns| shown.inc(campaigns)).await;
+            let restored =
+                backup::restore(&client, &dir, later_spend, dry_run, move |campaigns| shown.inc(campaigns)).await;
             bar.finish_and_clear();
-            let Restored { manifest, incarnation, shards, repeated } = restored.map_err(Failure::from)?;
-            let backup = Summary::from(&manifest);
-            output.result(&RestoreSummary { backup, incarnation, shards, dry_run, repeated }, describe_restore)?;
+            let Restored { manifest, incarnation, shards, repeated, held_back_micros, paused } =
+                restored.map_err(Failure::from)?;
+            let (backup, age_ms) = (Summary::from(&manifest), time::now_ms().saturating_sub(manifest.begun_ms));
+            let summary = RestoreSummary {
+                backup,
+                incarnation,
+                shards,
+                dry_run,
+                repeated,
+                age_ms,
+                later_spend,
+                held_back_micros,
+                paused,
+            };
+            output.result(&summary, describe_restore)?;
         }
         Command::Scheduled(command) => return backup_schedule::run(command).await,
     }
@@ -246,14 +281,16 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn describe(dir: &Path, shown: &Summary) -> String {
-    let Summary { cluster_id, incarnation, begun_ms, campaigns, shards, bytes, digest } = shown;
+    let Summary { cluster_id, incarnation, begun_ms, campaigns, final_ledgers, shards, bytes, digest } = shown;
     let (dir, started) = (dir.display(), time::show(*begun_ms));
     let (campaigns, shards) = (counted(*campaigns, "campaign"), counted(*shards as u64, "shard"));
+    let ledgers =
+        if *final_ledgers == 0 { String::new() } else { format!(" and {}", counted(*final_ledgers, "final ledger")) };
     format!(
         "backup    {dir}\n\
          cluster   {cluster_id}, incarnation {incarnation}\n\
          started   {started}\n\
-         holds     {campaigns} in {shards}, {bytes} bytes\n\
+         holds     {campaigns}{ledgers} in {shards}, {bytes} bytes\n\
          digest    {digest}"
     )
 }
@@ -283,18 +320,40 @@ fn remarks(read: &[ReadShard]) -> Vec<String> {
 }
 
 fn describe_restore(shown: &RestoreSummary) -> String {
-    let RestoreSummary { backup: Summary { campaigns, digest, .. }, incarnation, shards, dry_run, repeated } = shown;
+    let RestoreSummary { backup: Summary { campaigns, digest, .. }, incarnation, shards, dry_run, repeated, .. } =
+        shown;
     let (campaigns, shards) = (counted(*campaigns, "campaign"), counted(u64::from(*shards), "shard"));
+    let later = describe_later_spend(shown);
     match (dry_run, repeated) {
         (_, true) => format!("This backup of {campaigns} has already been restored. Nothing was changed."),
-        (true, _) => format!("{campaigns} can be restored into {shards}. Nothing was changed."),
+        (true, _) => format!("{campaigns} can be restored into {shards}. Nothing was changed.\n{later}"),
         (false, _) => format!(
             "restored  {campaigns} into {shards}\n\
              digest    {digest}, verified\n\
              cluster   incarnation {incarnation}\n\
-             Tokens that the old cluster issued cannot be billed in this cluster."
+             Tokens that the old cluster issued cannot be billed in this cluster.\n{later}"
         ),
     }
+}
+
+fn describe_later_spend(shown: &RestoreSummary) -> String {
+    let (made, age) = (time::show(shown.backup.begun_ms), time::length(shown.age_ms / 1_000 * 1_000));
+    let is = if shown.dry_run { "would be" } else { "is" };
+    let effect = match shown.later_spend {
+        LaterSpend::Ignored if shown.dry_run => {
+            "They could spend that money again, unless you pass --paused or --hold-back.".to_owned()
+        }
+        LaterSpend::Ignored => "They can now spend that money again, so lower their budgets by it.".to_owned(),
+        LaterSpend::HeldBack => format!(
+            "All their unspent money, {}, {is} held back until their flights end.",
+            money(shown.held_back_micros)
+        ),
+        LaterSpend::Paused => format!(
+            "Every active campaign {is} paused ({} in all). Lower their budgets by that money, and then resume them.",
+            shown.paused
+        ),
+    };
+    format!("The backup was made at {made}, {age} ago. What campaigns spent since the backup is unknown.\n{effect}")
 }
 
 #[cfg(test)]

@@ -7,13 +7,13 @@ use serde::Serialize;
 
 use super::{
     connect::Common,
-    failure::{FAILED, Failure, NOT_FOUND, REFUSED, UNAVAILABLE, USAGE},
+    failure::{FAILED, Failure, NOT_FOUND, REFUSED, STANDING_BY, UNAVAILABLE, USAGE},
     look::{bar, counted, table},
     output::Output,
     time, typed,
 };
 use andante_backup::{
-    Manifest, S3Options, Schedule, ScheduleEvent, Scheduler, StoredBackup, Target, TargetError, end_schedule,
+    BucketOptions, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, Target, TargetError, end_schedule,
 };
 
 /// The shortest interval between backups. A scheduler reports to the cluster only once a minute.
@@ -30,7 +30,7 @@ pub(super) enum Command {
     /// List the backups in a target, oldest first.
     #[command(after_help = LIST_HELP)]
     List(List),
-    /// Download a backup from S3-compatible storage and verify it.
+    /// Download a backup from a bucket and verify it.
     #[command(after_help = FETCH_HELP)]
     Fetch(Fetch),
     /// Tell the cluster to stop expecting backups in a target.
@@ -47,10 +47,11 @@ Examples:
   andante backup run s3://music/andante --staging /var/lib/andante-backup --once
 
 Exit codes:
-  0  With --once: the backup was made, or another process makes the backups.
+  0  With --once: the backup was made.
   2  An option is invalid or missing.
   4  The storage service or the cluster refused a request, or the directory is in use.
-  5  The storage service or the cluster is unavailable.";
+  5  The storage service or the cluster is unavailable.
+  7  With --once: no backup was made, because another scheduler is active for the target.";
 
 const LIST_HELP: &str = "\
 Examples:
@@ -79,20 +80,21 @@ Exit codes:
 /// The options that select a target.
 #[derive(Debug, clap::Args)]
 struct TargetArgs {
-    /// Where the backups are kept: a directory or s3://BUCKET/PREFIX (required).
+    /// Where the backups are kept: a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX (required).
     target: String,
-    /// The URL of the S3-compatible service, such as https://minio.example:9000. The default is Amazon S3 in --region.
-    #[arg(long, env = "AWS_ENDPOINT_URL_S3", value_name = "URL")]
+    /// The URL of the storage service, such as https://minio.example:9000. For S3, the default is AWS_ENDPOINT_URL_S3,
+    /// AWS_ENDPOINT_URL or Amazon's.
+    #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
-    /// The region of the S3 bucket.
-    #[arg(long, env = "AWS_REGION", default_value = "us-east-1")]
-    region: String,
+    /// The region of the S3 bucket. The default is AWS_REGION, AWS_DEFAULT_REGION or us-east-1.
+    #[arg(long)]
+    region: Option<String>,
     /// Whether the bucket's name goes into the path or the host name of S3 requests. The default is `host` for Amazon
     /// S3, and `path` with --endpoint or if the name contains a dot.
     #[arg(long, value_enum)]
     addressing: Option<Addressing>,
-    /// An AWS credentials file with a `[default]` profile. By default the credentials come from the environment
-    /// variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
+    /// An AWS credentials file, or the key file of a Google service account. By default the credentials come from the
+    /// service's standard environment variables, or from the workload identity of the machine or pod.
     #[arg(long, value_name = "FILE")]
     credentials: Option<PathBuf>,
 }
@@ -119,7 +121,7 @@ pub(super) struct Run {
     /// cluster knows when a backup is overdue.
     #[arg(long)]
     once: bool,
-    /// A local directory with enough space for one backup (required for an s3:// target). Each backup is written there
+    /// A local directory with enough space for one backup (required for a bucket). Each backup is written there
     /// before its upload. An interrupted upload resumes from there.
     #[arg(long, value_name = "DIR", value_parser = typed::directory())]
     staging: Option<PathBuf>,
@@ -181,7 +183,10 @@ impl TargetArgs {
     fn target(self) -> Result<Target, Failure> {
         let Self { target, endpoint, region, addressing, credentials } = self;
         let bucket_in_host = addressing.map(|addressing| addressing == Addressing::Host);
-        Ok(Target::new(&target, S3Options { endpoint, region, bucket_in_host, credentials })?)
+        let variables =
+            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let variables = variables.collect();
+        Ok(Target::new(&target, &BucketOptions { endpoint, region, bucket_in_host, credentials, variables })?)
     }
 }
 
@@ -271,7 +276,9 @@ async fn make(args: Run, output: Output) -> anyhow::Result<ExitCode> {
     if once {
         let made = scheduler.once(&notify).await;
         bar.finish_and_clear();
-        made.map_err(Failure::from)?;
+        let standing_by =
+            || Failure::new(STANDING_BY, "no backup was made, because another scheduler is active for this target");
+        made.map_err(Failure::from)?.ok_or_else(standing_by)?;
         return Ok(ExitCode::SUCCESS);
     }
     match scheduler.run(&notify).await.map_err(Failure::from)? {}

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use super::{cluster_settings, connect::Common, failure::Failure, operation, output::Output, recover, status};
+use super::{cluster_settings, connect::Common, failure::Failure, operation, output::Output, recover, status, upgrade};
 use andante_api::v1::{self, OperationKind};
 
 /// Inspect the cluster, move shards and maintain nodes.
@@ -50,9 +50,10 @@ enum Command {
   andante cluster move 0 --from 3 --to 4 --wait
   andante cluster move directory --from 3 --to 4")]
     Move(operation::Move),
-    /// Make another node the leader of a shard.
+    /// Make another node the leader of a shard or of the directory.
     #[command(after_help = "Examples:
-  andante cluster transfer 0 --to 2 --wait")]
+  andante cluster transfer 0 --to 2 --wait
+  andante cluster transfer directory --to 2 --wait")]
     Transfer(operation::Transfer),
     /// Move all leaders and replicas away from a node.
     ///
@@ -66,23 +67,49 @@ enum Command {
   andante cluster cordon 4
   andante cluster cordon 4 --until +2h --reason \"slow disk\"")]
     Cordon(operation::Cordon),
-    /// Allow new replicas on a node again after a cordon or a drain.
+    /// Put a node into maintenance, in which it keeps its replicas but leads nothing.
+    ///
+    /// This also works with three nodes, and lasts through restarts until you uncordon the node.
+    #[command(after_help = "Examples:
+  andante cluster maintain 2 --reason \"new kernel\" --wait")]
+    Maintain(operation::OnNode),
+    /// Allow new replicas and leaderships on a node again after a cordon, a drain or maintenance.
     #[command(after_help = "Examples:
   andante cluster uncordon 4")]
     Uncordon(operation::OnNode),
     /// Drain a running node and remove it from the cluster.
     ///
-    /// The node's process then stops with exit code 71. The command does not ask for confirmation, so try --dry-run
-    /// first.
+    /// The node's process then stops with exit code 71. The command asks for confirmation only if a single voter
+    /// would be left, so try --dry-run first.
     #[command(after_help = "Examples:
   andante cluster decommission 4 --dry-run
   andante cluster decommission 4 --wait")]
-    Decommission(operation::OnNode),
+    Decommission(operation::Remove),
     /// Rebuild the replicas of a lost node on other nodes, and remove it from the cluster.
     #[command(after_help = "Examples:
   andante cluster replace 3 --dry-run
   andante cluster replace 3 --wait")]
-    Replace(operation::OnNode),
+    Replace(operation::Remove),
+    /// Change the number of replicas of each shard to 3 or 5, while the cluster keeps serving.
+    #[command(after_help = "Examples:
+  andante cluster replicate 5 --dry-run
+  andante cluster replicate 5 --moves-at-once 4 --wait")]
+    Replicate(operation::Replicate),
+    /// Check whether a node can be stopped without an outage, for a rolling restart.
+    ///
+    /// The exit code is 0 if it can and 10 if it cannot. Problems that a restart does not make worse, such as an overdue
+    /// backup, do not count.
+    #[command(after_help = "Examples:
+  andante cluster can-stop 2
+  andante cluster can-stop --wait 10m")]
+    CanStop(upgrade::CanStop),
+    /// Finish an upgrade that the nodes hold with --hold-upgrade.
+    ///
+    /// The cluster then uses the new features, and the previous program can no longer open its data.
+    #[command(after_help = "Examples:
+  andante cluster finalize --dry-run
+  andante cluster finalize")]
+    Finalize(upgrade::Finalize),
     /// Show, pause, resume, cancel or throttle operations, such as a drain or a rebalance.
     #[command(after_help = "Examples:
   andante cluster ops list --open
@@ -136,9 +163,11 @@ impl Args {
             Command::Move(args) => args.how.common.json,
             Command::Transfer(args) => args.how.common.json,
             Command::Cordon(args) => args.how.common.json,
-            Command::Drain(args) | Command::Uncordon(args) | Command::Decommission(args) | Command::Replace(args) => {
-                args.how.common.json
-            }
+            Command::Drain(args) | Command::Maintain(args) | Command::Uncordon(args) => args.how.common.json,
+            Command::Decommission(args) | Command::Replace(args) => args.on.how.common.json,
+            Command::Replicate(args) => args.how.common.json,
+            Command::CanStop(args) => args.common.json,
+            Command::Finalize(args) => args.common.json,
             Command::Ops(args) => args.json(),
             Command::Explain(args) => args.common.json,
             Command::Events(args) => args.common.json,
@@ -160,8 +189,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Drain(args) => operation::on_node(OperationKind::Drain, args).await,
         Command::Cordon(args) => operation::cordon(args).await,
         Command::Uncordon(args) => operation::on_node(OperationKind::Uncordon, args).await,
-        Command::Decommission(args) => operation::on_node(OperationKind::Decommission, args).await,
-        Command::Replace(args) => operation::on_node(OperationKind::Replace, args).await,
+        Command::Decommission(args) => operation::remove(OperationKind::Decommission, args).await,
+        Command::Replace(args) => operation::remove(OperationKind::Replace, args).await,
+        Command::Maintain(args) => operation::on_node(OperationKind::Maintain, args).await,
+        Command::Replicate(args) => operation::replicate(args).await,
+        Command::CanStop(args) => upgrade::can_stop(args).await,
+        Command::Finalize(args) => upgrade::finalize(args).await,
         Command::Ops(args) => operation::ops(args).await,
         Command::Explain(args) => explain(args).await,
         Command::Events(args) => operation::events(args).await,

@@ -11,17 +11,20 @@ use std::{
 
 use andante_cluster::env::{Rng as _, SystemRng};
 use andante_files::{FileError, text, value};
+use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     failure::{Failure, UNAVAILABLE},
     typed,
 };
-use andante_client::{Authority, Client, ClientConfig, ConfigError, Deadlines};
+use andante_client::{ADDRESSES_MAX, Authority, Client, ClientConfig, ConfigError, Deadlines};
 use andante_server::config::Secret;
 
 /// Largest file with a token or certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
+/// How often a running command checks whether its token file has changed.
+const REREAD_EVERY: Duration = Duration::from_secs(1);
 /// Where a node listens that is not configured otherwise.
 const ADDRESS: &str = "127.0.0.1:7400";
 
@@ -105,13 +108,16 @@ impl Reach {
         self.ca.as_deref().filter(|file| !file.as_os_str().is_empty())
     }
 
+    fn token_source(&self) -> Result<TokenSource, Failure> {
+        match (&self.token, &self.token_file) {
+            (None, None) => TokenSource::of_variables(var_os("ANDANTE_TOKEN"), var_os("ANDANTE_TOKEN_FILE")),
+            (text, file) => Ok(TokenSource { text: text.clone(), file: file.clone() }),
+        }
+    }
+
     /// The client's configuration.
     pub(super) fn config(&self) -> anyhow::Result<ClientConfig> {
-        let typed = TokenSource { text: self.token.clone(), file: self.token_file.clone() };
-        let token = match typed.read()? {
-            Some(token) => Some(token),
-            None => TokenSource::of_variables(var_os("ANDANTE_TOKEN"), var_os("ANDANTE_TOKEN_FILE"))?.read()?,
-        };
+        let token = self.token_source()?.read()?;
         let ca_pem = self.ca().map(read_pem).transpose()?;
         let ca_pem = ca_pem.map(String::into_bytes);
         Ok(ClientConfig { token, ca_pem, fail_fast: true, ..ClientConfig::new(self.addresses()) })
@@ -167,14 +173,48 @@ pub(super) struct Common {
 impl Common {
     /// A client of the nodes; it connects at its first call.
     pub(super) fn client(&self) -> anyhow::Result<Client> {
+        self.connect(self.reach.config()?)
+    }
+
+    /// One client for each address.
+    pub(super) fn clients(&self) -> anyhow::Result<Vec<Client>> {
+        let config = self.reach.config()?;
+        if !(2..=ADDRESSES_MAX).contains(&config.addresses.len()) {
+            return Ok(vec![self.connect(config)?]);
+        }
+        config
+            .addresses
+            .iter()
+            .map(|address| self.connect(ClientConfig { addresses: vec![address.clone()], ..config.clone() }))
+            .collect()
+    }
+
+    fn connect(&self, config: ClientConfig) -> anyhow::Result<Client> {
         let deadlines = Deadlines::each(Duration::from_millis(self.timeout_ms));
-        let config = ClientConfig { deadlines, ..self.reach.config()? };
-        Client::production(config).map_err(|error| Failure::from(error).into())
+        let client = Client::production(ClientConfig { deadlines, ..config }).map_err(Failure::from)?;
+        // A pipe, such as standard input, can be read only once.
+        let source = self.reach.token_source()?;
+        if source.file.as_ref().is_some_and(|file| file.is_file()) {
+            tokio::spawn(follow_token_file(client.clone(), source));
+        }
+        Ok(client)
     }
 
     /// See [`Reach::presented_authority`].
     pub(super) async fn presented_authority(&self) -> Result<Option<Authority>, Failure> {
         self.reach.presented_authority().await
+    }
+}
+
+/// Gives a client the current content of its token file, until the process ends. While the file is missing or holds no
+/// token, for example because it is being written, the client keeps the token that it has.
+async fn follow_token_file(client: Client, source: TokenSource) {
+    loop {
+        sleep(REREAD_EVERY).await;
+        let source = source.clone();
+        if let Ok(Ok(Some(token))) = spawn_blocking(move || source.read()).await {
+            let _malformed = client.set_token(&token).is_err();
+        }
     }
 }
 

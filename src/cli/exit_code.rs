@@ -23,13 +23,15 @@ exit_codes! {
     REFUSED = 4, "The request was invalid or was refused, so it was not applied.";
     UNAVAILABLE = 5, "The cluster was unreachable, overloaded or too slow. Nothing was changed.";
     UNKNOWN_FATE = 6, "The change may or may not have been made. Repeat the command with the same --request-id.";
-    DEGRADED = 10, "`cluster status` found the cluster degraded.";
+    STANDING_BY = 7, "`backup run --once` made no backup, because another scheduler is active for the target.";
+    DEGRADED = 10, "`cluster status` found the cluster degraded, or `cluster can-stop` found that no node may stop.";
     SHARDS_UNAVAILABLE = 11, "`cluster status` found that a shard or the directory does not answer.";
     CANCELLED = 12, "The operation was cancelled.";
     OPERATION_FAILED = 13, "The operation failed.";
     NOBODY_SAYS = 14, "No node answered for five minutes. The operation continues, so watch it again.";
     FATAL = 70, "The node stopped because its disk failed or is full, or it was started from copied data.";
     FORGOTTEN = 71, "The node was removed from its cluster. Do not start it again.";
+    HAS_LOST_WRITES = 72, "The cluster was recovered without the node, which has writes that it lacks. Keep the node's data.";
     INTERRUPTED = 130, "You interrupted the wait. The operation continues.";
 }
 

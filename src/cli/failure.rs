@@ -14,8 +14,8 @@ use andante_server::{config::ConfigError, metrics::code_name};
 use super::wording::Wording;
 
 pub(super) use super::exit_code::{
-    CANCELLED, DEGRADED, FAILED, FATAL, FORGOTTEN, INTERRUPTED, NOBODY_SAYS, NOT_FOUND, OPERATION_FAILED, REFUSED,
-    SHARDS_UNAVAILABLE, UNAVAILABLE, UNKNOWN_FATE, USAGE,
+    CANCELLED, DEGRADED, FAILED, FATAL, FORGOTTEN, HAS_LOST_WRITES, INTERRUPTED, NOBODY_SAYS, NOT_FOUND,
+    OPERATION_FAILED, REFUSED, SHARDS_UNAVAILABLE, STANDING_BY, UNAVAILABLE, UNKNOWN_FATE, USAGE,
 };
 
 /// Why a command failed.
@@ -186,6 +186,7 @@ impl From<anyhow::Error> for Failure {
         };
         let exit = match error.chain().find_map(inner) {
             Some(FatalReason::TakenOut) => FORGOTTEN,
+            Some(FatalReason::HasLostWrites) => HAS_LOST_WRITES,
             Some(FatalReason::Superseded(_) | FatalReason::Broken(_)) => FATAL,
             // As if it had become full a moment later.
             None if error.chain().any(is_full) => FATAL,
@@ -245,7 +246,9 @@ mod tests {
     #[test]
     fn the_exit_code_says_whether_to_start_a_stopped_node_again() {
         let broken = FatalReason::Broken("the disk is full".into());
-        for (reason, exit) in [(FatalReason::TakenOut, FORGOTTEN), (broken, FATAL)] {
+        for (reason, exit) in
+            [(FatalReason::TakenOut, FORGOTTEN), (FatalReason::HasLostWrites, HAS_LOST_WRITES), (broken, FATAL)]
+        {
             let running = anyhow::Error::new(reason.clone()).context("the node had to stop");
             let starting = anyhow::Error::new(StartError::Fatal(reason.clone()));
             let stopping = io::Error::other(reason.clone());

@@ -34,6 +34,7 @@ mod spec_args;
 mod status;
 mod time;
 mod typed;
+mod upgrade;
 mod wording;
 
 use std::{ffi::OsString, io, process::ExitCode};

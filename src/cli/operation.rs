@@ -1,4 +1,5 @@
-//! `andante cluster` plan, apply, move, transfer, drain, cordon, uncordon, decommission, replace, ops, events.
+//! `andante cluster` plan, apply, move, transfer, drain, cordon, maintain, uncordon, decommission, replace, replicate, ops,
+//! events.
 
 mod change;
 mod follow;
@@ -20,7 +21,7 @@ use self::{
 };
 use super::{
     connect::{Common, new_request_id},
-    failure::Failure,
+    failure::{Failure, REFUSED},
     output::Output,
     spec_args::read_bounded,
     time, typed,
@@ -78,6 +79,25 @@ pub(super) struct OnNode {
     pub(super) how: How,
 }
 
+/// The removal of a node.
+#[derive(Debug, clap::Args)]
+pub(super) struct Remove {
+    #[command(flatten)]
+    pub(super) on: OnNode,
+    /// Do not ask for confirmation if only one voter would be left. Without a terminal, the command never asks.
+    #[arg(long)]
+    yes: bool,
+}
+
+/// A change of the replication factor.
+#[derive(Debug, clap::Args)]
+pub(super) struct Replicate {
+    /// The number of replicas of each shard, which is 3 or 5. Required.
+    factor: u32,
+    #[command(flatten)]
+    pub(super) how: How,
+}
+
 /// A cordon.
 #[derive(Debug, clap::Args)]
 pub(super) struct Cordon {
@@ -110,8 +130,8 @@ pub(super) struct Move {
 /// A transfer.
 #[derive(Debug, clap::Args)]
 pub(super) struct Transfer {
-    /// The shard's number. Required.
-    #[arg(value_parser = typed::id::<u32>)]
+    /// The shard's number, or `directory`. Required.
+    #[arg(value_parser = shard_or_directory)]
     shard: u32,
     /// The node that becomes the leader. It must already have a replica of the shard. Required.
     #[arg(long, value_parser = typed::id::<u64>)]
@@ -279,6 +299,31 @@ pub(super) async fn move_replica(args: Move) -> anyhow::Result<ExitCode> {
     let Move { shard, from, to, how } = args;
     let moved = v1::OperationSpec { shard, from_node_id: from, to_node_id: to, ..spec(OperationKind::Move, 0) };
     start(moved, None, how).await
+}
+
+/// Removes a node. Going from three nodes to two leaves a single voter, so a person is asked first.
+pub(super) async fn remove(kind: OperationKind, args: Remove) -> anyhow::Result<ExitCode> {
+    let Remove { on, yes } = args;
+    let output = Output::new(on.how.common.json);
+    if !yes && !on.how.dry_run && output.can_ask() {
+        let nodes = on.how.common.client()?.cluster_status().await?.nodes;
+        if nodes.len() == 3 && nodes.iter().any(|node| node.node_id == on.node) {
+            let question = format!(
+                "Without node {}, only one node votes and the other is a standby. The cluster then stops if that one node \
+                 fails. Remove the node anyway?",
+                on.node
+            );
+            if output.confirm(question).await? != Some(true) {
+                return Err(Failure::new(REFUSED, "nothing was changed").into());
+            }
+        }
+    }
+    on_node(kind, on).await
+}
+
+pub(super) async fn replicate(args: Replicate) -> anyhow::Result<ExitCode> {
+    start(v1::OperationSpec { replication_factor: args.factor, ..spec(OperationKind::Replicate, 0) }, None, args.how)
+        .await
 }
 
 pub(super) async fn transfer(args: Transfer) -> anyhow::Result<ExitCode> {

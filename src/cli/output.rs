@@ -29,6 +29,28 @@ impl Output {
         self.json
     }
 
+    /// Whether a person can answer questions, which needs a terminal and output other than JSON.
+    pub(super) fn can_ask(self) -> bool {
+        !self.json && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
+    /// Asks a question and returns the answer. Returns `None` if nobody can answer.
+    pub(super) async fn ask(self, question: impl Display) -> anyhow::Result<Option<String>> {
+        if !self.can_ask() {
+            return Ok(None);
+        }
+        self.note(question);
+        let mut answer = String::new();
+        let answer = tokio::task::spawn_blocking(move || io::stdin().read_line(&mut answer).map(|_| answer)).await??;
+        Ok(Some(answer.trim().to_owned()))
+    }
+
+    /// Asks a question whose answer is yes or no. See [`Output::ask`].
+    pub(super) async fn confirm(self, question: String) -> anyhow::Result<Option<bool>> {
+        let answer = self.ask(format!("{question} [y/N]")).await?;
+        Ok(answer.map(|answer| matches!(answer.to_lowercase().as_str(), "y" | "yes")))
+    }
+
     /// Prints a result: as JSON on one line, or as text.
     pub(super) fn result<T: Serialize>(self, value: &T, text: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
         self.next(value, text)?;

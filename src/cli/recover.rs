@@ -1,11 +1,6 @@
 //! `andante cluster recover`.
 
-use std::{
-    cmp::Reverse,
-    io::{IsTerminal as _, stderr, stdin},
-    path::PathBuf,
-    process::ExitCode,
-};
+use std::{cmp::Reverse, path::PathBuf, process::ExitCode};
 
 use andante_cluster::{
     env::Env,
@@ -21,7 +16,7 @@ use super::{
     output::Output,
     time,
 };
-use andante_backup::recover::{CampaignReport, Options, RecoverError, Recovery, Report, SurvivingReplicas};
+use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
 
 /// How many of the campaigns with the most money held back are listed. `recovered.json` lists all of them.
 const SHOWN_MAX: usize = 10;
@@ -54,6 +49,9 @@ pub(super) struct Args {
     /// entry, all free money is held back. The default is `latest`, which means that the surviving data was up to date.
     #[arg(long, value_name = "TIME", value_parser = lost_at, allow_hyphen_values = true)]
     lost_at: Option<u64>,
+    /// If an old copy has writes that a true replica lacks, keep the side of this node. The other side's writes are lost.
+    #[arg(long, value_name = "NODE")]
+    prefer: Option<u64>,
     /// Do not ask for confirmation. This requires --lost-at, because a wrong assumption could spend money twice.
     #[arg(long, requires = "lost_at")]
     yes: bool,
@@ -82,6 +80,7 @@ impl From<OfflineError> for Failure {
             | OfflineError::NotJoined(_)
             | OfflineError::OtherCluster(_)
             | OfflineError::SameNode { .. }
+            | OfflineError::NotGiven(_)
             | OfflineError::Removed(_) => REFUSED,
         };
         Failure::new(exit, error.to_string())
@@ -92,7 +91,7 @@ impl From<RecoverError> for Failure {
     fn from(error: RecoverError) -> Self {
         match error {
             RecoverError::Offline(error) => error.into(),
-            RecoverError::NotNeeded(_) => Failure::new(REFUSED, error.to_string()),
+            RecoverError::NotNeeded(_) | RecoverError::Forked(_) => Failure::new(REFUSED, error.to_string()),
             RecoverError::Shard { .. } => Failure::new(FAILED, error.to_string()),
         }
     }
@@ -111,7 +110,7 @@ struct Outcome {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let Args { data_dir, others, lost_at, yes, json } = args;
+    let Args { data_dir, others, lost_at, prefer, yes, json } = args;
     let output = Output::new(json);
     let dir = data_dir.clone();
     if let Some(former) = spawn_blocking(move || offline::finish(&dir)).await?.map_err(Failure::from)? {
@@ -123,16 +122,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 
     let has_lost_at = lost_at.is_some();
-    let shards = bar(json, None, "{spinner} {pos} shards read {elapsed}");
-    let (options, seen) = (Options { data_dir, others, lost_ms: lost_at }, shards.clone());
-    let inspected = spawn_blocking(move || Recovery::inspect(&Env::production(), options, || seen.inc(1))).await?;
-    shards.finish_and_clear();
-    let recovery = inspected.map_err(Failure::from)?;
+    let recovery = inspect(Options { data_dir, others, lost_ms: lost_at, preferred: prefer }, output).await?;
     let report = recovery.report().clone();
     if !json {
         output.result(&report, |report| describe(report, has_lost_at))?;
     }
-    if !yes && !is_confirmed(output, report.node_id).await? {
+    let question = format!("Turn node {} into a single-node cluster and accept these losses?", report.node_id);
+    if !yes && output.confirm(question).await? != Some(true) {
         let refused = "nothing was changed. To recover without a prompt, pass --yes together with --lost-at";
         if json {
             output.result(&Outcome { recovered: false, former_data: None, report: Some(report) }, |_| String::new())?;
@@ -145,15 +141,38 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks for confirmation on a terminal. Without a terminal, the answer is no.
-async fn is_confirmed(output: Output, node: u64) -> anyhow::Result<bool> {
-    if output.is_json() || !stdin().is_terminal() || !stderr().is_terminal() {
-        return Ok(false);
+/// Reads the stopped nodes. If the operator must choose between two sides, shows both and asks on a terminal.
+async fn inspect(mut options: Options, output: Output) -> anyhow::Result<Recovery> {
+    loop {
+        let shards = bar(output.is_json(), None, "{spinner} {pos} shards read {elapsed}");
+        let (read, seen) = (options.clone(), shards.clone());
+        let inspected = spawn_blocking(move || Recovery::inspect(&Env::production(), read, || seen.inc(1))).await?;
+        shards.finish_and_clear();
+        if let Err(RecoverError::Forked(forks)) = &inspected {
+            output.result(&serde_json::json!({ "recovered": false, "forks": forks }), |_| {
+                fork_table(forks).to_string()
+            })?;
+            let answer =
+                output.ask("Only one side can be kept. Enter the number of its node, or nothing to stop:").await?;
+            options.preferred = answer.and_then(|node| node.parse().ok());
+            if options.preferred.is_some() {
+                continue;
+            }
+        }
+        return Ok(inspected.map_err(Failure::from)?);
     }
-    output.note(format_args!("Turn node {node} into a single-node cluster and accept these losses? [y/N]"));
-    let mut answer = String::new();
-    let answer = spawn_blocking(move || stdin().read_line(&mut answer).map(|_| answer)).await??;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+fn fork_table(forks: &[Fork]) -> Table {
+    let side = |Side { node, writes, latest_ms }: Side| match latest_ms {
+        0 => format!("node {node}: {}", counted(writes, "write")),
+        _ => format!("node {node}: {}, the last at {}", counted(writes, "write"), time::show(latest_ms)),
+    };
+    let mut table = table(["", "only the true replica has", "only the old copy has"]);
+    for fork in forks {
+        table.add_row([format!("shard {}", fork.shard), side(fork.replica), side(fork.old_copy)]);
+    }
+    table
 }
 
 fn nodes<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
@@ -164,6 +183,9 @@ fn nodes<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
 fn describe(report: &Report, has_lost_at: bool) -> String {
     let Report { node_id, removed, latest_ms, lost_ms, held_back, .. } = report;
     let mut text = format!("{}\n", replica_table(report));
+    if !report.forks.is_empty() {
+        text += &format!("{}\n", fork_table(&report.forks));
+    }
     let removed = if removed.is_empty() { "none".to_owned() } else { nodes(removed) };
     text += &format!("kept node     {node_id}\nremoved nodes {removed}\n");
     let latest = if *latest_ms == 0 { "unknown".to_owned() } else { time::show(*latest_ms) };
@@ -274,6 +296,7 @@ mod tests {
             directory: surviving(Some(3), &[]),
             shards: vec![shard(0, surviving(Some(3), &[1, 2]), 780_000), shard(1, surviving(None, &[]), 0)],
             held_back: (1..=12).map(held).collect(),
+            forks: Vec::new(),
         };
         assert!(!describe(&report, true).contains("assumed"));
         let text = describe(&report, false);

@@ -1,8 +1,9 @@
 //! `andante cluster` status, nodes, shards.
 
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use comfy_table::Table;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 
 use super::{
     connect::Common,
@@ -13,7 +14,11 @@ use super::{
     time, typed,
 };
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark, ReplicaStatus, ShardStatus};
-use andante_server::{operation::because, status::by};
+use andante_client::{CallError, Client};
+use andante_server::{
+    operation::because,
+    status::{RECOVER, by},
+};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -29,11 +34,11 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.common.json);
-    let client = args.common.client()?;
+    let clients = args.common.clients()?;
     let mut interrupt = std::pin::pin!(super::node::signal());
     let mut exit;
     loop {
-        match client.cluster_status().await {
+        match ask_all(&clients).await {
             Ok(status) => {
                 exit = exit_code(status.health());
                 if !args.watch {
@@ -61,6 +66,47 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
+/// Asks all clients at once, and returns the first status in which every shard answers. A node that is cut off from the others
+/// cannot tell that from their failure, so "unavailable" is returned only after all have answered.
+pub(super) async fn ask_all(clients: &[Client]) -> Result<GetClusterStatusResponse, CallError> {
+    let mut answers: FuturesUnordered<_> = clients.iter().map(Client::cluster_status).collect();
+    let (mut unavailable, mut errors) = (Vec::new(), Vec::new());
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(status) if status.health() != ClusterHealth::Unavailable => return Ok(status),
+            Ok(status) => unavailable.push(status),
+            Err(error) => errors.push(error),
+        }
+    }
+    // A refusal says more than a node that is down.
+    errors.sort_by_key(|error| !error.transient());
+    merged(unavailable).ok_or_else(|| errors.pop().expect("there is at least one address"))
+}
+
+/// Returns the status of the node that reaches the most nodes, completed with what the others say about their own links. It
+/// suggests no recovery if a majority has answered to anybody.
+fn merged(statuses: Vec<GetClusterStatusResponse>) -> Option<GetClusterStatusResponse> {
+    let answering =
+        |status: &GetClusterStatusResponse| status.nodes.iter().filter(|node| node.error.is_empty()).count();
+    let mut best = statuses.iter().max_by_key(|status| answering(status))?.clone();
+    let others: Vec<&NodeStatus> =
+        statuses.iter().flat_map(|status| &status.nodes).filter(|node| node.error.is_empty()).collect();
+    for node in best.nodes.iter_mut().filter(|node| !node.error.is_empty()) {
+        if let Some(own) = others.iter().find(|own| own.node_id == node.node_id) {
+            node.links.clone_from(&own.links);
+            node.error = "it answers you, but not the other nodes".to_owned();
+        }
+    }
+    if 2 * others.iter().map(|node| node.node_id).collect::<BTreeSet<_>>().len() > best.nodes.len() {
+        let text =
+            "most nodes are running, but they cannot reach each other. Repair the network between them".to_owned();
+        for trouble in best.troubles.iter_mut().filter(|trouble| trouble.command == RECOVER) {
+            *trouble = Remark { text: text.clone(), command: String::new() };
+        }
+    }
+    Some(best)
+}
+
 fn exit_code(health: ClusterHealth) -> ExitCode {
     match health {
         ClusterHealth::Healthy => ExitCode::SUCCESS,
@@ -70,24 +116,43 @@ fn exit_code(health: ClusterHealth) -> ExitCode {
 }
 
 pub(super) async fn nodes(common: &Common) -> anyhow::Result<ExitCode> {
-    let status = common.client()?.cluster_status().await?;
+    let status = ask_all(&common.clients()?).await?;
     Output::new(common.json).result(&status.nodes, |nodes| node_table(nodes, true).to_string())?;
     Ok(ExitCode::SUCCESS)
 }
 
 pub(super) async fn shards(common: &Common) -> anyhow::Result<ExitCode> {
-    let status = common.client()?.cluster_status().await?;
+    let status = ask_all(&common.clients()?).await?;
     Output::new(common.json).result(&status.shards, |_| shard_table(&status, true).to_string())?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn describe(status: &GetClusterStatusResponse) -> String {
     let (nodes, shards) = (node_table(&status.nodes, false), shard_table(status, false));
-    let verdict = format!("{nodes}\n{shards}\n{}: {}", json::name(status.health()), status.verdict);
+    let links = link_table(&status.nodes).map(|table| format!("{table}\n")).unwrap_or_default();
+    let verdict = format!("{nodes}\n{links}{shards}\n{}: {}", json::name(status.health()), status.verdict);
     status.troubles.iter().chain(&status.notes).fold(verdict, |said, Remark { text, command }| {
         let next = if command.is_empty() { String::new() } else { format!("\nnext: {command}") };
         format!("{said}\n{text}{next}")
     })
+}
+
+/// Shows who reaches whom. Returns `None` if all links that the nodes report are direct.
+fn link_table(nodes: &[NodeStatus]) -> Option<Table> {
+    nodes.iter().flat_map(|node| &node.links).find(|link| !link.up || link.via_node_id != 0)?;
+    let header = nodes.iter().map(|node| format!("reaches {}", node.node_id));
+    let mut table = table(std::iter::once("node".to_owned()).chain(header).collect::<Vec<_>>());
+    for from in nodes {
+        let cell = |to: &NodeStatus| match from.links.iter().find(|link| link.node_id == to.node_id) {
+            _ if from.node_id == to.node_id => "-".to_owned(),
+            None => "unknown".to_owned(),
+            Some(link) if !link.up => "NO".to_owned(),
+            Some(link) if link.via_node_id != 0 => format!("through {}", link.via_node_id),
+            Some(_) => "yes".to_owned(),
+        };
+        table.add_row(std::iter::once(from.node_id.to_string()).chain(nodes.iter().map(cell)));
+    }
+    Some(table)
 }
 
 /// Header of a column of loads.
@@ -117,6 +182,7 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
     let mut table = table(row(header, "zone", LOAD.to_owned()));
     for node in nodes {
         let catalog = match node.catalog_shards_behind {
+            _ if !node.error.is_empty() => "unknown".to_owned(),
             0 => "in sync".to_owned(),
             shards => {
                 let shards = counted(u64::from(shards), "shard");
@@ -131,7 +197,8 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
             let why = because(&cordon.reason);
             let until =
                 if cordon.until_ms == 0 { String::new() } else { format!(" until {}", time::show(cordon.until_ms)) };
-            status = format!("{status}, cordoned by {}{until}{why}", by(&cordon.owner));
+            let state = if cordon.maintenance { "put into maintenance" } else { "cordoned" };
+            status = format!("{status}, {state} by {}{until}{why}", by(&cordon.owner));
         }
         let [leads, replicas] = [node.leads.to_string(), node.replicas.to_string()];
         let cells = [node.node_id.to_string(), node.address.clone(), leads, replicas, catalog, status];
@@ -300,6 +367,19 @@ mod tests {
         assert!(shards.contains("1200, 34, 5.0"), "{shards}");
         let nodes = node_table(&status.nodes, true).to_string();
         assert!(nodes.contains("not known yet"), "{nodes}");
+    }
+
+    #[test]
+    fn no_recovery_is_suggested_if_most_nodes_answer_although_they_do_not_reach_each_other() {
+        let alone = |own: u64| {
+            let error = |node_id| if node_id == own { String::new() } else { "no link".to_owned() };
+            let node = |node_id| NodeStatus { node_id, error: error(node_id), ..Default::default() };
+            let troubles = vec![Remark { text: "recover".into(), command: RECOVER.into() }];
+            GetClusterStatusResponse { nodes: (1..=3).map(node).collect(), troubles, ..Default::default() }
+        };
+        let command = |statuses| merged(statuses).expect("a status").troubles.remove(0).command;
+        assert_eq!(command(vec![alone(1), alone(1)]), RECOVER);
+        assert_eq!(command(vec![alone(1), alone(2)]), "");
     }
 
     #[test]

@@ -130,6 +130,14 @@ impl<'a> Attempts<'a> {
     where
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
+        // A new client does not know yet which nodes are frozen or cut off.
+        if *self.client.shared.first_answers.borrow() > 0 {
+            let mut awaited = self.client.shared.first_answers.clone();
+            let _late = timeout_at(Instant::now() + limit / SHARE_OF_AN_ATTEMPT, awaited.wait_for(|nodes| *nodes == 0))
+                .await
+                .is_err();
+        }
+        let limit = limit.min(self.time_left());
         let endpoint = self.client.shared.pool.pick(&mut self.tried);
         self.count += 1;
         let mut request = Request::new(request);

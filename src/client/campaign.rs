@@ -201,6 +201,16 @@ impl Client {
         self.call(Kind::Read, self.deadlines.campaigns, &v1::GetClusterStatusRequest {}, send).await
     }
 
+    /// Finishes an upgrade that the nodes hold. Idempotent.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn finalize_upgrade(&self, dry_run: bool) -> Result<v1::FinalizeUpgradeResponse, CallError> {
+        let send = |service, request| async move { Cluster::new(service).finalize_upgrade(request).await };
+        self.call(Kind::Write, self.deadlines.campaigns, &v1::FinalizeUpgradeRequest { dry_run }, send).await
+    }
+
     /// The cluster's settings as applied by one node.
     ///
     /// # Errors

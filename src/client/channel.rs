@@ -4,6 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use andante_env::{Io, Network};
 use hyper_util::rt::TokioIo;
+use parking_lot::RwLock;
 use rustls::{CertificateError, Error, pki_types::ServerName};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -33,13 +34,13 @@ pub(crate) type Service = InterceptedService<Channel, Head>;
 /// Adds to each call the access token, and the cluster that it is meant for.
 #[derive(Clone)]
 pub(crate) struct Head {
-    pub(super) authorization: Option<MetadataValue<Ascii>>,
+    pub(super) authorization: Arc<RwLock<Option<MetadataValue<Ascii>>>>,
     pub(super) home: Arc<Home>,
 }
 
 impl Interceptor for Head {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(authorization) = &self.authorization {
+        if let Some(authorization) = &*self.authorization.read() {
             request.metadata_mut().insert("authorization", authorization.clone());
         }
         if let Some(cluster) = self.home.header() {
@@ -60,6 +61,8 @@ pub(super) fn open(
     let endpoint = Endpoint::from_shared(format!("http://{}", address.authority()))
         .map_err(|_| "the host or port is invalid")?
         .origin(uri(address.url())?)
+        .user_agent(andante_api::CLIENT_AGENT)
+        .map_err(|_| "the user agent is invalid")?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .initial_stream_window_size(WINDOW_BYTES)

@@ -241,20 +241,25 @@ pub(super) fn check(config: &ClientConfig) -> Result<Checked, ConfigError> {
     let authorization = match &config.token {
         None => None,
         Some(token) => {
-            // Files end with a line end.
-            let token = token.trim();
             if let Some(clear) = addresses.iter().find(|a| !a.tls && !a.is_this_machine()) {
                 return Err(ConfigError::TokenInClear(clear.url()));
             }
-            if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
-                return Err(ConfigError::Token);
-            }
-            let mut value: MetadataValue<Ascii> = format!("Bearer {token}").parse().map_err(|_| ConfigError::Token)?;
-            value.set_sensitive(true);
-            Some(value)
+            Some(authorization(token)?)
         }
     };
     Ok(Checked { addresses, tls, authorization })
+}
+
+/// The header for a token, marked as sensitive.
+pub(super) fn authorization(token: &str) -> Result<MetadataValue<Ascii>, ConfigError> {
+    // Files end with a line end.
+    let token = token.trim();
+    if token.is_empty() || !token.bytes().all(|b| b.is_ascii_graphic()) {
+        return Err(ConfigError::Token);
+    }
+    let mut value: MetadataValue<Ascii> = format!("Bearer {token}").parse().map_err(|_| ConfigError::Token)?;
+    value.set_sensitive(true);
+    Ok(value)
 }
 
 fn tls(pem: &[u8]) -> Result<Arc<rustls::ClientConfig>, ConfigError> {

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::{
+    sync::watch::Sender,
+    time::{Instant, sleep, timeout, timeout_at},
+};
 use tonic::{Response, Status};
 use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
 
@@ -23,19 +26,30 @@ enum Ended {
     NotSupported,
 }
 
-/// Watches one node for as long as its client lives.
-pub(super) async fn follow(endpoint: Arc<Endpoint>) {
+/// Watches one node for as long as its client lives. `awaited` counts the nodes whose first answer may still come, and
+/// becomes 0 when one node serves.
+pub(super) async fn follow(endpoint: Arc<Endpoint>, awaited: Sender<usize>) {
+    let mut is_first = true;
+    let serves = || {
+        endpoint.mark_serving();
+        awaited.send_replace(0);
+    };
     loop {
-        match watch(&endpoint).await {
-            Ended::NotServing => sleep(endpoint.probe_wait()).await,
+        match watch(&endpoint, serves).await {
+            Ended::NotServing => {
+                if std::mem::take(&mut is_first) {
+                    awaited.send_modify(|nodes| *nodes = nodes.saturating_sub(1));
+                }
+                sleep(endpoint.probe_wait()).await;
+            }
             Ended::Old => {}
-            Ended::NotSupported => return endpoint.mark_serving(),
+            Ended::NotSupported => return serves(),
         }
     }
 }
 
 /// Watches until the node stops serving. An open stream would delay the node's shutdown.
-async fn watch(endpoint: &Endpoint) -> Ended {
+async fn watch(endpoint: &Endpoint, serves: impl Fn()) -> Ended {
     let mut client = HealthClient::new(endpoint.service.clone());
     let request = HealthCheckRequest { service: String::new() };
     let answer = timeout(ANSWER_TIMEOUT, client.watch(request)).await;
@@ -57,7 +71,7 @@ async fn watch(endpoint: &Endpoint) -> Ended {
     loop {
         let Ok(message) = timeout_at(old, stream.message()).await else { return Ended::Old };
         match message {
-            Ok(Some(health)) if health.status() == ServingStatus::Serving => endpoint.mark_serving(),
+            Ok(Some(health)) if health.status() == ServingStatus::Serving => serves(),
             Ok(Some(_)) => {
                 endpoint.mark_draining();
                 return Ended::NotServing;

@@ -30,8 +30,8 @@
 //! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
 //!
 //! # Load balancing
-//! Any node answers any call. The client has one connection per address, opened at the first call. A draining node gets
-//! no new calls; a failing one is ejected and probed again. A refused connection costs a call only the time to try the
+//! Any node answers any call. The client has one connection per address, opened at the first call. A node that is draining
+//! or cut off from its cluster gets no new calls; a failing one is ejected and probed again. A refused connection costs a call only the time to try the
 //! next address.
 //!
 //! A client stays with the cluster that it knows. A node that comes back in another one, because its volume is not
@@ -83,7 +83,7 @@ mod unsupported;
 use std::{fmt, sync::Arc};
 
 use andante_env::CallerEnv;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 pub use andante_api::v1;
@@ -116,6 +116,9 @@ pub struct Client {
 
 struct Shared {
     pool: Pool,
+    head: Head,
+    /// How many nodes may still answer their first health check. It is 0 once one of them serves.
+    first_answers: watch::Receiver<usize>,
     score_retries: ScoreRetries,
     budget: Budget,
     releases: Arc<Semaphore>,
@@ -142,7 +145,7 @@ impl Client {
     fn new(env: CallerEnv, config: ClientConfig) -> Result<Self, ConfigError> {
         let checked = config::check(&config)?;
         let home = Arc::new(Home::new(checked.addresses.len()));
-        let head = Head { authorization: checked.authorization, home: Arc::clone(&home) };
+        let head = Head { authorization: Arc::new(checked.authorization.into()), home: Arc::clone(&home) };
         let endpoints = checked
             .addresses
             .iter()
@@ -158,13 +161,18 @@ impl Client {
             .collect::<Result<Vec<_>, ConfigError>>()?;
         // With one address there is nothing to choose.
         let followed = if endpoints.len() > 1 { endpoints.as_slice() } else { &[] };
-        let follow =
-            |endpoint: &Arc<Endpoint>| AbortOnDropHandle::new(tokio::spawn(health::follow(Arc::clone(endpoint))));
+        let (heard, first_answers) = watch::channel(followed.len());
+        let follow = |endpoint: &Arc<Endpoint>| {
+            endpoint.mark_unheard();
+            AbortOnDropHandle::new(tokio::spawn(health::follow(Arc::clone(endpoint), heard.clone())))
+        };
         let health = followed.iter().map(follow).collect();
         let pool = Pool { endpoints, clock: env.clock, rng: env.rng };
         Ok(Self {
             shared: Arc::new(Shared {
                 pool,
+                head,
+                first_answers,
                 score_retries: config.score_retries,
                 budget: Budget::default(),
                 releases: Arc::new(Semaphore::new(RELEASES_MAX)),
@@ -191,6 +199,17 @@ impl Client {
     /// The same client and connections with another [`ClientConfig::fail_fast`].
     pub fn with_fail_fast(&self, fail_fast: bool) -> Self {
         Self { fail_fast, ..self.clone() }
+    }
+
+    /// Replaces the access token of this client and its clones, for all later calls.
+    ///
+    /// # Errors
+    /// The token is malformed, or the client was created without one.
+    pub fn set_token(&self, token: &str) -> Result<(), ConfigError> {
+        let header = config::authorization(token)?;
+        // Only a client that was created with a token is known to keep it off unencrypted networks.
+        *self.shared.head.authorization.write().as_mut().ok_or(ConfigError::Token)? = header;
+        Ok(())
     }
 
     /// A request id for a write without one: all attempts share it.

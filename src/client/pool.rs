@@ -45,6 +45,8 @@ pub(super) struct Endpoint {
     draining: AtomicBool,
     /// The watch of the node's health broke, and the node has not reported since that it serves.
     unconfirmed: AtomicBool,
+    /// The node has not answered its first health check yet.
+    unheard: AtomicBool,
     /// Consecutive failures.
     failures: AtomicU32,
     /// Consecutive calls without an answer.
@@ -90,6 +92,7 @@ impl Endpoint {
             latency: Mutex::default(),
             draining: AtomicBool::new(false),
             unconfirmed: AtomicBool::new(false),
+            unheard: AtomicBool::new(false),
             failures: AtomicU32::new(0),
             unanswered: AtomicU32::new(0),
             ejected_until: AtomicU64::new(0),
@@ -128,8 +131,14 @@ impl Endpoint {
         Err(status)
     }
 
+    /// Ranks the node below those that are known to serve, until it reports that it does.
+    pub(super) fn mark_unheard(&self) {
+        self.unheard.store(true, Ordering::Relaxed);
+    }
+
     /// The node accepts calls.
     pub(super) fn mark_serving(&self) {
+        self.unheard.store(false, Ordering::Relaxed);
         self.draining.store(false, Ordering::Relaxed);
         self.unconfirmed.store(false, Ordering::Relaxed);
         self.mark_answering();
@@ -182,6 +191,8 @@ impl Endpoint {
             Health::Draining
         } else if self.unconfirmed.load(Ordering::Relaxed) || self.ejected_until.load(Ordering::Relaxed) > now_micros {
             Health::Ejected
+        } else if self.unheard.load(Ordering::Relaxed) {
+            Health::Unheard
         } else {
             Health::Ready
         }
@@ -239,6 +250,7 @@ impl InFlight<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     Ready,
+    Unheard,
     Ejected,
     /// Or in another cluster.
     Draining,
@@ -290,7 +302,7 @@ impl Pool {
     pub(super) fn has_another(&self, tried: Tried) -> bool {
         let now = self.clock.monotonic_micros();
         let mut left = self.endpoints.iter().enumerate().filter(|(i, _)| tried.0 & (1 << i) == 0);
-        left.any(|(_, endpoint)| endpoint.health(now) == Health::Ready)
+        left.any(|(_, endpoint)| endpoint.health(now) <= Health::Unheard)
     }
 
     /// All addresses as text.
@@ -346,7 +358,7 @@ mod tests {
         let channel = channel::open(&network, &address, None).unwrap();
         let home = Arc::new(Home::new(count));
         let endpoint = |i| {
-            let service = Service::new(channel.clone(), Head { authorization: None, home: home.clone() });
+            let service = Service::new(channel.clone(), Head { authorization: Arc::default(), home: home.clone() });
             let named = (i, format!("node-{i}"));
             Arc::new(Endpoint::new(named, service, home.clone(), clock.clone(), rng.clone()))
         };

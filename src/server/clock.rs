@@ -5,6 +5,10 @@
 //! closed or purged. The clock is trusted again when the wall clock steps back, most nodes show the same time, or an
 //! operator confirms it. A clock that differs from most other clocks is untrusted even without a step, because the node
 //! may have started with a wrong time.
+//!
+//! Purging deletes data for good, so it needs more than a trusted clock. A node that starts with a wrong clock, or a cluster
+//! whose clocks all jump together, cannot notice that. Purging therefore counts only the time that the node has measured
+//! itself, and gaps of up to an hour. Longer gaps count once an operator confirms the clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,13 +19,16 @@ use std::{
 };
 
 use andante_campaign::controller::schedule::Moment;
-use andante_cluster::{NodeId, env::Clock};
+use andante_cluster::{NodeId, env::Clock, mutant};
 use parking_lot::Mutex;
 
 use crate::settings::SettingsInForce;
 
 /// A reading of another node's clock is valid for this long, which covers several rounds of reading.
 const READING_MS: u64 = 10_000;
+
+/// The longest gap that counts towards purging without an operator's confirmation. It covers ordinary restarts.
+const GAP_MAX_MS: u64 = 3_600_000;
 
 /// This node's wall clock compared with those of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +70,8 @@ pub struct NodeClock {
     offset_ms: AtomicI64,
     /// The same by the median of the cluster's clocks, as of the last comparison.
     agreed_offset_ms: AtomicI64,
+    /// The purge time minus monotonic milliseconds.
+    purge_offset_ms: AtomicI64,
     /// The source of the skew margin.
     settings: SettingsInForce,
     trusted: AtomicBool,
@@ -73,9 +82,9 @@ impl NodeClock {
     /// Starts from the wall clock of `source`; `settings` contain the skew margin.
     pub fn new(source: Arc<dyn Clock>, settings: SettingsInForce) -> Self {
         let offset = source.now_ms() as i64 - (source.monotonic_micros() / 1_000) as i64;
-        let [offset_ms, agreed_offset_ms] = [offset; 2].map(AtomicI64::new);
+        let [offset_ms, agreed_offset_ms, purge_offset_ms] = [offset; 3].map(AtomicI64::new);
         let (trusted, readings) = (AtomicBool::new(true), Mutex::default());
-        Self { source, offset_ms, agreed_offset_ms, settings, trusted, readings }
+        Self { source, offset_ms, agreed_offset_ms, purge_offset_ms, settings, trusted, readings }
     }
 
     fn margin_ms(&self) -> u64 {
@@ -132,6 +141,28 @@ impl NodeClock {
     /// Whether closings and purges may use this clock.
     pub fn trusted(&self) -> bool {
         self.trusted.load(Ordering::Relaxed)
+    }
+
+    /// Continues from the purge time that an earlier start has stored.
+    pub fn resume_purge_time(&self, stored_ms: u64) {
+        let stored_ms = i64::try_from(stored_ms).unwrap_or(i64::MAX / 2);
+        self.purge_offset_ms.store(stored_ms - self.monotonic_ms() as i64, Ordering::Relaxed);
+    }
+
+    /// The time up to which this node has measured the passing of time itself, in UTC milliseconds. A short gap between it and
+    /// the node's time is closed here.
+    pub fn purge_time_ms(&self) -> u64 {
+        if self.unverified_ms() == 0 {
+            self.purge_offset_ms.fetch_max(self.offset_ms.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+        self.at_offset(&self.purge_offset_ms)
+    }
+
+    /// How much of the node's time does not count towards purging.
+    pub fn unverified_ms(&self) -> u64 {
+        let gap_ms =
+            self.offset_ms.load(Ordering::Relaxed).saturating_sub(self.purge_offset_ms.load(Ordering::Relaxed));
+        u64::try_from(gap_ms).ok().filter(|gap_ms| *gap_ms > GAP_MAX_MS && !mutant!(PurgeTrustsClock)).unwrap_or(0)
     }
 
     /// The wall clock, for other nodes to compare with.
@@ -194,6 +225,7 @@ impl NodeClock {
             return Err(wall);
         }
         self.offset_ms.fetch_add(self.drift_ms(), Ordering::Relaxed);
+        self.purge_offset_ms.store(self.offset_ms.load(Ordering::Relaxed), Ordering::Relaxed);
         self.trusted.store(true, Ordering::Relaxed);
         Ok(wall)
     }
@@ -320,6 +352,19 @@ mod tests {
         hands.pass(READING_MS + 1);
         clock.check(3);
         assert_eq!(clock.agreed_ms(), clock.now_ms(), "the readings are too old");
+    }
+
+    #[test]
+    fn a_long_gap_since_the_last_start_counts_for_purging_only_once_it_is_confirmed() {
+        let stored_ms = 1_000_000;
+        for (gap_ms, unverified_ms) in [(GAP_MAX_MS, 0), (GAP_MAX_MS + 1, GAP_MAX_MS + 1)] {
+            let (hands, clock) = clock_at(stored_ms + gap_ms);
+            clock.resume_purge_time(stored_ms);
+            hands.pass(500);
+            assert_eq!((clock.unverified_ms(), clock.purge_time_ms()), (unverified_ms, clock.now_ms() - unverified_ms));
+            clock.confirm(clock.now_ms()).expect("the clocks agree");
+            assert_eq!((clock.unverified_ms(), clock.purge_time_ms()), (0, clock.now_ms()));
+        }
     }
 
     #[test]

@@ -36,8 +36,12 @@
 //!   - Recalls ([`RECALLS`]): holders return their unissued tokens after a change of terms and before a budget cut.
 //!   - Overflow ([`OVERFLOW`]): a frequency cap counts more than a million listeners.
 //!   - Relative floors in a campaign's settings, and the cluster's settings for listeners ([`GUARDRAILS`]).
+//!   - Final ledgers in a restore ([`RESTORED_LEDGERS`]).
 //!   - Hold-outs and the plays of each track. They need no check of their own, because only a token of version 2 has
 //!     the flag and the track.
+//!
+//!   The directory checks for itself that maintenance, a replication factor of five and transfers of its leadership wait for
+//!   this level.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -111,6 +115,9 @@ pub const OVERFLOW: u32 = 4;
 
 /// From this level on a campaign may have a relative floor, and the directory holds `promoted_share` and `skip_margin`.
 pub const GUARDRAILS: u32 = 4;
+
+/// From this level on a restore also brings back the final ledgers of deleted campaigns.
+pub const RESTORED_LEDGERS: u32 = 4;
 
 /// From this level on every leader can explain a campaign with a checklist.
 pub const CHECKLISTS: u32 = 4;

@@ -33,6 +33,7 @@ pub mod metrics;
 pub mod node;
 pub mod operation;
 pub mod peer;
+mod records;
 pub mod router;
 pub mod rpc;
 pub mod settings;

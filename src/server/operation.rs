@@ -39,7 +39,8 @@ pub fn goal(spec: &v1::OperationSpec) -> Option<Goal> {
         OperationKind::Transfer => Some(Goal::Lead { shard, node }),
         OperationKind::Drain | OperationKind::Heal => Some(Goal::Empty(node)),
         OperationKind::Decommission | OperationKind::Replace => Some(Goal::Remove(node)),
-        OperationKind::Cordon | OperationKind::Uncordon | OperationKind::Unspecified => None,
+        OperationKind::Replicate => Some(Goal::Replicas(spec.replication_factor as usize)),
+        OperationKind::Cordon | OperationKind::Uncordon | OperationKind::Maintain | OperationKind::Unspecified => None,
     }
 }
 
@@ -47,7 +48,11 @@ pub fn goal(spec: &v1::OperationSpec) -> Option<Goal> {
 fn is_about_node(kind: OperationKind) -> bool {
     !matches!(
         kind,
-        OperationKind::Rebalance | OperationKind::Move | OperationKind::Transfer | OperationKind::Unspecified
+        OperationKind::Rebalance
+            | OperationKind::Move
+            | OperationKind::Transfer
+            | OperationKind::Replicate
+            | OperationKind::Unspecified
     )
 }
 
@@ -75,6 +80,10 @@ pub fn would_be(spec: &v1::OperationSpec, directory: &Directory, voters: &BTreeS
         }
         OperationKind::Cordon => format!("node {node} would accept no new replicas until the time that you gave"),
         OperationKind::Uncordon => format!("node {node} would accept new replicas again"),
+        OperationKind::Maintain => {
+            format!("node {node} would keep its replicas, but lead nothing until it is uncordoned")
+        }
+        OperationKind::Replicate => format!("every shard would have {} replicas", spec.replication_factor),
         _ => String::new(),
     }
 }
@@ -92,6 +101,7 @@ pub fn record(spec: &v1::OperationSpec, owner: String, request_id: String) -> Op
         bytes_per_second: spec.bytes_per_second,
         step_timeout_ms: or(spec.step_timeout_ms, STEP_TIMEOUT_DEFAULT_MS),
         until_ms: spec.until_ms,
+        replication_factor: spec.replication_factor,
         ..Operation::default()
     }
 }
@@ -172,6 +182,7 @@ fn asked_for(operation: &Operation) -> v1::OperationSpec {
         bytes_per_second: operation.bytes_per_second,
         step_timeout_ms: operation.step_timeout_ms,
         until_ms: operation.until_ms,
+        replication_factor: operation.replication_factor,
         ..Default::default()
     };
     let Some(OperationStep { shard, from_ids, to_ids, .. }) = operation.steps.first() else { return spec };
@@ -228,13 +239,15 @@ pub fn title(spec: &v1::OperationSpec) -> String {
     match spec.kind() {
         OperationKind::Rebalance => "rebalance".into(),
         OperationKind::Move => format!("move {} from node {from} to node {to}", OperationStep::name_of(*shard)),
-        OperationKind::Transfer => format!("transfer shard {shard} to node {node}"),
+        OperationKind::Transfer => format!("transfer {} to node {node}", OperationStep::name_of(*shard)),
         OperationKind::Drain => format!("drain node {node}"),
         OperationKind::Decommission => format!("decommission node {node}"),
         OperationKind::Replace => format!("replace node {node}"),
         OperationKind::Heal => format!("rebuild the replicas of node {node}"),
         OperationKind::Cordon => format!("cordon node {node}"),
         OperationKind::Uncordon => format!("uncordon node {node}"),
+        OperationKind::Maintain => format!("put node {node} into maintenance"),
+        OperationKind::Replicate => format!("keep {} replicas of each shard", spec.replication_factor),
         OperationKind::Unspecified => "unknown".into(),
     }
 }

@@ -95,6 +95,7 @@ rpcs! {
         ListOperations: Some(Role::Operator), READS;
         UpdateOperation: Some(Role::Operator), WRITES;
         Explain: Some(Role::Operator), READS;
+        FinalizeUpgrade: Some(Role::Operator), WRITES;
     }
     AccessService {
         CreateToken: Some(Role::Operator), WRITES;

@@ -3,10 +3,14 @@
 //! - [`judge`]: the tables and the verdict.
 //! - `troubles`: what is wrong in sentences, each with the command that comes next. `ailment`: what may be wrong with a
 //!   node that answers.
+//! - `network`: links between nodes that do not work.
+//! - [`why_not_stop`]: whether a node can be restarted.
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
 
 mod ailment;
+pub(crate) mod network;
 mod progress;
+mod restart;
 mod troubles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,11 +18,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use andante_cluster::{
     GroupId, NodeId, ShardId,
     directory::Directory,
-    report::{GroupReport, LeaderReport, NodeReport},
+    report::{GroupReport, LeaderReport, LinkReport, NodeReport},
 };
 
 use self::{ailment::Ailment, troubles::Shown};
-pub use self::{progress::stuck, troubles::by};
+pub use self::{
+    progress::stuck,
+    restart::why_not_stop,
+    troubles::{RECOVER, by},
+};
 use andante_api::v1::{self, ClusterHealth, GetClusterStatusResponse, NodeStatus, Remark, ReplicaStatus, ShardStatus};
 
 /// A replica that has not answered its leader for this long, several heartbeats, counts as not working.
@@ -42,25 +50,7 @@ pub struct CatalogLag {
 }
 
 /// What a node knows of its own condition. By default all is well.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Condition {
-    /// Port on which clients reach it; 0: not known.
-    pub client_port: u32,
-    /// It does not trust its wall clock.
-    pub clock_untrusted: bool,
-    /// Average time of its latest log syncs; 0: there were too few.
-    pub sync_micros: u64,
-    /// For how long changes have been waiting to be written to its state store.
-    pub records_wait_ms: u64,
-    /// Copies of nodes that it has refused, a sentence each.
-    pub refused_copies: Vec<String>,
-    /// A shard that it leads is being restored from a backup.
-    pub restoring: bool,
-    /// Its disk has hardly any space left: campaigns that it leads deliver nothing.
-    pub disk_full: bool,
-    /// CPU time that its process has used since its start; 0: not known.
-    pub cpu_micros: u64,
-}
+pub type Condition = crate::records::ReadConditionResponse;
 
 /// What one node has found out about the cluster.
 #[derive(Debug, Clone, Copy)]
@@ -129,6 +119,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
                 load: load_of(*id, &shards),
                 flaws: flaws.map(|ailment| ailment.name().to_owned()).collect(),
                 cpu_micros: seen.conditions.get(id).map_or(0, |condition| condition.cpu_micros),
+                links: seen.reports.get(id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
             }
         })
         .collect();
@@ -160,8 +151,12 @@ pub fn under_replicated(directory: &Directory, replication_factor: u32, reports:
 }
 
 fn cordon(cordon: andante_cluster::directory::Cordon) -> v1::Cordon {
-    let andante_cluster::directory::Cordon { owner, reason, until_ms, operation_id } = cordon;
-    v1::Cordon { owner, reason, until_ms, operation_id }
+    let andante_cluster::directory::Cordon { owner, reason, until_ms, operation_id, maintenance } = cordon;
+    v1::Cordon { owner, reason, until_ms, operation_id, maintenance }
+}
+
+fn link(link: &LinkReport) -> v1::Link {
+    v1::Link { node_id: link.node_id, up: link.up, via_node_id: link.via }
 }
 
 /// Load of a node by its shards; `None`: the load of one of them is unknown.
@@ -310,6 +305,10 @@ fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &S
     };
     if let Some(down) = list(&|node| !node.error.is_empty()) {
         flaws.push(format!("{down} {} not answer", if down.starts_with("nodes") { "do" } else { "does" }));
+    }
+    match network::broken_links(seen.reports, |_| true).len() {
+        0 => {}
+        broken => flaws.push(count_of(broken, "link between nodes is broken", "links between nodes are broken")),
     }
     let behind = match (shards.iter().filter(|shard| shard.under_replicated).count(), root.under_replicated) {
         (0, false) => None,

@@ -204,6 +204,34 @@ async fn a_token_that_is_wrong_over_or_revoked_opens_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stream_ends_when_its_token_is_revoked_or_expires() {
+    let (served, clock) = guarded().await;
+    let operator = operator(served.dir.path());
+    let create = v1::CreateCampaignRequest { request_id: "create".into(), spec: Some(spec("watched")) };
+    served.campaign().create_campaign(with(&operator, create)).await.expect("creates");
+    for ttl_ms in [0, 60_000] {
+        let made = make(&served, "watcher", &[Role::Campaign], ttl_ms).await;
+        let request = v1::WatchPacingRequest { name: "watched".into(), interval_ms: 100 };
+        let mut stream = served.campaign().watch_pacing(with(&made.token, request)).await.expect("opens").into_inner();
+        stream.message().await.expect("is allowed").expect("a message");
+        if ttl_ms == 0 {
+            let revoke = with(&operator, v1::RevokeTokenRequest { id: made.access_token.expect("is shown").id });
+            AccessServiceClient::new(served.channel.clone()).revoke_token(revoke).await.expect("revokes");
+        }
+        clock.pass(ttl_ms);
+        let ended = async {
+            loop {
+                if let Err(status) = stream.message().await.map(|message| message.expect("it ends with an error")) {
+                    return status.code();
+                }
+            }
+        };
+        assert_eq!(tokio::time::timeout(TIMEOUT, ended).await, Ok(Code::Unauthenticated));
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_authentication_nobody_is_asked() {
     let served = Served::start().await;
     served.server().get_server_info(v1::GetServerInfoRequest {}).await.expect("is answered");

@@ -38,6 +38,10 @@ pub(crate) fn andante(cluster: &Cluster, args: &[&str]) -> Command {
     let mut command = Command::new(ANDANTE);
     command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).stdin(Stdio::null());
     command.env("AWS_ACCESS_KEY_ID", "key").env("AWS_SECRET_ACCESS_KEY", SECRET).env_remove("AWS_ENDPOINT_URL_S3");
+    command.env("GOOGLE_BEARER_TOKEN", SECRET).env_remove("GOOGLE_APPLICATION_CREDENTIALS");
+    // If the credentials were ever ignored, the library would ask these closed ports instead of a cloud's metadata service.
+    command.env("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1");
+    command.envs(["GCE_METADATA_HOST", "GCE_METADATA_IP"].map(|name| (name, "127.0.0.1:1")));
     command
 }
 
@@ -230,9 +234,29 @@ fn backups_go_to_storage_in_parts_and_what_is_there_is_not_sent_again() {
     assert_eq!(storage.count(&uploads), 2, "it was there");
     assert_eq!(listed(&cluster, &place), finished[1..], "the older one is not needed any more");
 
-    let stands_by = run(&cluster, &once(&place, &other));
+    // A finished run gives up its turn, but a scheduler that keeps running does not.
+    let latest = names(&results(&cluster, &once(&place, &other)));
+    assert_eq!(listed(&cluster, &place), latest);
+    let forever =
+        [&["backup", "run"][..], &place, &["--every", "1m", "--keep", "1", "--staging", path(&other)]].concat();
+    let scheduler = Killed(andante(&cluster, &forever).spawn().expect("starts"));
+    let node = &cluster.members[0];
+    until("its report", || node.metric("andante_backup_interval_seconds").filter(|seconds| *seconds == 60.0));
+    let stands_by = run(&cluster, &once(&place, &staging));
     let said = String::from_utf8_lossy(&stands_by.stderr).into_owned();
-    assert!(stands_by.status.success() && stands_by.stdout.is_empty() && said.contains("makes the backups"), "{said}");
+    assert!(
+        stands_by.status.code() == Some(7) && stands_by.stdout.is_empty() && said.contains("no backup was made"),
+        "{said}"
+    );
+    drop(scheduler);
+
+    // Google Cloud Storage has the same XML interface.
+    let google = ["gs://music/google", "--endpoint", &endpoint];
+    let made = results(&cluster, &once(&google, &staging));
+    assert_eq!(listed(&cluster, &google), names(&made));
+    let fetch = [&["backup", "fetch"][..], &google, &[path(&fetched)]].concat();
+    assert_eq!(results(&cluster, &fetch)[0]["digest"], made[0]["digest"]);
+
     let nowhere = run(&cluster, &["backup", "list", "s3://nowhere", "--endpoint", &endpoint]);
     let said = String::from_utf8_lossy(&nowhere.stderr).into_owned();
     assert!(nowhere.status.code() == Some(4) && said.contains("NoSuchBucket"), "{said}");

@@ -96,15 +96,19 @@ impl Nodes {
         })
     }
 
-    /// Kills a node and starts it again while a program sends scores and outcomes. Checks that no call fails and that
+    /// Kills a node, and later freezes it, while a program sends scores and outcomes. Checks that no call fails and that
     /// the node gets its share of the calls again. The program must end when its standard input is closed.
     pub(crate) fn fail_over(&mut self, program: &mut Command) {
         let program = self.prepare(program).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut load = program.spawn().expect("starts");
         self.until_even(&mut load);
         self.cluster.kill(1);
-        self.count(&mut load);
+        self.count(&mut load, [0, 2]);
         self.cluster.restart(1);
+        self.until_even(&mut load);
+        self.cluster.members[1].signal("STOP");
+        self.count(&mut load, [0, 2]);
+        self.cluster.members[1].signal("CONT");
         self.until_even(&mut load);
 
         let output = load.wait_with_output().expect("it is our child");
@@ -120,21 +124,21 @@ impl Nodes {
     /// Waits until each node answers 40 to 60 % of the calls that it shares with any other node.
     fn until_even(&self, load: &mut Child) {
         until("the calls to spread evenly", || {
-            let served = self.count(load);
+            let served = self.count(load, [0, 1, 2]);
             let is_even = |i: usize, k: usize| (0.4..=0.6).contains(&(served[i] / (served[i] + served[k])));
             (is_even(0, 1) && is_even(1, 2) && is_even(0, 2)).then_some(())
         });
     }
 
-    /// How many of the next scores each node answers.
-    fn count(&self, load: &mut Child) -> [f64; 3] {
-        let scores = || [0, 1, 2].map(|i| self.cluster.members[i].metric(SCORES).unwrap_or_default());
+    /// How many of the next scores each of these nodes answers.
+    fn count<const N: usize>(&self, load: &mut Child, nodes: [usize; N]) -> [f64; N] {
+        let scores = || nodes.map(|i| self.cluster.members[i].metric(SCORES).unwrap_or_default());
         let before = scores();
         until("more scores", || {
             let ended = load.try_wait().expect("it is our child");
             assert!(ended.is_none(), "a call failed, see above: {ended:?}");
             let now = scores();
-            let more = [0, 1, 2].map(|i| (now[i] - before[i]).max(0.0));
+            let more: [f64; N] = std::array::from_fn(|i| (now[i] - before[i]).max(0.0));
             (more.iter().sum::<f64>() >= COUNTED).then_some(more)
         })
     }

@@ -21,6 +21,8 @@ mod files;
 mod formats;
 #[cfg(target_os = "linux")]
 mod java;
+#[cfg(target_os = "linux")]
+mod maintenance;
 mod manual;
 mod market;
 mod operations;

@@ -152,7 +152,7 @@ fn a_cluster_of_two_goes_on_without_the_second_node_and_can_do_without_it() {
 }
 
 #[test]
-fn a_third_node_takes_the_place_of_a_lost_second_one_as_soon_as_that_is_replaced() {
+fn a_third_node_at_the_address_of_a_lost_second_one_takes_its_place() {
     let mut cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), 2, 2));
     until("the second node to have a copy of everything", || {
         status(&cluster, 0).filter(|status| are_spread(status, 1, 1))
@@ -161,13 +161,6 @@ fn a_third_node_takes_the_place_of_a_lost_second_one_as_soon_as_that_is_replaced
     let empty = cluster.dir().join("empty");
     cluster.members[1].data_dir = empty;
     cluster.run(1);
-    until("shards to wait for node 2", || {
-        let explained = cluster.try_command(0, &["cluster", "explain", "shard", "0"]);
-        String::from_utf8_lossy(&explained.stdout)
-            .contains("the move is waiting because node 2 does not answer")
-            .then_some(())
-    });
-    cluster.command(0, &["cluster", "replace", "2"]);
     until("node 3 to have a copy of everything", || {
         let is_pair = |status: &Value| status["nodes"].as_array().map(Vec::len) == Some(2) && are_spread(status, 1, 1);
         status(&cluster, 0).filter(is_pair)

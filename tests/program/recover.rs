@@ -14,7 +14,7 @@ use andante_cluster::env::{Clock as _, SystemClock};
 use serde_json::Value;
 use tokio::{runtime::Runtime, task::JoinSet};
 
-use andante_testkit::cluster::{Cluster, Setup, until};
+use andante_testkit::cluster::{Cluster, Setup, copy_dir, until};
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
 const HOUR_MS: u64 = 3_600_000;
@@ -26,6 +26,9 @@ const WORKERS: usize = 4;
 const DEADLINE: Duration = Duration::from_secs(15);
 /// Exit code of a node that was removed from its cluster.
 const FORGOTTEN: i32 = 71;
+/// Exit code of a node that has writes which the recovered cluster lacks.
+const HAS_LOST_WRITES: i32 = 72;
+const REFUSED: i32 = 4;
 /// The node that survives.
 const SURVIVOR: usize = 2;
 
@@ -156,8 +159,12 @@ fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
     let all = client(&runtime, cluster.addresses());
     runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
     let load = Load::start(&runtime, &all, &acknowledged);
-    load.until_billed(150);
-    (0..3).for_each(|i| cluster.kill(i));
+    load.until_billed(100);
+    // The first node stops early, so it has no write that the survivor lacks.
+    cluster.kill(0);
+    cluster.until_status("new leaders", |status| status.health() == v1::ClusterHealth::Degraded);
+    load.until_billed(50);
+    (1..3).for_each(|i| cluster.kill(i));
     drop(load);
     fs::remove_dir_all(&cluster.members[1].data_dir).expect("the disk is gone");
 
@@ -202,6 +209,55 @@ fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
         let (ledger, spec) = (campaign.ledger.unwrap_or_default(), campaign.spec.unwrap_or_default());
         assert_eq!(ledger.settled_micros + ledger.open_micros, spec.budget_micros, "{}", spec.name);
     }
+
+    // A node that was believed to be lost comes back with the billings that the survivor missed.
+    cluster.run(0);
+    assert_eq!(cluster.until_ended(0).code(), Some(HAS_LOST_WRITES));
+    assert!(cluster.members[0].tail().contains("Keep this data directory"), "{}", cluster.members[0].tail());
+}
+
+#[test]
+fn old_copies_with_writes_of_their_own_are_used_only_on_request() {
+    let _alone = alone();
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 1));
+    cluster.until_healthy();
+    let runtime = Runtime::new().expect("a runtime");
+    let create = |cluster: &Cluster, node: usize, i: usize| {
+        let client = client(&runtime, vec![cluster.members[node].grpc.to_string()]);
+        let request = v1::CreateCampaignRequest { request_id: name(i), spec: Some(spec(i)) };
+        until("a campaign", || runtime.block_on(client.create_campaign(request.clone())).ok());
+    };
+    let dir = |cluster: &Cluster, node: usize| cluster.members[node].data_dir.clone();
+    let old = [0, 1].map(|node| cluster.dir().join(format!("old-{node}")));
+    (0..2).for_each(|node| cluster.kill(node));
+    (0..2).for_each(|node| copy_dir(&dir(&cluster, node), &old[node]));
+    (0..2).for_each(|node| cluster.run(node));
+    cluster.until_healthy();
+    create(&cluster, SURVIVOR, 0);
+    cluster.until_status("every replica to have it", |status| {
+        status.shards[0].replicas.iter().all(|r| r.lag_entries == 0)
+    });
+    assert!(cluster.terminate(SURVIVOR).success());
+
+    // The two copies start without the survivor, elect a leader and accept a write.
+    (0..2).for_each(|node| cluster.kill(node));
+    (0..2).for_each(|node| copy_dir(&old[node], &dir(&cluster, node)));
+    (0..2).for_each(|node| cluster.run(node));
+    create(&cluster, 0, 1);
+    (0..2).for_each(|node| cluster.kill(node));
+
+    let [first, second, survivor] = [0, 1, SURVIVOR].map(|node| dir(&cluster, node).display().to_string());
+    let others = ["--other", &first, "--other", &second, "--lost-at", "latest"];
+    let args = [&["cluster", "recover", "--data-dir", &survivor, "--yes", "--json"], &others[..]].concat();
+    let refused = cluster.try_command(SURVIVOR, &args);
+    assert_eq!(refused.status.code(), Some(REFUSED), "{refused:?}");
+    let fork = serde_json::from_slice::<Value>(&refused.stdout).expect("JSON")["forks"][0].take();
+    assert!(fork["replica"]["writes"].as_u64() > Some(0) && fork["old_copy"]["writes"].as_u64() > Some(0), "{fork}");
+
+    recover(&cluster, &[&others[..], &["--prefer", &fork["replica"]["node"].to_string()]].concat());
+    cluster.restart(SURVIVOR);
+    let exists = |i| cluster.try_command(SURVIVOR, &["campaign", "get", &name(i)]).status.success();
+    assert_eq!([exists(0), exists(1)], [true, false]);
 }
 
 /// Length and time of the last change of all files below a folder.

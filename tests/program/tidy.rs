@@ -85,6 +85,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "src/server",
         &[
             "feature",
+            "records",
             "directory_setting",
             "documented",
             "settings",

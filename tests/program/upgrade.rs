@@ -330,3 +330,47 @@ fn each_released_program_is_replaced_node_by_node_without_a_failed_request() {
         assert_equal_replicas(cluster);
     }
 }
+
+#[test]
+fn a_held_upgrade_can_go_back_to_the_released_program_until_it_is_finalized() {
+    let (released_level, commit) = RELEASES[RELEASES.len() - 1];
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let Some(released) = or_skip("the held upgrade", unpack(commit, dir.path())) else { return };
+    let mode = Mode { program: released.clone(), ..Mode::counted() };
+    let mut cluster = mode.start(3);
+    cluster.until_status("the released level", |status| status.feature_level == released_level);
+    let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
+    let new = |cluster: &Cluster, args: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
+        command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).output().expect("runs")
+    };
+    let mut switch = |cluster: &mut Cluster, i: usize, to_new: bool| {
+        let member = &mut cluster.members[i];
+        member.binary = if to_new { env!("CARGO_BIN_EXE_andante").into() } else { released.clone() };
+        member.args = mode.setup(3).args;
+        member.args.extend(to_new.then(|| "--hold-upgrade".to_owned()));
+        restart_gracefully(cluster, i, &mut load);
+    };
+    (0..3).for_each(|i| switch(&mut cluster, i, true));
+    assert!(new(&cluster, &["cluster", "finalize", "--dry-run"]).status.success());
+    assert_eq!(level(&cluster, 0), released_level);
+
+    // Each program reads the backups of the other one.
+    let [by_old, by_new] = ["by-old", "by-new"].map(|name| dir.path().join(name).display().to_string());
+    cluster.command(0, &["backup", "create", &by_old]);
+    for args in [["backup", "verify", &by_old], ["backup", "create", &by_new]] {
+        let output = new(&cluster, &args);
+        assert!(output.status.success(), "{output:?}");
+    }
+    cluster.command(0, &["backup", "verify", &by_new]);
+
+    switch(&mut cluster, 1, false);
+    assert_eq!(new(&cluster, &["cluster", "finalize"]).status.code(), Some(REFUSED), "one node is old again");
+    switch(&mut cluster, 1, true);
+    let finalized = new(&cluster, &["cluster", "finalize"]);
+    assert!(finalized.status.success(), "{finalized:?}");
+    until_raised(&cluster);
+    load.run_one_phase();
+    load.finish();
+    assert_equal_replicas(cluster);
+}

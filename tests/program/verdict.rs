@@ -51,14 +51,15 @@ fn named(cluster: &Cluster, key: &str, text: &str, next: &str) {
 fn what_ails_a_node_is_named_with_what_comes_next() {
     let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 2));
-    cluster.until_healthy();
+    let id = cluster.node_id(&cluster.until_healthy(), 2);
     let third = cluster.members[2].peer;
 
     assert!(cluster.terminate(2).success());
-    named(&cluster, "troubles", &format!("({third}) does not answer"), JOIN);
+    let explain = format!("andante cluster explain node {id}");
+    named(&cluster, "troubles", &format!("({third}) does not answer"), &explain);
     let text = String::from_utf8(cluster.try_command(0, &["cluster", "status"]).stdout).expect("text");
     let under: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("degraded: ")).skip(1).collect();
-    assert!(under[0].contains("does not answer") && under[1] == format!("next: {JOIN}"), "{text}");
+    assert!(under[0].contains("does not answer") && under[1] == format!("next: {explain}"), "{text}");
 
     // No disk has as much.
     let none = format!("settings.min_free_bytes={}", 1u64 << 50);
@@ -160,7 +161,8 @@ async fn a_clock_that_stepped_and_a_backup_that_is_missing_are_named() {
     served.node.confirm_clock(clock.now_ms()).await.expect("the clock is right");
 
     let (target, keeper) = ("/backups".to_owned(), "a program".to_owned());
-    let report = BackupReport { target, keeper, every_ms: 60_000, latest_ms: clock.now_ms() - 3_600_000 };
+    let report =
+        BackupReport { target, keeper, every_ms: 60_000, latest_ms: clock.now_ms() - 3_600_000, leaving: false };
     let deadline = tokio::time::Instant::now() + NAMED_WITHIN;
     served.node.report_backups(&report, deadline).await.expect("is noted");
     let next = next_after(&served, "no new backup in /backups").await;

@@ -78,7 +78,11 @@ async fn restore(client: &Client, campaigns: &[Vec<u8>], digest: LedgersDigest) 
         return Ok(());
     }
     for campaigns in campaigns.chunks(AT_ONCE) {
-        let request = v1::RestoreCampaignsRequest { backup_id: backup_id.clone(), campaigns: campaigns.to_vec() };
+        let request = v1::RestoreCampaignsRequest {
+            backup_id: backup_id.clone(),
+            campaigns: campaigns.to_vec(),
+            final_ledgers: Vec::new(),
+        };
         let times = 1 + u32::from(client.dice.chance(client.plan.load.duplicated));
         for _ in 0..times {
             step(client, request.clone(), async |mut service, request| service.restore_campaigns(request).await)

@@ -267,7 +267,8 @@ impl NodeSlot {
         let old = self.disks();
         let new = Arc::new(Disks::new(old.dir.clone(), self.observer()));
         let env = self.env(&self.name, Arc::new(Recovering { old: old.clone(), new: new.clone() }));
-        let options = Options { data_dir: old.dir.clone(), others: Vec::new(), lost_ms: Some(lost_ms) };
+        let options =
+            Options { data_dir: old.dir.clone(), others: Vec::new(), lost_ms: Some(lost_ms), preferred: None };
         Recovery::inspect(&env, options, || ())?.force_single_node()?;
         self.mount(new);
         Ok(())

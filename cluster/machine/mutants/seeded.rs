@@ -75,6 +75,8 @@ mutants! {
     CapPerNode: "for frequency caps a node counts only its own placements",
     NothingHeldBack: "a cluster that continues without its majority holds no money back",
     ReportedAddressIgnored: "a node ignores the addresses that its peers report for nodes that have moved",
+    NoRelay: "two nodes whose link is cut do not connect through a third one",
+    PurgeTrustsClock: "a node purges campaigns by a clock that jumped while it was down",
     QuoteNotChecked: "a quote is accepted without verifying its signature",
     QuoteNeverExpires: "a quote can be claimed after it has expired",
     EditIgnoredByClaim: "a quote can be claimed after its campaign was edited",

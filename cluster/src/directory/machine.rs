@@ -67,6 +67,7 @@ impl DirectoryMachine {
             placement_generation: 1,
             last_operation_id: 0,
             balanced_node_id: node.node_id,
+            replication_factor: 0,
         });
         state.generation = 1;
         // Neighbouring buckets belong to one shard: the table stays short.

@@ -15,5 +15,6 @@ pub use operation::{
     BYTES_PER_SECOND_MIN, Cordon, LEADER_OWNER, MAX_MOVES_AT_ONCE, MAX_OPERATIONS_ENDED, MAX_OPERATIONS_OPEN,
     MAX_REASON_BYTES, MAX_STEPS, Operation, OperationKind, OperationState, OperationStep, STEP_TIMEOUT_MS, StepState,
 };
-pub use placed::MAX_NODES;
+pub use placed::{MAX_NODES, REPLICATION, REPLICATION_FACTORS};
+pub(crate) use state::same_nodes;
 pub use state::{Cluster, Directory, MAX_SHARDS, NodeInfo, Replicas, Setting};

@@ -13,6 +13,7 @@ use super::{
         MAX_OWNER_BYTES, MAX_REASON_BYTES, MAX_REQUEST_ID_BYTES, MAX_STEPS, Operation, OperationKind, OperationState,
         OperationStep, STEP_TIMEOUT_MS, StepState,
     },
+    placed::REPLICATION_FACTORS,
     state::{Directory, Key, Replicas},
 };
 use crate::{
@@ -157,6 +158,7 @@ impl DirectoryMachine {
         }
         check_limits(&operation)?;
         self.check_node_of(&operation)?;
+        self.check_replication(&operation)?;
         if !operation.is_cordon() {
             if let Some(stale) = self.stale(command.placement_generation)? {
                 return Ok(stale);
@@ -172,6 +174,10 @@ impl DirectoryMachine {
         let cluster = Arc::make_mut(&mut self.state).cluster.as_mut().ok_or("there is no cluster yet")?;
         cluster.last_operation_id += 1;
         let id = cluster.last_operation_id;
+        if operation.kind() == OperationKind::Replicate {
+            operation.former_replication_factor = cluster.replication_factor;
+            cluster.replication_factor = operation.replication_factor;
+        }
         self.changed.insert(Key::Cluster);
         (operation.operation_id, operation.replanned, operation.ended_ms) = (id, 0, 0);
         operation.set_state(OperationState::Running);
@@ -187,10 +193,25 @@ impl DirectoryMachine {
         Ok(begun(id))
     }
 
+    /// Only one operation at a time changes the number of replicas, and only to a number that is allowed.
+    fn check_replication(&self, operation: &Operation) -> Result<(), String> {
+        if operation.kind() != OperationKind::Replicate {
+            return Ok(());
+        }
+        if !REPLICATION_FACTORS.contains(&operation.replication_factor) {
+            return Err(format!("the replication factor must be 3 or 5, not {}", operation.replication_factor));
+        }
+        match self.state.open_operations().find(|other| other.kind() == OperationKind::Replicate) {
+            Some(other) => Err(format!("operation {} is changing the replication factor already", other.operation_id)),
+            None => Ok(()),
+        }
+    }
+
     /// An operation names a node if, and only if, it is about one. No other open operation may be about that node.
     fn check_node_of(&self, operation: &Operation) -> Result<(), String> {
         let node = operation.node_id;
-        let is_about_one = operation.is_cordon() || operation.empties_node();
+        let is_about_one =
+            operation.is_cordon() || operation.empties_node() || operation.kind() == OperationKind::Maintain;
         if operation.kind() == OperationKind::Unspecified || is_about_one == (node == 0) {
             return Err("the operation lacks its kind or its node".into());
         }
@@ -209,9 +230,15 @@ impl DirectoryMachine {
             reason: operation.reason.clone(),
             until_ms: operation.until_ms,
             operation_id: 0,
+            maintenance: false,
         };
         match operation.kind() {
             OperationKind::Cordon => self.set_cordon(node, Some(cordon)),
+            OperationKind::Maintain => {
+                operation.former_cordon = self.state.nodes.get(&node).and_then(|node| node.cordon.clone());
+                let operation_id = operation.operation_id;
+                self.set_cordon(node, Some(Cordon { operation_id, maintenance: true, ..cordon }));
+            }
             OperationKind::Uncordon => self.set_cordon(node, None),
             // A node that comes back may get replicas again.
             OperationKind::Heal => {}
@@ -383,6 +410,13 @@ impl DirectoryMachine {
         let is_its_own = cordon.is_some_and(|cordon| cordon.operation_id == id);
         if is_its_own && state != OperationState::Done && !mutant!(CordonLeftBehind) {
             self.set_cordon(node, operation.former_cordon.take());
+        }
+        if operation.kind() == OperationKind::Replicate
+            && state != OperationState::Done
+            && let Some(cluster) = &mut Arc::make_mut(&mut self.state).cluster
+        {
+            cluster.replication_factor = operation.former_replication_factor;
+            self.next_generation();
         }
         operation.set_state(state);
         (operation.result, operation.ended_ms) = (command.result, command.now_ms);

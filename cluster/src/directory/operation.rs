@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::state::Directory;
+use super::state::{Directory, same_nodes};
 pub use crate::proto::{Cordon, OperationKind, OperationRecord as Operation, OperationState, OperationStep, StepState};
 use crate::{NodeId, ShardId};
 
@@ -73,9 +73,15 @@ impl OperationStep {
         if shard == Self::DIRECTORY { "the directory".to_owned() } else { format!("shard {shard}") }
     }
 
-    /// Whether it changes the directory's voters.
+    /// Whether it changes the directory's voters or leader.
     pub fn is_about_directory(&self) -> bool {
         self.shard == Self::DIRECTORY
+    }
+
+    /// The node to which the step is transferring the directory's leadership now, if that is what it does.
+    pub fn new_directory_leader(&self) -> Option<NodeId> {
+        let transfers = self.is_about_directory() && same_nodes(&self.from_ids, &self.to_ids);
+        self.to_ids.first().copied().filter(|_| transfers && self.state() == StepState::Moving)
     }
 
     /// Whether it is not over yet.

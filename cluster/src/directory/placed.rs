@@ -24,11 +24,33 @@ const JOIN_NONCE_BYTES: usize = 16;
 /// From this feature level on, the newer of two replicas of a shard is a standby, and clusters can shrink to two nodes
 /// and to one. Operations can change the directory's voters.
 const STANDBYS: u32 = 3;
+/// From this feature level on, operations can put a node into maintenance, change the number of replicas, and transfer the
+/// directory's leadership.
+const MAINTENANCE: u32 = 4;
+/// The number of replicas of a shard, unless an operator chooses another. The shard survives the loss of one of them.
+pub const REPLICATION: usize = 3;
+/// The numbers of replicas that an operator can choose. An even number would survive no more failures than the odd one below.
+pub const REPLICATION_FACTORS: [u32; 2] = [3, 5];
 
 impl Directory {
     /// Whether the newer of two replicas of a shard is a standby, see [`Replicas::voters_among`].
     pub fn has_standbys(&self) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.feature_level >= STANDBYS)
+    }
+
+    /// The number of replicas that each shard has once there are enough nodes.
+    pub fn replication(&self) -> usize {
+        self.cluster.as_ref().map_or(0, |cluster| cluster.replication_factor as usize).max(REPLICATION)
+    }
+
+    /// Refuses the operations of feature level 4 in a cluster below that level.
+    pub(crate) fn check_has_maintenance(&self) -> Result<(), String> {
+        match self.cluster.as_ref().map_or(0, |cluster| cluster.feature_level) {
+            level if level < MAINTENANCE => Err(format!(
+                "this operation needs feature level {MAINTENANCE}, but the cluster has level {level}. Finish the upgrade first"
+            )),
+            _ => Ok(()),
+        }
     }
 }
 

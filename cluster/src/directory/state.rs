@@ -33,6 +33,8 @@ pub struct Cluster {
     /// The newest node that was dealt with: it has its share of replicas and leaders, or an operator has decided
     /// otherwise.
     pub balanced_node_id: NodeId,
+    /// The number of replicas of each shard that an operator has chosen, or 0. See [`Directory::replication`].
+    pub replication_factor: u32,
 }
 
 /// A node of the cluster.
@@ -55,10 +57,15 @@ impl NodeInfo {
     pub fn is_cordoned(&self, now_ms: u64) -> bool {
         self.cordon.as_ref().is_some_and(|cordon| cordon.until_ms == 0 || cordon.until_ms > now_ms)
     }
+
+    /// Whether an operator has put it into maintenance, so that it should lead nothing.
+    pub fn is_in_maintenance(&self) -> bool {
+        self.cordon.as_ref().is_some_and(|cordon| cordon.maintenance)
+    }
 }
 
 /// Whether two lists without repetitions name the same nodes, in any order.
-pub(super) fn same_nodes(some: &[NodeId], others: &[NodeId]) -> bool {
+pub(crate) fn same_nodes(some: &[NodeId], others: &[NodeId]) -> bool {
     some.len() == others.len() && some.iter().all(|node| others.contains(node))
 }
 
@@ -179,6 +186,7 @@ impl Directory {
                     placement_generation: cluster.placement_generation,
                     last_operation_id: cluster.last_operation_id,
                     levelled_node_id: cluster.balanced_node_id,
+                    replication_factor: cluster.replication_factor,
                 };
                 record.encode_to_vec()
             }
@@ -234,6 +242,7 @@ impl Directory {
                     placement_generation: cluster.placement_generation.max(1),
                     last_operation_id: cluster.last_operation_id,
                     balanced_node_id: cluster.levelled_node_id.max(1),
+                    replication_factor: cluster.replication_factor,
                 });
             }
             Some(&BUCKETS_KIND) => {

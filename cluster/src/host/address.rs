@@ -15,7 +15,7 @@ use futures::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, transport::Channel};
 
-use super::shared::Shared;
+use super::{removal, shared::Shared};
 use crate::{
     NodeId,
     directory::Directory,
@@ -68,7 +68,8 @@ pub(super) fn take_addresses(shared: &Shared, directory: &Directory) {
 /// Whether the directory lists this node with another address, feature level or zone than it has now.
 fn is_outdated(shared: &Shared, directory: &Directory) -> bool {
     directory.nodes.get(&shared.node_id).is_some_and(|node| {
-        node.address != shared.member.address || node.feature_level != shared.feature_level || node.zone != shared.zone
+        let level = *shared.announced_level.borrow();
+        node.address != shared.member.address || node.feature_level != level || node.zone != shared.zone
     })
 }
 
@@ -76,8 +77,20 @@ fn is_outdated(shared: &Shared, directory: &Directory) -> bool {
 /// because the local copy of the directory may not yet contain what an earlier start of this node wrote.
 pub(super) async fn keep_record_current(shared: Arc<Shared>) {
     let mut directory = shared.directory.clone();
-    while directory.wait_for(|directory| is_outdated(&shared, directory)).await.is_ok() && !shared.gate.is_stopping() {
-        let (node_id, feature_level) = (shared.node_id, shared.feature_level);
+    let mut level = shared.announced_level.subscribe();
+    while !shared.gate.is_stopping() {
+        let (node_id, feature_level) = (shared.node_id, *level.borrow_and_update());
+        if !is_outdated(&shared, &directory.borrow_and_update()) {
+            tokio::select! {
+                Ok(()) = level.changed() => continue,
+                changed = directory.changed() => if changed.is_ok() { continue } else { return },
+            }
+        }
+        // A copy must not take the address of its original.
+        if shared.peers.is_tentative() {
+            sleep(UPDATE_PAUSE).await;
+            continue;
+        }
         let (address, zone) = (shared.member.address.clone(), shared.zone.clone());
         let command = directory_command::Command::UpdateNode(UpdateNode { node_id, address, feature_level, zone });
         match shared.tell_directory(command, Instant::now() + UPDATE_TIMEOUT).await {
@@ -191,19 +204,19 @@ async fn announce_at(shared: &Shared, address: &str) -> Result<Vec<PeerAddress>,
 /// A node that was removed from the cluster learns it from the answer, and stops.
 async fn announce(shared: &Shared, channel: Channel) -> Result<Vec<PeerAddress>, String> {
     let from = PeerAddress { node_id: shared.node_id, address: shared.member.address.clone() };
-    let mut request = Request::new(AnnounceRequest {
-        cluster_id: shared.cluster_id.to_vec().into(),
-        from: Some(from),
-        feature_level: shared.feature_level,
-    });
+    let feature_level = *shared.announced_level.borrow();
+    let cluster_id = shared.cluster_id.to_vec().into();
+    let mut request = Request::new(AnnounceRequest { cluster_id, from: Some(from), feature_level });
     request.set_timeout(ANNOUNCE_TIMEOUT);
     let answer = timeout(ANNOUNCE_TIMEOUT, PeerServiceClient::new(channel).announce(request)).await;
-    let answer = answer.map_err(|_| "no answer before the timeout")?.map_err(|status| {
-        // Node ids are never reused.
-        if status.code() == Code::NotFound {
-            shared.gate.fatal.stop(FatalReason::TakenOut);
+    match answer.map_err(|_| "no answer before the timeout")? {
+        Ok(answer) => Ok(answer.into_inner().peers),
+        Err(status) => {
+            // Node ids are never reused.
+            if status.code() == Code::NotFound {
+                shared.gate.fatal.stop(removal::reason(shared, status.details()).await);
+            }
+            Err(status.message().to_owned())
         }
-        status.message().to_owned()
-    })?;
-    Ok(answer.into_inner().peers)
+    }
 }

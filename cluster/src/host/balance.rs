@@ -1,14 +1,19 @@
-//! Hands leaderships to the nodes that the directory prefers.
+//! Hands leaderships to the nodes that the directory prefers, and away from this node while it should lead nothing.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
-use super::{group::Group, hand_over::transfer, observe::observe, shared::Shared};
+use super::{
+    group::Group,
+    hand_over::{successors, transfer},
+    observe::observe,
+    shared::Shared,
+};
 use crate::{
-    GroupId, NodeId,
-    directory::Directory,
+    GroupId, NodeId, ShardId,
+    directory::{Directory, OperationStep},
     env::crash_point,
     placement::leaders::{self, Led, Recent, SLOW_HAND_OVER},
     storage::LogStats,
@@ -52,7 +57,7 @@ impl History {
     }
 }
 
-/// Runs for ever; idle while every leader is the preferred one.
+/// Runs for ever.
 pub(super) async fn balance(shared: Arc<Shared>) {
     let (mut directory, mut led) = (shared.directory.clone(), shared.leaders.led_changes());
     let mut memory: BTreeMap<GroupId, LedGroup> = BTreeMap::new();
@@ -62,7 +67,7 @@ pub(super) async fn balance(shared: Arc<Shared>) {
         led.mark_unchanged();
         remember(&mut memory, &shared.leaders.led());
         let now = directory.borrow_and_update().clone();
-        let (misplaced, later) = misplaced(&shared, &now, &memory);
+        let misplaced = misplaced(&shared, &now, &memory);
         let recent = history.recent(&shared, &now);
         let Some((id, to)) = leaders::next(shared.node_id, &misplaced, &recent) else {
             let again = leaders::PAUSE.saturating_sub(recent.idle_for);
@@ -70,7 +75,8 @@ pub(super) async fn balance(shared: Arc<Shared>) {
             let alive = tokio::select! {
                 changed = directory.changed() => changed.is_ok(),
                 changed = led.changed() => changed.is_ok(),
-                () = sleep(again), if later || !misplaced.is_empty() => true,
+                // Disks fill and nodes return without an event.
+                () = sleep(again) => true,
             };
             if !alive {
                 return;
@@ -102,19 +108,30 @@ fn remember(memory: &mut BTreeMap<GroupId, LedGroup>, led: &[(GroupId, u64)]) {
     }
 }
 
-/// The groups that another node should lead, and whether there are more whose preferred node is stopping: its return
-/// triggers no event.
-fn misplaced(shared: &Shared, directory: &Directory, memory: &BTreeMap<GroupId, LedGroup>) -> (Vec<Led>, bool) {
-    let (mut misplaced, mut later) = (Vec::new(), false);
+/// The node that should lead a group instead of this one, and whether it should take over without the usual delays.
+fn successor(shared: &Shared, directory: &Directory, group: &Group) -> Option<(NodeId, bool)> {
+    let shard = group.id().shard();
+    let step = directory.operation_on(shard.unwrap_or(ShardId(OperationStep::DIRECTORY))).map(|(_, step)| step);
+    let preferred = match shard {
+        Some(shard) => directory.replicas.get(&shard)?.target.first().copied(),
+        None => step.and_then(OperationStep::new_directory_leader),
+    };
+    let can_lead = |node: &NodeId| !shared.leaders.is_leaving(*node) && !shared.yields(directory, *node);
+    if shared.yields(directory, shared.node_id) {
+        let fit: Vec<NodeId> = successors(shared, group).into_iter().filter(can_lead).collect();
+        return preferred.filter(|node| fit.contains(node)).or(fit.first().copied()).map(|node| (node, true));
+    }
+    let preferred = preferred.filter(|node| *node != shared.node_id && can_lead(node))?;
+    Some((preferred, step.is_some_and(OperationStep::is_under_way)))
+}
+
+/// The groups that another node should lead.
+fn misplaced(shared: &Shared, directory: &Directory, memory: &BTreeMap<GroupId, LedGroup>) -> Vec<Led> {
+    let mut misplaced = Vec::new();
     for (id, memory) in memory {
-        let replicas = id.shard().and_then(|shard| directory.replicas.get(&shard));
-        let preferred = replicas.and_then(|replicas| replicas.target.first().copied());
-        let Some(preferred) = preferred.filter(|node| *node != shared.node_id) else { continue };
-        if shared.leaders.is_leaving(preferred) {
-            later = true;
-            continue;
-        }
-        let Some(seen) = shared.groups.get(*id).and_then(|group| observe(&group)) else { continue };
+        let Some(group) = shared.groups.get(*id) else { continue };
+        let Some((preferred, is_asked)) = successor(shared, directory, &group) else { continue };
+        let Some(seen) = observe(&group) else { continue };
         misplaced.push(Led {
             group: *id,
             preferred,
@@ -124,13 +141,10 @@ fn misplaced(shared: &Shared, directory: &Directory, memory: &BTreeMap<GroupId, 
             preferred_up_for: shared.leaders.reachable(preferred).map(|(_, since)| since),
             led_for: memory.since.elapsed(),
             failed_ago: memory.failed.map(|at| at.elapsed()),
-            is_asked: id
-                .shard()
-                .and_then(|shard| directory.operation_on(shard))
-                .is_some_and(|(_, step)| step.is_under_way()),
+            is_asked,
         });
     }
-    (misplaced, later)
+    misplaced
 }
 
 /// Hands the leadership to a voter, or to another one if that fails: openraft can't abort a transfer, and this leader

@@ -47,7 +47,8 @@ pub(super) fn does(known: &Operation, asked: &Operation, begin: &Begin) -> bool 
         }
         Begin::Goal(_) | Begin::Cordon => true,
     };
-    is_same && (known.kind, known.node_id) == (asked.kind, asked.node_id)
+    let request = |operation: &Operation| (operation.kind, operation.node_id, operation.replication_factor);
+    is_same && request(known) == request(asked)
 }
 
 /// The shard or node that a request names and that does not exist, in words.
@@ -80,6 +81,7 @@ pub(super) fn is_reached(directory: &Directory, operation: &Operation) -> bool {
     let cordon = directory.nodes.get(&node).and_then(|node| node.cordon.as_ref());
     match operation.kind() {
         OperationKind::Uncordon => cordon.is_none(),
+        OperationKind::Replicate => directory.replication() == operation.replication_factor as usize,
         OperationKind::Drain => {
             let holds = directory.replicas.values().any(|here| here.all().any(|holder| holder == node));
             cordon.is_some_and(|cordon| cordon.until_ms == 0) && !holds

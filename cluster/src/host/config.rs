@@ -37,10 +37,16 @@ pub struct HostConfig {
     /// cluster (`join`) as a new one in its former self's place. The old data is moved aside once the cluster has
     /// admitted the node. No effect on a node that has its latest data.
     pub take_over: bool,
+    /// An operator confirms that the node no longer runs at its former address. Otherwise a node with a new address waits
+    /// until it can rule out that it is a copy.
+    pub has_moved: bool,
     /// Nodes talk without TLS: for trusted networks and simulations. The same on all nodes of a cluster.
     pub plaintext_peers: bool,
     /// Highest feature level of the layer above.
     pub feature_level: u32,
+    /// The node keeps the format of its data, and reports only that format's feature level, until
+    /// [`Host::finalize_upgrade`](super::Host::finalize_upgrade) is called. The previous program can open the data meanwhile.
+    pub hold_upgrade: bool,
     /// Log entries of a shard after which its snapshot is built and its log purged: fewer keep the log short and a
     /// rebuild quick, at the price of writing the whole shard more often.
     pub snapshot_every: u64,
@@ -61,8 +67,10 @@ impl HostConfig {
             // The cluster may be electing, or still be starting itself.
             join_timeout: Duration::from_secs(60),
             take_over: false,
+            has_moved: false,
             plaintext_peers: false,
             feature_level: 1,
+            hold_upgrade: false,
             snapshot_every: 50_000,
             min_free_bytes: 1 << 30,
         }

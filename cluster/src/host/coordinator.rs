@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -190,24 +189,21 @@ impl Shared {
 
     /// What this node observes beside the directory.
     pub(super) fn seen(&self, directory: &Directory) -> Observation {
-        let leader = |shard: &ShardId| match *self.leaders.watch(shard.group())?.borrow() {
+        let leader = |group: GroupId| match *self.leaders.watch(group)?.borrow() {
             Leadership::Leader { .. } => Some(self.node_id),
             Leadership::Follower { leader } => leader,
         };
         let away = directory.nodes.keys().filter_map(|node| Some((*node, self.away(*node)?)));
         let away: BTreeMap<NodeId, Duration> = away.collect();
-        let voters = self.groups.get(GroupId::DIRECTORY).map(|group| {
-            let metrics = group.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.get_joint_config().clone()
-        });
         let mut full = self.leaders.full();
         full.extend(self.disk.is_low().then_some(self.node_id));
         Observation {
             full,
-            directory_voters: voters.unwrap_or_default(),
+            yielding: directory.nodes.keys().copied().filter(|node| self.yields(directory, *node)).collect(),
+            directory_voters: self.directory_voters(),
+            directory_leader: leader(GroupId::DIRECTORY),
             now_ms: self.env.clock.now_ms(),
-            leaders: directory.replicas.keys().filter_map(|shard| Some((*shard, leader(shard)?))).collect(),
+            leaders: directory.replicas.keys().filter_map(|shard| Some((*shard, leader(shard.group())?))).collect(),
             gone: self.gone(directory),
             away,
             ..Observation::default()
@@ -257,7 +253,9 @@ fn next(shared: &Shared, directory: &Directory, state: &mut LeaderState) -> Opti
     // Beside an operation only lost replicas are rebuilt. One that is paused, or waits for others, holds up nothing.
     let is_away = |node| seen.away.contains_key(&node);
     let is_busy = directory.open_operations().any(|operation| execute::makes_progress(directory, operation, &is_away));
-    let rebalance = if is_busy { None } else { automatic::rebalance(directory, &seen) };
+    let planned =
+        || automatic::replace_predecessor(directory, &seen).or_else(|| automatic::rebalance(directory, &seen));
+    let rebalance = if is_busy { None } else { planned() };
     rebalance.or_else(|| state.heal(shared.heal_after()?, directory, &seen))
 }
 

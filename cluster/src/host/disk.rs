@@ -35,6 +35,10 @@ impl DiskGuard {
         self.low.load(Ordering::Relaxed)
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.full.load(Ordering::Relaxed)
+    }
+
     /// Sets the size of the largest snapshot on this node.
     pub(super) fn set_snapshot_bytes(&self, bytes: u64) {
         self.snapshot_bytes.store(bytes, Ordering::Relaxed);
@@ -81,7 +85,7 @@ impl Host {
     /// nothing that leads to more writes: without room for snapshots the log can't be purged, and a full disk ends the
     /// node.
     pub fn disk_full(&self) -> bool {
-        self.shared.disk.full.load(Ordering::Relaxed)
+        self.shared.disk.is_full()
     }
 
     /// Log entries that are applied here but not yet in the durable records, of the shard with the most. Some thousands

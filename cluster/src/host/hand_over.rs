@@ -56,7 +56,7 @@ fn leads(group: &Group) -> bool {
 }
 
 /// The voters that can take over now: heard within the lease, caught up, and not leaving themselves.
-fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
+pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let metrics = group.raft.metrics().borrow_watched().clone();
     let (heard, matched) = (metrics.heartbeat.unwrap_or_default(), metrics.replication.unwrap_or_default());
     let last = metrics.last_log_index.unwrap_or(0);

@@ -10,10 +10,11 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::{call::read_index_here, error::ProposeError, failover, group::Leadership, report, shared::Shared};
+use super::{call::read_index_here, error::ProposeError, failover, group::Leadership, removal, report, shared::Shared};
 use crate::{
     GroupId, NodeId,
     directory::Directory,
@@ -47,7 +48,8 @@ fn stopping() -> Status {
 #[async_trait]
 impl PeerHandler for Handler {
     fn raft(&self, group: GroupId) -> Option<Raft> {
-        self.shared()?.groups.get(group).map(|group| group.raft.clone())
+        let shared = self.shared().filter(|shared| !shared.peers.is_tentative())?;
+        shared.groups.get(group).map(|group| group.raft.clone())
     }
 
     fn votes(&self, group: GroupId) -> bool {
@@ -86,7 +88,9 @@ impl PeerHandler for Handler {
         // A node above the newest one that this copy of the directory knows has joined since.
         let newest = directory.cluster.as_ref().map_or(0, |cluster| cluster.last_node_id);
         if from.node_id <= newest && !directory.nodes.contains_key(&from.node_id) {
-            return Err(Status::not_found("this node was removed from the cluster"));
+            let recovery = removal::recovery_of(&directory, from.node_id).map(|recovery| recovery.encode_to_vec());
+            let details = recovery.unwrap_or_default().into();
+            return Err(Status::with_details(Code::NotFound, "this node was removed from the cluster", details));
         }
         shared.peers.learn_address(from.node_id, from.address);
         Ok(AnnounceResponse { peers: shared.peer_addresses() })
@@ -136,6 +140,8 @@ impl PeerHandler for Handler {
             disk_low: shared.disk.is_low(),
             start: Some(shared.peers.own_start()),
             refused_copies: shared.peers.refused_here(),
+            linked: shared.peers.directly_linked().into_iter().collect(),
+            disk_full: shared.disk.is_full(),
         }
     }
 
@@ -145,6 +151,8 @@ impl PeerHandler for Handler {
             shared.leaders.set_reported(from, &groups);
             shared.leaders.set_leaving(from, notice.leaving);
             shared.leaders.set_full(from, notice.disk_low);
+            shared.leaders.set_no_room(from, notice.disk_full);
+            shared.peers.peer_reaches(from, notice.linked.into_iter().collect());
             shared.peers.heard(from, notice.start, notice.refused_copies);
         }
     }
@@ -152,6 +160,8 @@ impl PeerHandler for Handler {
     fn link_changed(&self, node: NodeId, up: bool) {
         let Some(shared) = self.shared() else { return };
         shared.leaders.set_reachable(node, up);
+        shared.peers.link_changed(node, up);
+        shared.standing.check_again();
         if !up {
             failover::leader_lost(&shared, node);
         }

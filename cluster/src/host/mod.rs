@@ -36,12 +36,15 @@ pub mod offline;
 mod open;
 mod operations;
 mod reconcile;
+mod removal;
 mod replay;
 mod replicas;
 mod report;
 mod shared;
+mod standing;
 mod start;
 mod table;
+mod upgrade;
 
 use async_recursion::async_recursion as boxed;
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
@@ -69,6 +72,7 @@ pub use gate::MAX_IN_FLIGHT_BYTES;
 pub use group::{Applied, Leadership, MAX_COMMAND_BYTES, MAX_IN_FLIGHT};
 pub use operations::OperationError;
 pub use replay::{ReplayedShard, recover_stopped, replay_logs};
+pub use standing::Standing;
 
 use self::{group::Group, shared::Shared, start::identity::DataDir};
 use crate::{
@@ -110,6 +114,7 @@ impl Drop for Host {
         self.shared.stores.flusher.stop();
         // Other tasks may hold `shared` a moment longer.
         self.shared.groups.clear();
+        self.shared.starting_logs.lock().clear();
     }
 }
 
@@ -333,6 +338,21 @@ impl Host {
     /// How long a node has been unreachable from here; `None`: it is reachable.
     pub fn away(&self, node: NodeId) -> Option<Duration> {
         self.shared.away(node)
+    }
+
+    /// Whether this node is linked to a majority of its cluster.
+    pub fn standing(&self) -> Standing {
+        self.shared.standing.get()
+    }
+
+    /// The number of peers that this node reaches only through a third node.
+    pub fn relayed_peers(&self) -> usize {
+        self.shared.peers.link_reports().iter().filter(|link| link.via != 0).count()
+    }
+
+    /// Whether this node takes no part in consensus yet, because it has a new address and may be a copy.
+    pub fn is_tentative(&self) -> bool {
+        self.shared.peers.is_tentative()
     }
 
     /// Becomes `Some` when this node has to stop (a disk error, a broken machine). Proposals fail from then on; the

@@ -21,7 +21,7 @@ use crate::{
     peer::DEFAULT_SNAPSHOT_RATE_BYTES,
     placement::{
         PlanInput, automatic,
-        check::check,
+        check::{check, check_maintenance},
         load::Loads,
         plan::{Goal, plan},
     },
@@ -112,9 +112,9 @@ fn again(known: Arc<Operation>, asked: &Operation, begin: &Begin) -> Result<Arc<
     Err(OperationError::Refused(why))
 }
 
-/// Whether a goal is about the directory's voters.
+/// Whether a goal is about the directory's voters or leader.
 fn is_about_directory(goal: Goal) -> bool {
-    matches!(goal, Goal::Move { shard: ShardId(OperationStep::DIRECTORY), .. })
+    matches!(goal, Goal::Move { shard, .. } | Goal::Lead { shard, .. } if shard.0 == OperationStep::DIRECTORY)
 }
 
 /// Refuses a shard that an operation works on, and says what to do.
@@ -134,13 +134,16 @@ impl Host {
     /// The input of a plan.
     fn observed(&self, directory: &Directory, goal: Goal) -> PlanInput {
         let seen = self.shared.seen(directory);
-        if is_about_directory(goal) { seen.observed_voters(directory) } else { seen.observed(directory) }
+        if is_about_directory(goal) {
+            seen.observed_voters(directory, matches!(goal, Goal::Lead { .. }))
+        } else {
+            seen.observed(directory)
+        }
     }
 
     /// The voters of the directory, as far as this node knows.
     pub fn directory_voters(&self) -> BTreeSet<NodeId> {
-        let directory = self.shared.directory.borrow().clone();
-        self.shared.seen(&directory).directory_voters.pop().unwrap_or_default()
+        self.shared.directory_voters().pop().unwrap_or_default()
     }
 
     fn plan_from(&self, directory: &Directory, goal: Goal, loads: &Loads) -> Result<Plan, OperationError> {
@@ -186,7 +189,7 @@ impl Host {
             Begin::Cordon | Begin::Goal(Goal::Lead { .. }) => Default::default(),
             // The operator has chosen the nodes: only the sizes are needed, for display.
             Begin::Plan(_) | Begin::Goal(Goal::Move { .. }) => survey(&self.shared, soon(SIZES_TIMEOUT)).await,
-            Begin::Goal(Goal::Empty(_) | Goal::Remove(_) | Goal::Replicate) => {
+            Begin::Goal(Goal::Empty(_) | Goal::Remove(_) | Goal::Replicate | Goal::Replicas(_)) => {
                 survey(&self.shared, soon(SURVEY_TIMEOUT)).await
             }
             Begin::Goal(Goal::Balance) => survey_measured(&self.shared, SURVEY_TIMEOUT, deadline).await,
@@ -226,6 +229,14 @@ impl Host {
         if operation.kind() == OperationKind::Replace && answers {
             return Err(OperationError::Refused(format!("node {gone} answers; decommission it instead")));
         }
+        let transfers_directory = matches!(begin, Begin::Goal(goal @ Goal::Lead { .. }) if is_about_directory(*goal));
+        if transfers_directory || matches!(operation.kind(), OperationKind::Maintain | OperationKind::Replicate) {
+            directory.check_has_maintenance().map_err(OperationError::Refused)?;
+        }
+        if operation.kind() == OperationKind::Maintain {
+            let seen = self.shared.seen(&directory);
+            check_maintenance(&directory, &seen, operation.node_id).map_err(OperationError::Refused)?;
+        }
         let (placement_generation, steps) = match begin {
             Begin::Goal(goal) => {
                 let plan = self.plan_from(&directory, *goal, &loads)?;
@@ -235,7 +246,7 @@ impl Host {
                 self.judge(&directory, plan)?;
                 (plan.placement_generation, plan.steps.clone())
             }
-            Begin::Cordon => (0, Vec::new()),
+            Begin::Cordon => (directory.cluster.as_ref().map_or(0, |cluster| cluster.placement_generation), Vec::new()),
         };
         if steps.is_empty() && is_reached(&directory, operation) {
             return Ok(Next::Nothing);

@@ -23,7 +23,7 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 pub(super) async fn report(shared: &Arc<Shared>, probes: bool, deadline: Instant) -> NodeReport {
     let groups = shared.groups.all();
     let groups = join_all(groups.iter().map(|group| report_group(shared, group, probes, deadline))).await;
-    NodeReport { node_id: shared.node_id, groups, disk_low: shared.disk.is_low() }
+    NodeReport { node_id: shared.node_id, groups, disk_low: shared.disk.is_low(), links: shared.peers.link_reports() }
 }
 
 async fn report_group(shared: &Shared, group: &Group, probes: bool, deadline: Instant) -> GroupReport {

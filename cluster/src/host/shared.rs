@@ -1,6 +1,7 @@
 //! What all parts of a host share.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -8,18 +9,26 @@ use std::{
     time::Duration,
 };
 
+use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
-    answerer::Answerer, config::MachineFactory, disk::DiskGuard, gate::Gate, group::leaders::LeaderTable, meter::Meter,
+    answerer::Answerer,
+    config::MachineFactory,
+    disk::DiskGuard,
+    gate::Gate,
+    group::leaders::LeaderTable,
+    meter::Meter,
+    standing::{Standing, StandingCell},
     table::GroupTable,
 };
 use crate::{
-    NodeId,
-    directory::Directory,
+    GroupId, NodeId,
+    directory::{Directory, NodeInfo},
     env::Env,
     peer::Peers,
-    raft::{machine::GroupStores, network::Transport, types::Member},
+    raft::{log::GroupLog, machine::GroupStores, network::Transport, types::Member},
     storage::LogStore,
 };
 
@@ -33,6 +42,8 @@ pub(super) struct Shared {
     pub(super) cluster_id: [u8; 16],
     /// Highest feature level of the layer above.
     pub(super) feature_level: u32,
+    /// The feature level that this node reports to the cluster. It is lower while an upgrade is held.
+    pub(super) announced_level: watch::Sender<u32>,
     /// How long a node may be unreachable before its replicas are rebuilt elsewhere, milliseconds; 0: for ever.
     pub(super) heal_after_ms: AtomicU64,
     /// The failure domain of this node.
@@ -46,6 +57,10 @@ pub(super) struct Shared {
     pub(super) gate: Arc<Gate>,
     /// The replicas on this node.
     pub(super) groups: GroupTable,
+    /// The logs of the replicas that were found at the start. The list is emptied once they are all in `groups`.
+    pub(super) starting_logs: Mutex<Vec<GroupLog>>,
+    /// Whether this node reaches a majority.
+    pub(super) standing: StandingCell,
     /// The leaders of all groups, with or without a replica here.
     pub(super) leaders: Arc<LeaderTable>,
     /// The load of the shards that this node leads.
@@ -59,6 +74,27 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// Whether a node should lead nothing, because it is in maintenance or its disk is full.
+    pub(super) fn yields(&self, directory: &Directory, node: NodeId) -> bool {
+        let is_full = if node == self.node_id { self.disk.is_full() } else { self.leaders.has_no_room(node) };
+        is_full || directory.nodes.get(&node).is_some_and(NodeInfo::is_in_maintenance)
+    }
+
+    /// Whether the directory's voters include a majority that this node is linked to, and if not, why.
+    pub(super) fn standing_now(&self) -> Standing {
+        let voters = self.directory_voters().pop().unwrap_or_default();
+        let is_linked = |node: NodeId| node == self.node_id || self.peers.is_linked(node);
+        Standing::of(&voters, is_linked, &self.peers.out_of_reach())
+    }
+
+    /// The directory's voters, as far as this node knows. There are two sets while they change.
+    pub(super) fn directory_voters(&self) -> Vec<BTreeSet<NodeId>> {
+        let Some(group) = self.groups.get(GroupId::DIRECTORY) else { return Vec::new() };
+        let metrics = group.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.get_joint_config().clone()
+    }
+
     /// How long a node may be unreachable before its replicas are rebuilt elsewhere; `None`: for ever.
     pub(super) fn heal_after(&self) -> Option<Duration> {
         Some(Duration::from_millis(self.heal_after_ms.load(Ordering::Relaxed))).filter(|after| !after.is_zero())

@@ -64,6 +64,24 @@ impl Connector {
         }
     }
 
+    /// Whether it is certain that no other process runs as this node at an address. That is so if the machine there refuses
+    /// connections, or if another node or this very process answers.
+    pub(super) async fn is_vacated(&self, address: &str) -> bool {
+        let own = self.starts.own().nonce;
+        let asked = async {
+            let io = self.env.network.connect(address).await?;
+            let (mut io, _) = self.security.connect_any(io).await?;
+            hello::greet(&mut io, &Hello { claimed_by: own, ..self.hello(self.node_id) }).await
+        };
+        match timeout(TWIN_TIMEOUT, Box::pin(asked)).await {
+            Ok(Ok(answer)) => answer.is_some_and(|answer| answer.nonce == own),
+            Ok(Err(error)) => {
+                matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::PermissionDenied)
+            }
+            Err(_) => false,
+        }
+    }
+
     /// Presents this node's start to these nodes. Returns those that admit it and will remember it.
     pub(super) async fn introduce(&self, nodes: Vec<NodeId>) -> Result<Vec<NodeId>, Superseded> {
         // All at once: those that can't be reached delay a start only once.

@@ -26,6 +26,7 @@ use tower::service_fn;
 use super::{
     addresses::AddressBook,
     hello::{self, Caller},
+    paths::Paths,
     starts::Starts,
     stats::{PeerStats, add},
 };
@@ -172,6 +173,7 @@ pub(super) struct Connector {
     pub(super) security: PeerSecurity,
     pub(super) addresses: Mutex<AddressBook>,
     pub(super) starts: Starts,
+    pub(super) paths: Paths,
     pub(super) stats: Arc<PeerStats>,
     /// Cancelled when the node stops.
     pub(super) closed: CancellationToken,
@@ -186,8 +188,15 @@ impl Connector {
 
     /// Opens a connection to a node, on which the first message is a greeting. Has no timeout.
     pub(super) async fn open(&self, address: &str, node: NodeId) -> io::Result<Box<dyn Io>> {
-        let io = self.env.network.connect(address).await?;
-        self.security.connect(io, node).await
+        self.security.connect(self.dial(address, node).await?, node).await
+    }
+
+    /// Opens a TCP connection to the machine of a node. Has no timeout.
+    pub(super) async fn dial(&self, address: &str, node: NodeId) -> io::Result<Box<dyn Io>> {
+        match self.paths.needs_small_packets(node) {
+            true => self.env.network.connect_with_small_packets(address).await,
+            false => self.env.network.connect(address).await,
+        }
     }
 
     /// This node's greeting to another one.
@@ -198,7 +207,7 @@ impl Connector {
     }
 
     /// Greets a node, or any node if `node` is 0, and takes note if it refuses this start as a copy.
-    async fn greet(&self, io: &mut Box<dyn Io>, node: NodeId) -> io::Result<Option<NodeStart>> {
+    pub(super) async fn greet(&self, io: &mut Box<dyn Io>, node: NodeId) -> io::Result<Option<NodeStart>> {
         hello::greet(io, &self.hello(node)).await.inspect_err(|e| {
             if let Some(by) = hello::superseded(e) {
                 self.starts.refused_by_peer(by);
@@ -224,16 +233,36 @@ impl Connector {
         timeout(CONNECT_TIMEOUT, connected).await?
     }
 
+    /// Connects to a node, through a third node if that is the only way.
     async fn connect(&self, node: NodeId) -> io::Result<PeerIo> {
-        let address = self.address(node);
-        let address = address.ok_or_else(|| io::Error::other(format!("the address of node {node} is not known")))?;
-        self.connect_at(node, &address).await
+        // A direct attempt that is known to fail would cost its whole timeout.
+        let known = self.paths.via(node).filter(|via| self.paths.relays(node).contains(via));
+        if let Some(io) = self.connect_through(known.into_iter(), node).await {
+            return Ok(io);
+        }
+        match self.connect_directly(node).await {
+            Ok(io) => Ok(io),
+            Err(error) => self.connect_through(self.paths.relays(node).into_iter(), node).await.ok_or(error),
+        }
     }
 
-    /// Connects to a node at an address. Fails if another node answers there, or a copy of the node.
-    pub(super) async fn connect_at(&self, node: NodeId, address: &str) -> io::Result<PeerIo> {
+    /// Connects to a node at its known address, and records whether its machine was silent.
+    pub(super) async fn connect_directly(&self, node: NodeId) -> io::Result<PeerIo> {
+        let address = self.address(node);
+        let address = address.ok_or_else(|| io::Error::other(format!("the address of node {node} is not known")))?;
+        let mut is_silent = true;
+        let connected = self.connect_at(node, &address, &mut is_silent).await;
+        self.paths.set_silent(node, is_silent);
+        connected
+    }
+
+    /// Connects to a node at an address. Fails if another node answers there, or a copy of the node. Clears `is_silent` if
+    /// the machine at the address accepts or refuses the connection.
+    pub(super) async fn connect_at(&self, node: NodeId, address: &str, is_silent: &mut bool) -> io::Result<PeerIo> {
         let connected = async {
-            let mut io = self.open(address, node).await?;
+            let dialled = self.dial(address, node).await;
+            *is_silent = dialled.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::ConnectionRefused);
+            let mut io = self.security.connect(dialled?, node).await?;
             let start = self.greet(&mut io, node).await?;
             io::Result::Ok((io, start))
         };

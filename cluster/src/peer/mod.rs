@@ -17,7 +17,8 @@
 //! (`starts`, `admission`). Two nodes share one bidirectional stream (`link`, opened in `dial` by the node with the
 //! lower id) for the Raft frames of all groups and the questions of the layer above. Outgoing frames wait in the
 //! `outbox`, by urgency; a `session` hands incoming ones to their groups. Snapshots and unary calls have connections of
-//! their own, so that they never delay a vote.
+//! their own, so that they never delay a vote. Any connection can go through a third node (`relay`), and `paths` records
+//! when that is needed.
 //!
 //! Dropping [`Peers`] closes all connections at once.
 
@@ -31,6 +32,8 @@ mod hello;
 mod join;
 mod link;
 mod outbox;
+mod paths;
+mod relay;
 mod server;
 mod service;
 mod session;
@@ -72,6 +75,7 @@ use self::{
     addresses::AddressBook,
     connect::Connector,
     link::{CallError, Link},
+    paths::Paths,
     snapshot::Rate,
     starts::Starts,
     transport::LinkTransport,
@@ -85,7 +89,7 @@ use crate::{
     GroupId, NodeId,
     env::{Env, Incoming},
     fatal::Superseded,
-    proto::{Frame, Hello, NodeStart, frame::Body},
+    proto::{Frame, Hello, LinkReport, NodeStart, frame::Body},
     raft::network::Transport,
     security::PeerSecurity,
 };
@@ -131,6 +135,10 @@ struct Inner {
     slow_installs: Semaphore,
     /// How long a snapshot transfer, in either direction, may make no progress.
     stall: Mutex<Duration>,
+    /// Permits to relay connections.
+    relayed: Arc<Semaphore>,
+    /// This start is tentative, so no Raft call leaves or reaches it.
+    is_tentative: AtomicBool,
     stats: Arc<PeerStats>,
     /// The server and the dialers.
     tasks: TaskTracker,
@@ -197,6 +205,7 @@ impl Inner {
                     link
                 });
             }
+            self.connector.paths.set_peers(links.keys().copied());
         }
         for link in removed {
             self.channels.lock().remove(&link.peer);
@@ -255,6 +264,7 @@ impl Peers {
             security,
             addresses: Mutex::new(AddressBook::default()),
             starts: Starts::new(env.rng.u64()),
+            paths: Paths::default(),
             stats: stats.clone(),
             closed: CancellationToken::new(),
         });
@@ -271,6 +281,8 @@ impl Peers {
             installs: Semaphore::new(MAX_INSTALLS),
             slow_installs: Semaphore::new(MAX_INSTALLS),
             stall: Mutex::new(DEFAULT_SNAPSHOT_STALL),
+            relayed: Arc::new(Semaphore::new(relay::RELAYED_MAX)),
+            is_tentative: AtomicBool::new(false),
             stats,
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -324,6 +336,7 @@ impl Peers {
         let inner = &self.inner;
         *inner.handler.lock() = Some(handler.clone());
         inner.tasks.spawn(inner.clone().send_leads(handler));
+        inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(inner.clone().end_detours()));
         let links: Vec<_> = inner.links.read().values().cloned().collect();
         for link in links {
             inner.dial(link);
@@ -338,6 +351,29 @@ impl Peers {
     /// Changes what greetings tell of this node's start. Its nonce stays.
     pub(crate) fn change_own_start(&self, change: impl FnOnce(&mut NodeStart)) {
         self.inner.connector.starts.change_own(change);
+    }
+
+    /// Makes this start tentative, or ends that. See [`NodeStart::tentative`].
+    pub(crate) fn set_tentative(&self, is_tentative: bool) {
+        self.change_own_start(|start| start.tentative = is_tentative);
+        if is_tentative {
+            self.inner.is_tentative.store(true, Ordering::Release);
+        }
+    }
+
+    /// Lets a start that was tentative take part in consensus.
+    pub(crate) fn join_consensus(&self) {
+        self.inner.is_tentative.store(false, Ordering::Release);
+    }
+
+    /// Whether this start takes no part in consensus yet.
+    pub(crate) fn is_tentative(&self) -> bool {
+        self.inner.is_tentative.load(Ordering::Acquire)
+    }
+
+    /// Whether it is certain that no other process runs as this node at an address.
+    pub(crate) async fn is_vacated(&self, address: &str) -> bool {
+        self.inner.connector.is_vacated(address).await
     }
 
     /// The start of each other node that counts, as far as this node knows.
@@ -419,7 +455,7 @@ impl Peers {
 
     /// Adopts an address for a known node if the node answers there. Returns whether it did.
     pub(crate) async fn try_address(&self, node: NodeId, address: String) -> bool {
-        if self.inner.connector.connect_at(node, &address).await.is_err() {
+        if self.inner.connector.connect_at(node, &address, &mut true).await.is_err() {
             return false;
         }
         self.inner.connector.addresses.lock().correct(node, address);
@@ -443,6 +479,36 @@ impl Peers {
     /// The nodes to which there is no link.
     pub fn unlinked(&self) -> Vec<NodeId> {
         self.inner.links.read().values().filter(|link| !link.is_up()).map(|link| link.peer).collect()
+    }
+
+    /// How this node reaches each peer.
+    pub(crate) fn link_reports(&self) -> Vec<LinkReport> {
+        let report = |link: &Arc<Link>| {
+            let via = self.inner.connector.paths.via(link.peer).filter(|_| link.is_up());
+            LinkReport { node_id: link.peer, up: link.is_up(), via: via.unwrap_or(0) }
+        };
+        self.inner.links.read().values().map(report).collect()
+    }
+
+    /// The linked peers to which this node connects directly. Other nodes can reach them through this one.
+    pub(crate) fn directly_linked(&self) -> BTreeSet<NodeId> {
+        self.inner.connector.paths.direct()
+    }
+
+    /// The peers without a link that may still be running.
+    pub(crate) fn out_of_reach(&self) -> BTreeSet<NodeId> {
+        self.inner.connector.paths.out_of_reach()
+    }
+
+    /// Records that the link to a peer was opened or has broken, and tells the other peers.
+    pub(crate) fn link_changed(&self, node: NodeId, is_up: bool) {
+        self.inner.connector.paths.set_linked(node, is_up);
+        self.notify_leads();
+    }
+
+    /// Records which nodes a linked peer reaches directly.
+    pub(crate) fn peer_reaches(&self, from: NodeId, nodes: BTreeSet<NodeId>) {
+        self.inner.connector.paths.set_reaches(from, nodes);
     }
 
     /// Whether there is a link to a node now.

@@ -200,6 +200,9 @@ async fn welcome(inner: &Inner, io: Box<dyn Io>, anonymous: &Arc<Semaphore>) -> 
             Err(refused) => return Err(hello::refuse(&mut io, refused.why, Some(refused.by)).await),
         }
     }
+    if hello.relay_to != 0 && caller.node.is_some_and(|node| inner.may_call(node)) {
+        return inner.relay(io, hello.relay_to).await.map(|()| None);
+    }
     hello::accept(&mut io, connector.starts.own()).await?;
     let (stats, closed) = (inner.stats.clone(), connector.closed.child_token());
     let Some(node) = caller.node else {

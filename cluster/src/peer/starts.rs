@@ -183,6 +183,9 @@ impl Starts {
             },
             _ => {}
         }
+        if start.tentative {
+            return Admission::Admitted { replaces: false };
+        }
         latest.insert(node, with_latest_mark(start.clone()));
         if replaces {
             // The node has started with its own data since. A copy that is still there tries again.

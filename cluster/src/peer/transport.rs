@@ -1,6 +1,9 @@
 //! The Raft calls, sent over the links.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use openraft::{
@@ -38,6 +41,9 @@ pub(super) struct LinkTransport(pub(super) Arc<Inner>);
 
 impl LinkTransport {
     fn link(&self, peer: &Peer) -> Result<Arc<Link>, Unreachable<TypeConfig>> {
+        if self.0.is_tentative.load(Ordering::Acquire) {
+            return Err(Unreachable::from_string("this node's new address is not confirmed yet"));
+        }
         let link = self.0.links.read().get(&peer.node).cloned();
         link.ok_or_else(|| Unreachable::from_string(format!("node {} is not known here ({})", peer.node, peer.group)))
     }

@@ -1,6 +1,6 @@
 //! Operations that the directory's leader begins itself: a node has joined and gets its share, or is lost and is replaced.
 //!
-//! Every shard is on [`REPLICATION`] nodes (fewer while there are fewer), in different zones if possible. After a node has
+//! Every shard is on [`Directory::replication`] nodes (fewer while there are fewer), in different zones if possible. After a node has
 //! joined, all nodes have equally many replicas and preferred leaders, give or take one. A rebalance copies no more than
 //! that needs. A node that is down for a while keeps its replicas; it gets no new ones meanwhile.
 
@@ -8,7 +8,6 @@ use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     check::{check, check_change},
-    draft::REPLICATION,
     observed::{Observation, PlanInput},
     plan::{Goal, Step, plan},
 };
@@ -60,6 +59,31 @@ pub fn heal(directory: &Directory, seen: &Observation, node: NodeId) -> Result<B
         ..Operation::default()
     };
     Ok(begin(directory, seen, OperationKind::Heal, operation))
+}
+
+/// Begins to replace a node whose address a newly joined node has taken, which means that it came back with an empty disk.
+/// This is tried once, before the new node gets its share, so that it receives the replicas of its predecessor.
+pub fn replace_predecessor(directory: &Directory, seen: &Observation) -> Option<Command> {
+    let balanced = directory.cluster.as_ref()?.balanced_node_id;
+    let joined = directory.nodes.iter().filter(|(node, _)| **node > balanced && !seen.away.contains_key(node));
+    joined.into_iter().find_map(|(new, info)| {
+        let is_former =
+            |node: &&NodeId| *node < new && directory.nodes.get(node).is_some_and(|old| old.address == info.address);
+        let former = *seen.away.keys().find(is_former)?;
+        let is_tried = directory.operations.values().any(|tried| tried.node_id == former && tried.forgets_node());
+        if is_tried || directory.check_only(former).is_err() {
+            return None;
+        }
+        let operation = Operation {
+            node_id: former,
+            reason: format!("node {new} has joined with an empty disk at its address"),
+            steps: free_steps(directory, seen, Goal::Empty(former)).ok()??,
+            moves_at_once: FILLS_AT_ONCE,
+            step_timeout_ms: REBALANCE_STEP_TIMEOUT_MS,
+            ..Operation::default()
+        };
+        Some(Command::BeginOperation(begin(directory, seen, OperationKind::Replace, operation)))
+    })
 }
 
 /// The steps to a goal on shards that no other operation holds. `None`: the steps of the others come first; the rest is
@@ -146,7 +170,7 @@ pub fn rebalance(directory: &Directory, seen: &Observation) -> Option<Command> {
     let operation = Operation {
         reason: match goal {
             Goal::Balance => format!("node {newest} has joined"),
-            _ => format!("shards have fewer than {REPLICATION} replicas"),
+            _ => format!("shards do not have {} replicas", directory.replication()),
         },
         steps: steps.into_iter().map(OperationStep::from).collect(),
         moves_at_once,
@@ -207,7 +231,7 @@ pub(super) fn is_stuck(directory: &Directory, step: &OperationStep, seen: &Obser
 /// nothing else ends the wait.
 pub fn turn_back(directory: &Directory, gone: &BTreeSet<NodeId>) -> Vec<Step> {
     let replicas = directory.replicas.iter();
-    let fewer = |here: &Replicas| here.target.len() < here.nodes.len().min(REPLICATION);
+    let fewer = |here: &Replicas| here.target.len() < here.nodes.len().min(directory.replication());
     // A standby that is gone can't become a voter, and nothing is lost with it.
     let votes =
         |here: &Replicas, node: &NodeId| Replicas::voters_among(&here.nodes, directory.has_standbys()).contains(node);
@@ -219,7 +243,7 @@ pub fn turn_back(directory: &Directory, gone: &BTreeSet<NodeId>) -> Vec<Step> {
     let back = waits.map(|(shard, here)| {
         let stay = here.target.iter().filter(|node| votes(here, node) || !gone.contains(node));
         let left = here.nodes.iter().filter(|node| !here.target.contains(node));
-        let places = here.target.len().max(here.nodes.len().min(REPLICATION));
+        let places = here.target.len().max(here.nodes.len().min(directory.replication()));
         let to = stay.chain(left).take(places).copied().collect();
         Step {
             shard: *shard,

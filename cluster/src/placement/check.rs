@@ -3,18 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    draft::REPLICATION,
-    observed::PlanInput,
+    observed::{Observation, PlanInput},
     plan::{Goal, Step},
 };
-use crate::{NodeId, ShardId, directory::Replicas};
+use crate::{
+    NodeId, ShardId,
+    directory::{Directory, OperationStep, REPLICATION, Replicas},
+};
 
 /// Whether a shard may get another target, by an operation or otherwise.
 ///
 /// # Errors
 /// The first rule that the target breaks, in words.
 pub fn check_change(observed: &PlanInput, here: &Replicas, to: &[NodeId]) -> Result<(), String> {
-    check_target(observed, here, to, REPLICATION)
+    check_target(observed, here, to, observed.replication())
 }
 
 /// Like [`check_change`], for a cluster that can hold at most `most` replicas of a shard after the change.
@@ -25,8 +27,9 @@ fn check_target(observed: &PlanInput, here: &Replicas, to: &[NodeId], most: usiz
     let voters = Replicas::voters_among(&here.nodes, observed.has_standbys).len();
     let needed = wanted.min(voters).clamp(1, most.max(1));
     let nodes: BTreeSet<NodeId> = to.iter().copied().collect();
-    if to.len() > wanted.max(REPLICATION) {
-        return Err(format!("a shard has at most {REPLICATION} replicas, but the new nodes are {to:?}"));
+    let replication = observed.replication().max(most);
+    if to.len() > wanted.max(replication) {
+        return Err(format!("a shard has at most {replication} replicas, but the new nodes are {to:?}"));
     }
     if nodes.len() != to.len() {
         return Err(format!("the new nodes {to:?} include one node twice"));
@@ -63,8 +66,11 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
     let mut replicas = observed.replicas.clone();
     // Shards lose replicas only when one of the last three nodes is removed.
     let most = match goal {
-        Goal::Remove(_) if observed.has_standbys => REPLICATION.min(observed.nodes.len().saturating_sub(1)),
-        _ => REPLICATION,
+        Goal::Remove(_) if observed.has_standbys && observed.nodes.len() <= REPLICATION => {
+            observed.nodes.len().saturating_sub(1)
+        }
+        Goal::Replicas(factor) => factor,
+        _ => observed.replication(),
     };
     for (at, step) in steps.iter().enumerate() {
         let wrong = |what: String| format!("step {at}, shard {}: {what}", step.shard.0);
@@ -110,6 +116,7 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
             }
             true
         }
+        Goal::Replicas(factor) => wanted.all(|(_, nodes)| nodes.len() == factor.min(observed.nodes.len())),
         Goal::Empty(node) | Goal::Remove(node) => wanted.all(|(_, nodes)| !nodes.contains(&node)),
         Goal::Move { shard, from, to } => {
             replicas.get(&shard).is_some_and(|here| here.target.contains(&to) && !here.target.contains(&from))
@@ -117,6 +124,24 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
         Goal::Lead { shard, node } => replicas.get(&shard).is_some_and(|here| here.target.first() == Some(&node)),
     };
     if reached { Ok(()) } else { Err(format!("the steps do not reach the goal {goal:?}")) }
+}
+
+/// Whether a node can go into maintenance. Every shard in which it votes, and the directory, need another voter that can lead.
+///
+/// # Errors
+/// The first of them that has none, in words.
+pub fn check_maintenance(directory: &Directory, seen: &Observation, node: NodeId) -> Result<(), String> {
+    let can_lead = |other: &NodeId| *other != node && !seen.away.contains_key(other) && !seen.yielding.contains(other);
+    let voters = |here: &Replicas| Replicas::voters_among(&here.nodes, directory.has_standbys());
+    let shards = directory.replicas.iter().map(|(shard, here)| (shard.0, voters(here)));
+    let mut groups =
+        shards.chain(seen.directory_voters.last().map(|voters| (OperationStep::DIRECTORY, voters.clone())));
+    match groups.find(|(_, voters)| voters.contains(&node) && !voters.iter().any(can_lead)) {
+        Some((shard, _)) => {
+            Err(format!("no node other than node {node} can lead {} now", OperationStep::name_of(shard)))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Whether a node holds one of a shard's two replicas and is gone, so that another node will replace it.

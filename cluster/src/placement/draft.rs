@@ -6,10 +6,10 @@ use std::{
 };
 
 use super::observed::{Place, PlanInput};
-use crate::{NodeId, ShardId, directory::Replicas};
-
-/// Replicas of a shard: it survives the loss of one of them.
-pub const REPLICATION: usize = 3;
+use crate::{
+    NodeId, ShardId,
+    directory::{REPLICATION, Replicas},
+};
 
 /// The targets of all shards, while a plan is made.
 pub(super) struct Draft<'a> {
@@ -45,7 +45,7 @@ impl<'a> Draft<'a> {
             }
             targets.insert(*shard, target);
         }
-        let replication = REPLICATION.min(nodes.len());
+        let replication = observed.replication().min(nodes.len());
         Self { targets, nodes, settled, stuck, counts, replication, has_standbys: *has_standbys }
     }
 
@@ -72,8 +72,11 @@ impl<'a> Draft<'a> {
         self.drop_lost_standbys();
         for (_, target) in self.targets.iter_mut().filter(|(shard, _)| !self.stuck.contains(shard)) {
             while target.len() > self.replication {
-                // The preferred leader stays.
-                let most = target[1..].iter().max_by_key(|node| self.counts[*node]).copied();
+                // The preferred leader stays. Nodes that are away go first, and then nodes that share a zone.
+                let surplus = |node: &&NodeId| {
+                    (!self.nodes[*node].leads, neighbours(self.nodes, target, **node), self.counts[*node])
+                };
+                let most = target[1..].iter().max_by_key(surplus).copied();
                 target.retain(|node| Some(*node) != most);
                 if let Some(load) = most.and_then(|node| self.counts.get_mut(&node)) {
                     *load -= 1;
@@ -188,13 +191,15 @@ impl<'a> Draft<'a> {
         let mut most: Vec<(NodeId, usize)> = self.counts.iter().map(|(node, load)| (*node, *load)).collect();
         let mut fewest: Vec<(NodeId, usize)> =
             most.iter().filter(|(node, _)| self.nodes[node].takes).copied().collect();
-        // Among equals the last node gives and the first one receives.
-        most.sort_by_key(|(node, load)| Reverse((*load, *node)));
+        let is_away = |node: &NodeId| !self.nodes[node].leads;
+        // Nodes that are away give first. Among equals the last node gives and the first one receives.
+        most.sort_by_key(|(node, load)| Reverse((is_away(node), *load, *node)));
         fewest.sort_by_key(|(_, load)| *load);
         for (from, most) in most {
-            for (to, fewest) in fewest.iter().take_while(|(_, fewest)| most > fewest + 1) {
-                let _ = fewest;
+            for (to, _) in fewest.iter().take_while(|(_, fewest)| most > fewest + 1) {
                 let movable = self.movable().filter(|(_, target)| target.contains(&from) && !target.contains(to));
+                // A shard with a replica that is away must keep those that work.
+                let movable = movable.filter(|(_, target)| is_away(&from) || !target.iter().any(is_away));
                 let movable = movable.filter(|(_, target)| {
                     let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();
                     neighbours(self.nodes, &others, *to) <= neighbours(self.nodes, &others, from)

@@ -14,7 +14,7 @@ use crate::{
     NodeId, ShardId,
     directory::{
         Directory, LEADER_OWNER, MAX_STEPS, Operation, OperationKind, OperationState, OperationStep, Replicas,
-        StepState,
+        StepState, same_nodes,
     },
     mutant,
     proto::{AdvanceStep, ChangeOperation, ConfirmLevel, EndOperation, ExtendOperation, directory_command::Command},
@@ -37,6 +37,9 @@ fn next_of(directory: &Directory, operation: &Operation, seen: &Observation) -> 
             owner: LEADER_OWNER.into(),
             ..Default::default()
         }));
+    }
+    if operation.kind() == OperationKind::Maintain {
+        return finish_maintenance(operation, seen);
     }
     // A shard that has lost its majority makes no progress: it does not count towards the moves at once.
     let decides = |shard: u32| decides(directory, shard, &|node| seen.away.contains_key(&node));
@@ -170,7 +173,7 @@ fn lost_node(operation: &Operation, step: &OperationStep, seen: &Observation) ->
 /// step changes nothing else. The directory's leader decides here.
 fn is_led(operation: &Operation, step: &OperationStep, so_far: UnderWay, seen: &Observation) -> bool {
     if step.is_about_directory() {
-        return true;
+        return step.new_directory_leader().is_none_or(|node| seen.directory_leader == Some(node));
     }
     let Some(leader) = seen.leaders.get(&ShardId(step.shard)) else { return false };
     let is_new = |node: &NodeId| !step.from_ids.contains(node);
@@ -179,7 +182,9 @@ fn is_led(operation: &Operation, step: &OperationStep, so_far: UnderWay, seen: &
     // this time it either did, or the next hand-over brings the leadership here.
     let doubtful = TAKE_OVER_WITHIN.min(Duration::from_millis(operation.step_timeout_ms));
     let stays = so_far.led_by != Some(*leader) || so_far.taken >= doubtful;
-    if moves { step.to_ids.contains(leader) } else { step.to_ids.first() == Some(leader) && stays }
+    // A preferred leader that yields takes over later.
+    let yields = step.to_ids.first().is_some_and(|node| seen.yielding.contains(node));
+    if moves || yields { step.to_ids.contains(leader) } else { step.to_ids.first() == Some(leader) && stays }
 }
 
 /// Why a step must not begin: the state that it was planned from has changed.
@@ -190,7 +195,8 @@ fn obstacle(
     here: &Replicas,
     seen: &Observation,
 ) -> Option<String> {
-    if here.target != step.from_ids {
+    // The directory's voters have no order.
+    if here.target != step.from_ids && !(step.is_about_directory() && same_nodes(&here.target, &step.from_ids)) {
         return Some(format!("the shard has since been assigned to nodes {:?}", here.target));
     }
     let is_new = |node: &&NodeId| !step.from_ids.contains(node);
@@ -226,7 +232,8 @@ pub fn waits_for(directory: &Directory, operation: &Operation) -> Option<String>
         here.is_some_and(|here| here.all().any(|here| here == node))
     };
     let may_return = |step: &OperationStep| step.is_under_way() && step.from_ids.contains(&node);
-    let mut steps = directory.open_operations().flat_map(|other| other.steps.iter().map(move |step| (other, step)));
+    let others = directory.open_operations().filter(|_| operation.kind() != OperationKind::Maintain);
+    let mut steps = others.flat_map(|other| other.steps.iter().map(move |step| (other, step)));
     let first = steps.find(|(_, step)| step.is_open() && (!empties || is_there(step.shard) || may_return(step)));
     match first {
         Some((other, step)) => {
@@ -235,6 +242,9 @@ pub fn waits_for(directory: &Directory, operation: &Operation) -> Option<String>
         }
         None if directory.replicas.values().any(|here| empties && here.all().any(|holder| holder == node)) => {
             Some(format!("it is not confirmed yet that node {node} is empty"))
+        }
+        None if operation.kind() == OperationKind::Maintain => {
+            Some(format!("node {node} is handing over its leaderships"))
         }
         None if operation.forgets_node() => {
             Some(format!("node {node} stays a voter of the directory until most of the new voters answer"))
@@ -247,9 +257,34 @@ fn count(operation: &Operation, state: StepState) -> usize {
     operation.steps.iter().filter(|step| step.state() == state).count()
 }
 
-/// How many steps are done, in words.
+/// How many steps are done, in words. A failed step that a later one has made up for does not count.
 fn made(operation: &Operation) -> String {
-    format!("{} of {} steps are done", count(operation, StepState::Done), operation.steps.len())
+    let is_repeated = |(at, step): &(usize, &OperationStep)| {
+        step.state() == StepState::Failed && operation.steps[at + 1..].iter().any(|later| later.shard == step.shard)
+    };
+    let repeated = operation.steps.iter().enumerate().filter(is_repeated).count();
+    let made = format!("{} of {} steps are done", count(operation, StepState::Done), operation.steps.len() - repeated);
+    match repeated {
+        0 => made,
+        1 => format!("{made} (1 failed attempt was repeated)"),
+        _ => format!("{made} ({repeated} failed attempts were repeated)"),
+    }
+}
+
+/// Ends a maintenance operation once its node leads nothing. The node itself hands over its leaderships.
+fn finish_maintenance(operation: &Operation, seen: &Observation) -> Option<Command> {
+    let node = operation.node_id;
+    let leads = seen.leaders.values().chain(&seen.directory_leader).any(|leader| *leader == node);
+    let is_late = seen.now_ms.saturating_sub(operation.begun_ms) >= operation.step_timeout_ms;
+    let (state, result) = match operation.state() {
+        OperationState::Cancelling => (OperationState::Cancelled, "cancelled".to_owned()),
+        _ if !leads => (OperationState::Done, format!("node {node} leads nothing and keeps its replicas")),
+        _ if is_late => {
+            (OperationState::Failed, format!("no other node took over the leaderships of node {node} in time"))
+        }
+        _ => return None,
+    };
+    end(operation, seen, state, result)
 }
 
 /// The same, with the latest failure.
@@ -329,6 +364,7 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
     let why = failure(operation);
     let goal = match operation.kind() {
         OperationKind::Rebalance => Goal::Balance,
+        OperationKind::Replicate => Goal::Replicas(operation.replication_factor as usize),
         _ if operation.forgets_node() => Goal::Remove(node),
         _ if operation.empties_node() => Goal::Empty(node),
         // The operator has named the nodes: no other ones are chosen.
@@ -339,7 +375,7 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
     }
     match free_steps(directory, seen, goal) {
         Ok(None) => None,
-        Ok(Some(steps)) if steps.is_empty() && goal != Goal::Balance => None,
+        Ok(Some(steps)) if steps.is_empty() && operation.empties_node() => None,
         Ok(Some(steps)) if steps.is_empty() => end(OperationState::Failed, why),
         Ok(Some(steps)) if total + steps.len() > MAX_STEPS => {
             end(OperationState::Failed, format!("{why}. An operation can have at most {MAX_STEPS} steps"))

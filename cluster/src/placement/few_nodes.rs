@@ -32,6 +32,7 @@ mod tests {
                 placement_generation: 1,
                 last_operation_id: 0,
                 balanced_node_id: nodes,
+                replication_factor: 0,
             };
             let nodes = (1..=nodes).map(|node| (node, NodeInfo::default())).collect();
             weakness(&Directory { cluster: Some(cluster), nodes, ..Directory::default() }, without)

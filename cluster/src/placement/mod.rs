@@ -21,6 +21,6 @@ pub mod membership;
 mod observed;
 pub mod plan;
 
-pub use draft::REPLICATION;
+pub use crate::directory::REPLICATION;
 pub use few_nodes::weakness;
 pub use observed::{HEARD_WITHIN, Observation, Place, PlanInput, Progress, ProgressOf, UnderWay};

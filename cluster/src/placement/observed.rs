@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     NodeId, ShardId,
-    directory::{Directory, NodeInfo, OperationStep, Replicas, StepState},
+    directory::{Directory, NodeInfo, OperationStep, REPLICATION, Replicas, StepState},
 };
 
 /// A node as a planner sees it.
@@ -23,6 +23,9 @@ pub struct Place {
     pub is_full: bool,
     /// Whether it has been away for so long that no shard waits for it.
     pub is_gone: bool,
+    /// Whether it should lead nothing for now, because it is in maintenance or its disk is full. It can still be a preferred
+    /// leader, and takes over afterwards.
+    pub yields: bool,
 }
 
 impl Place {
@@ -67,19 +70,26 @@ pub struct PlanInput {
     pub loads: Loads,
     /// Whether the newer of two replicas is a standby, see [`Replicas::voters_among`].
     pub has_standbys: bool,
+    /// The number of replicas of each shard, if it is above the default.
+    pub replication_factor: usize,
 }
 
 impl PlanInput {
+    /// The number of replicas that each shard should have.
+    pub fn replication(&self) -> usize {
+        self.replication_factor.max(REPLICATION)
+    }
+
     /// The state of the directory at a time (UTC milliseconds) when some nodes are away, and the disks of some are nearly full.
     pub fn of(directory: &Directory, now_ms: u64, away: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Self {
         let place = |(id, node): (&NodeId, &NodeInfo)| {
             let (leads, is_full) = (!away.contains(id), full.contains(id));
             let takes = leads && !is_full && !node.is_cordoned(now_ms);
-            (*id, Place { zone: node.zone.clone(), takes, leads, is_full, is_gone: false })
+            (*id, Place { zone: node.zone.clone(), takes, leads, is_full, ..Place::default() })
         };
         let nodes = directory.nodes.iter().map(place).collect();
         let (replicas, has_standbys) = (directory.replicas.clone(), directory.has_standbys());
-        Self { nodes, replicas, loads: Loads::new(), has_standbys }
+        Self { nodes, replicas, loads: Loads::new(), has_standbys, replication_factor: directory.replication() }
     }
 }
 
@@ -96,6 +106,10 @@ pub struct Observation {
     pub gone: BTreeSet<NodeId>,
     /// The nodes whose disks are nearly full.
     pub full: BTreeSet<NodeId>,
+    /// The nodes that should lead nothing, see [`Place::yields`].
+    pub yielding: BTreeSet<NodeId>,
+    /// The directory's leader, if it is known.
+    pub directory_leader: Option<NodeId>,
     /// The directory's voters; two sets while they change.
     pub directory_voters: Vec<BTreeSet<NodeId>>,
     /// The steps that are under way, or [held up](super::execute::held_up), by operation and index.
@@ -118,13 +132,17 @@ impl Observation {
     pub fn observed(&self, directory: &Directory) -> PlanInput {
         let away: BTreeSet<NodeId> = self.away.keys().copied().collect();
         let mut observed = PlanInput::of(directory, self.now_ms, &away, &self.full);
-        observed.nodes.iter_mut().for_each(|(node, place)| place.is_gone = self.gone.contains(node));
+        for (node, place) in &mut observed.nodes {
+            (place.is_gone, place.yields) = (self.gone.contains(node), self.yielding.contains(node));
+        }
         observed
     }
 
-    /// The input of a plan for the directory's voters: the directory takes the place of the shards.
-    pub fn observed_voters(&self, directory: &Directory) -> PlanInput {
-        let nodes: Vec<NodeId> = self.directory_voters.last().into_iter().flatten().copied().collect();
+    /// The input of a plan for the directory's voters: the directory takes the place of the shards. With `leader_first`,
+    /// its present leader stands where a shard has its preferred leader.
+    pub fn observed_voters(&self, directory: &Directory, leader_first: bool) -> PlanInput {
+        let mut nodes: Vec<NodeId> = self.directory_voters.last().into_iter().flatten().copied().collect();
+        nodes.sort_by_key(|node| leader_first && Some(*node) != self.directory_leader);
         let here = Replicas { target: nodes.clone(), nodes, ..Replicas::default() };
         PlanInput { replicas: [(ShardId(OperationStep::DIRECTORY), here)].into(), ..self.observed(directory) }
     }

@@ -1,13 +1,13 @@
 //! Plans of operations: the steps to a goal. [`super::check`] judges them by rules of its own.
 
 use super::{
-    draft::{Draft, REPLICATION, order_pair},
+    draft::{Draft, order_pair},
     load::Measure,
     observed::PlanInput,
 };
 use crate::{
     NodeId, ShardId,
-    directory::{OperationStep, StepState},
+    directory::{OperationStep, REPLICATION, StepState},
 };
 
 /// The goal of an operation.
@@ -17,6 +17,8 @@ pub enum Goal {
     Balance,
     /// Every shard has its number of replicas, if there are nodes for them; nothing else moves.
     Replicate,
+    /// Every shard has this number of replicas, which becomes the cluster's replication factor.
+    Replicas(usize),
     /// A node holds and leads nothing.
     Empty(NodeId),
     /// The same, because the node leaves the cluster: this may shrink to two nodes and to one.
@@ -32,7 +34,7 @@ pub enum Goal {
     },
     /// A node leads a shard.
     Lead {
-        /// The shard.
+        /// The shard, or [the directory](OperationStep::DIRECTORY).
         shard: ShardId,
         /// One of its nodes.
         node: NodeId,
@@ -78,6 +80,7 @@ pub fn plan(observed: &PlanInput, goal: Goal) -> Result<Vec<Step>, String> {
     match goal {
         Goal::Balance => Ok(balance(observed)),
         Goal::Replicate => Ok(replicate(observed)),
+        Goal::Replicas(factor) => change_replication(observed, factor),
         Goal::Empty(node) => empty(observed, node, false),
         Goal::Remove(node) => empty(observed, node, true),
         Goal::Move { shard, from, to } => move_replica(observed, shard, from, to),
@@ -86,14 +89,30 @@ pub fn plan(observed: &PlanInput, goal: Goal) -> Result<Vec<Step>, String> {
 }
 
 /// Why a shard gets further nodes.
-fn lacks_replicas() -> String {
-    format!("a shard has {REPLICATION} replicas")
+fn lacks_replicas(observed: &PlanInput) -> String {
+    format!("a shard has {} replicas", observed.replication())
+}
+
+fn change_replication(observed: &PlanInput, factor: usize) -> Result<Vec<Step>, String> {
+    let observed = PlanInput { replication_factor: factor, ..observed.clone() };
+    let nodes = observed.nodes.len();
+    if factor > REPLICATION && nodes < factor {
+        return Err(format!("{factor} replicas need {factor} nodes, but the cluster has {nodes}. Add nodes first"));
+    }
+    let mut draft = Draft::new(&observed);
+    draft.fill();
+    if let Some((shard, target)) = draft.targets.iter().find(|(_, target)| target.len() != factor.min(nodes)) {
+        let barred = observed.nodes.iter().filter(|(_, place)| !place.takes);
+        let barred: Vec<String> = barred.map(|(node, place)| format!("node {node} {}", place.why_not())).collect();
+        return Err(format!("shard {} would have {} replicas, because {}", shard.0, target.len(), barred.join(", ")));
+    }
+    Ok(steps(&observed, draft, |_, _| lacks_replicas(&observed)))
 }
 
 fn replicate(observed: &PlanInput) -> Vec<Step> {
     let mut draft = Draft::new(observed);
     draft.fill();
-    steps(observed, draft, |_, _| lacks_replicas())
+    steps(observed, draft, |_, _| lacks_replicas(observed))
 }
 
 fn balance(observed: &PlanInput) -> Vec<Step> {
@@ -116,7 +135,7 @@ fn balance(observed: &PlanInput) -> Vec<Step> {
     let mut steps = steps(observed, draft, |shard, to| {
         let before = &observed.replicas[&shard].target;
         if to.len() > before.len() {
-            return lacks_replicas();
+            return lacks_replicas(observed);
         }
         let is_new = |node: &NodeId| !before.contains(node);
         let why = match (by_count[&shard] == to, to.iter().any(is_new)) {
@@ -206,6 +225,9 @@ fn no_successor(observed: &PlanInput, shard: ShardId, node: NodeId, shrinks: boo
     let verb = if answers(&node) { "decommission" } else { "replace" };
     let help = match (others.clone().any(|(_, place)| !place.leads), is_small && !shrinks) {
         (true, _) => "start it, or add a node".to_owned(),
+        (false, false) if observed.replication() > REPLICATION => {
+            format!("add a node first, or run `andante cluster replicate {REPLICATION}`")
+        }
         (false, false) => "add a node first".to_owned(),
         (false, true) => format!("add a node first, or let the cluster shrink: {verb} node {node}"),
     };
@@ -241,10 +263,15 @@ fn move_replica(observed: &PlanInput, shard: ShardId, from: NodeId, to: NodeId) 
 }
 
 fn lead(observed: &PlanInput, shard: ShardId, node: NodeId) -> Result<Vec<Step>, String> {
-    let here = observed.replicas.get(&shard).ok_or_else(|| format!("there is no shard {}", shard.0))?;
+    let name = OperationStep::name_of(shard.0);
+    let here = observed.replicas.get(&shard).ok_or_else(|| format!("there is no {name}"))?;
     let place = observed.nodes.get(&node).ok_or_else(|| format!("there is no node {node}"))?;
     if !here.target.contains(&node) {
-        return Err(format!("node {node} has no replica of shard {}: it is on {:?}", shard.0, here.target));
+        return Err(format!("node {node} has no replica of {name}: it is on {:?}", here.target));
+    }
+    if place.yields {
+        let why = if place.is_full { "its disk is full" } else { "it is in maintenance" };
+        return Err(format!("node {node} leads nothing at present, because {why}"));
     }
     if here.target.first() == Some(&node) {
         return Ok(Vec::new());
@@ -254,7 +281,7 @@ fn lead(observed: &PlanInput, shard: ShardId, node: NodeId) -> Result<Vec<Step>,
     }
     if observed.has_standbys && here.target.len() == 2 {
         let why = "only a shard with three replicas can change its leader";
-        return Err(format!("node {node} is a standby of shard {}: {why}", shard.0));
+        return Err(format!("node {node} is a standby of {name}: {why}"));
     }
     let (from, to) = (here.target.clone(), first(&here.target, node));
     Ok(vec![Step { shard, from, to, why: format!("requested: node {node} leads it") }])

@@ -901,10 +901,10 @@ pub struct OperationSpec {
     /// Required. What the operation does.
     #[prost(enumeration = "OperationKind", tag = "1")]
     pub kind: i32,
-    /// The node to drain, decommission, replace, cordon or uncordon. For TRANSFER, this is the new leader.
+    /// The node to drain, decommission, replace, cordon, uncordon or maintain. For TRANSFER, this is the new leader.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// For MOVE and TRANSFER, the number of the shard.
+    /// For MOVE and TRANSFER, the number of the shard, or 4,294,967,295 for the directory.
     #[prost(uint32, tag = "3")]
     pub shard: u32,
     /// For MOVE, the node that has the replica now.
@@ -931,6 +931,9 @@ pub struct OperationSpec {
     /// this field, because a drained node must stay empty.
     #[prost(uint64, tag = "10")]
     pub until_ms: u64,
+    /// For REPLICATE, the new number of replicas, which is 3 or 5.
+    #[prost(uint32, tag = "11")]
+    pub replication_factor: u32,
 }
 /// One step of an operation. It changes the nodes or the leader of one shard.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1216,8 +1219,14 @@ pub enum OperationKind {
     Heal = 7,
     /// Stops a node from getting new replicas.
     Cordon = 8,
-    /// Lets a cordoned node get new replicas again.
+    /// Lets a cordoned node get new replicas again, and ends its maintenance.
     Uncordon = 9,
+    /// Puts a node into maintenance until it is uncordoned. The node keeps its replicas, but leads nothing and gets no new ones.
+    /// Needs feature level 4.
+    Maintain = 10,
+    /// Changes the number of replicas of every shard. If it is cancelled or fails, the former number applies again. Needs
+    /// feature level 4.
+    Replicate = 11,
 }
 impl OperationKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1236,6 +1245,8 @@ impl OperationKind {
             Self::Heal => "OPERATION_KIND_HEAL",
             Self::Cordon => "OPERATION_KIND_CORDON",
             Self::Uncordon => "OPERATION_KIND_UNCORDON",
+            Self::Maintain => "OPERATION_KIND_MAINTAIN",
+            Self::Replicate => "OPERATION_KIND_REPLICATE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1251,6 +1262,8 @@ impl OperationKind {
             "OPERATION_KIND_HEAL" => Some(Self::Heal),
             "OPERATION_KIND_CORDON" => Some(Self::Cordon),
             "OPERATION_KIND_UNCORDON" => Some(Self::Uncordon),
+            "OPERATION_KIND_MAINTAIN" => Some(Self::Maintain),
+            "OPERATION_KIND_REPLICATE" => Some(Self::Replicate),
             _ => None,
         }
     }
@@ -1427,7 +1440,7 @@ pub struct Remark {
 }
 /// The status of one node.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatus {
     /// The node's id.
     #[prost(uint64, tag = "1")]
@@ -1449,7 +1462,7 @@ pub struct NodeStatus {
     /// The number of shards of which the node has a replica.
     #[prost(uint32, tag = "5")]
     pub replicas: u32,
-    /// The highest feature level that the node's program supports.
+    /// The highest feature level that the node's program supports. While the node holds an upgrade, this is the level of its data.
     #[prost(uint32, tag = "6")]
     pub feature_level: u32,
     /// The number of shards with which the node's catalog is not in sync. The catalog is the node's index from tracks to
@@ -1475,6 +1488,23 @@ pub struct NodeStatus {
     /// The CPU time that the node's process has used since it started, in microseconds. 0 means unknown.
     #[prost(uint64, tag = "13")]
     pub cpu_micros: u64,
+    /// How the node reaches each other node. Empty if the node did not answer or runs a program below feature level 4.
+    #[prost(message, repeated, tag = "14")]
+    pub links: ::prost::alloc::vec::Vec<Link>,
+}
+/// The connection from one node to another.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Link {
+    /// The other node.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// True if the two nodes are connected.
+    #[prost(bool, tag = "2")]
+    pub up: bool,
+    /// The third node through which the connection goes, or 0 if it is direct.
+    #[prost(uint64, tag = "3")]
+    pub via_node_id: u64,
 }
 /// The load of one or more shards, as measured by their leaders. It is unknown for about 30 seconds after a leader takes
 /// over.
@@ -1508,6 +1538,9 @@ pub struct Cordon {
     #[prost(uint64, tag = "4")]
     #[cfg_attr(feature = "serde", serde(rename = "operation"))]
     pub operation_id: u64,
+    /// True if the node is in maintenance, so that it also leads nothing.
+    #[prost(bool, tag = "5")]
+    pub maintenance: bool,
 }
 /// The status of one shard.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1643,6 +1676,24 @@ pub struct UpdateClusterSettingsResponse {
     /// The etag of the new settings.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
+}
+/// The request of FinalizeUpgrade.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinalizeUpgradeRequest {
+    /// If true, the call only checks whether the upgrade can be finalized.
+    #[prost(bool, tag = "1")]
+    pub dry_run: bool,
+}
+/// The response of FinalizeUpgrade.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FinalizeUpgradeResponse {
+    /// The cluster's feature level before the call.
+    #[prost(uint32, tag = "1")]
+    pub former_feature_level: u32,
+    /// The cluster's feature level after the call. With `dry_run`, this is the level that it would have.
+    #[prost(uint32, tag = "2")]
+    pub feature_level: u32,
 }
 /// The overall health of a cluster.
 #[cfg_attr(
@@ -2029,6 +2080,35 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("andante.v1.ClusterService", "Explain"));
             self.inner.unary(req, path, codec).await
         }
+        /// Finishes an upgrade that nodes hold with `hold_upgrade`, and waits until the cluster has its new feature level. The
+        /// previous program cannot open the nodes' data afterwards. The call fails with IMPOSSIBLE unless every node answers and
+        /// runs the new program.
+        ///
+        /// Safe to repeat.
+        pub async fn finalize_upgrade(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FinalizeUpgradeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinalizeUpgradeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.ClusterService/FinalizeUpgrade",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.ClusterService", "FinalizeUpgrade"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2142,6 +2222,18 @@ pub mod cluster_service_server {
             &self,
             request: tonic::Request<super::ExplainRequest>,
         ) -> std::result::Result<tonic::Response<super::ExplainResponse>, tonic::Status>;
+        /// Finishes an upgrade that nodes hold with `hold_upgrade`, and waits until the cluster has its new feature level. The
+        /// previous program cannot open the nodes' data afterwards. The call fails with IMPOSSIBLE unless every node answers and
+        /// runs the new program.
+        ///
+        /// Safe to repeat.
+        async fn finalize_upgrade(
+            &self,
+            request: tonic::Request<super::FinalizeUpgradeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinalizeUpgradeResponse>,
+            tonic::Status,
+        >;
     }
     /// Reports the cluster's status, changes its settings, and runs operations on nodes and shards.
     #[derive(Debug)]
@@ -2634,6 +2726,52 @@ pub mod cluster_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/andante.v1.ClusterService/FinalizeUpgrade" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinalizeUpgradeSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::FinalizeUpgradeRequest>
+                    for FinalizeUpgradeSvc<T> {
+                        type Response = super::FinalizeUpgradeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FinalizeUpgradeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::finalize_upgrade(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinalizeUpgradeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -2715,6 +2853,9 @@ pub struct ReadShardResponse {
     /// Set only in the last message. A stream that ends without a summary is incomplete.
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<ShardSummary>,
+    /// A batch of final ledgers of deleted campaigns, each as opaque bytes. The summary does not count them.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub final_ledgers: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// A summary of a shard's campaigns, used to verify a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2780,6 +2921,9 @@ pub struct RestoreCampaignsRequest {
     /// Campaigns as ReadShard returned them. A batch may have at most 4 MiB, unless it holds only one campaign.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Final ledgers as ReadShard returned them. They count towards the size of the batch, and need feature level 4.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub final_ledgers: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The response of RestoreCampaigns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2815,6 +2959,9 @@ pub struct ReportBackupsRequest {
     /// The `now_ms` that DescribeCluster returned for the latest complete backup. 0 means that there is no backup yet.
     #[prost(uint64, tag = "4")]
     pub latest_ms: u64,
+    /// True if the scheduler is about to exit. The schedule stays, and another scheduler can take over at once.
+    #[prost(bool, tag = "5")]
+    pub leaving: bool,
 }
 /// The response of ReportBackups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -148,9 +148,11 @@ const PRINTED: &[&str] = &[
     // The cluster and its nodes.
     "ConfirmClockResponse",
     "Cordon",
+    "FinalizeUpgradeResponse",
     "GetClusterStatusResponse",
     "GetServerInfoResponse",
     "Limits",
+    "Link",
     "Load",
     "NodeStatus",
     "OperationStep",

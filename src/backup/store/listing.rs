@@ -11,6 +11,8 @@ use crate::Manifest;
 const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// How many digits of the cluster's id a name contains.
 const CLUSTER_DIGITS: usize = 8;
+/// A backup that is dated later than this after the present comes from a wrong clock.
+const FUTURE_MS: u64 = 300_000;
 
 /// A backup in a target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -48,6 +50,16 @@ impl StoredBackup {
     }
 }
 
+/// Whether a time is so far ahead of `now_ms` that one of the two clocks was wrong.
+pub(crate) fn is_in_the_future(begun_ms: u64, now_ms: u64) -> bool {
+    begun_ms > now_ms.saturating_add(FUTURE_MS)
+}
+
+/// Whether a scheduler could have chosen this name for a backup.
+pub(crate) fn is_backup_name(folder: &str) -> bool {
+    StoredBackup::read(folder, true).is_some()
+}
+
 fn id_prefix(cluster_id: &str) -> &str {
     cluster_id.get(..CLUSTER_DIGITS).unwrap_or(cluster_id)
 }
@@ -57,17 +69,19 @@ fn name(begun_ms: u64, cluster: &str) -> String {
     format!("{}-{cluster}", time.strftime(TIME))
 }
 
-/// The newest complete backup of a cluster.
-pub(crate) fn newest<'a>(kept: &'a [StoredBackup], cluster_id: &str) -> Option<&'a StoredBackup> {
-    kept.iter().filter(|backup| backup.complete && backup.is_of(cluster_id)).max_by_key(|backup| backup.begun_ms)
+/// The newest complete backup of a cluster, among those that are not dated in the future.
+pub(crate) fn newest<'a>(kept: &'a [StoredBackup], cluster_id: &str, now_ms: u64) -> Option<&'a StoredBackup> {
+    let ours = kept.iter().filter(|backup| backup.complete && backup.is_of(cluster_id));
+    ours.filter(|backup| !is_in_the_future(backup.begun_ms, now_ms)).max_by_key(|backup| backup.begun_ms)
 }
 
 /// Returns the backups of a cluster that can be removed if the newest `keep` complete ones stay.
 ///
 /// An incomplete backup is removed only if a newer complete one exists. Backups of other clusters are never removed,
-/// because this cluster may have been restored from one of them.
-pub(crate) fn obsolete(mut kept: Vec<StoredBackup>, cluster_id: &str, keep: usize) -> Vec<StoredBackup> {
-    kept.retain(|backup| backup.is_of(cluster_id));
+/// because this cluster may have been restored from one of them. A backup that is dated in the future is neither
+/// counted nor removed, because it is unknown which of the two clocks was wrong.
+pub(crate) fn obsolete(mut kept: Vec<StoredBackup>, cluster_id: &str, keep: usize, now_ms: u64) -> Vec<StoredBackup> {
+    kept.retain(|backup| backup.is_of(cluster_id) && !is_in_the_future(backup.begun_ms, now_ms));
     kept.sort_by_key(|backup| std::cmp::Reverse(backup.begun_ms));
     let mut complete = 0;
     kept.retain(|backup| {
@@ -79,16 +93,17 @@ pub(crate) fn obsolete(mut kept: Vec<StoredBackup>, cluster_id: &str, keep: usiz
 }
 
 /// Returns the complete backup with this name. Without a name it returns the newest one, provided that all complete
-/// backups belong to the same cluster.
+/// backups belong to the same cluster. One that is dated in the future is the last choice.
 pub(crate) fn choose<'a>(
     kept: &'a [StoredBackup],
     name: Option<&str>,
+    now_ms: u64,
 ) -> Result<Option<&'a StoredBackup>, &'static str> {
     let mut complete = kept.iter().filter(|backup| backup.complete);
     if let Some(name) = name {
         return Ok(complete.find(|backup| backup.name == name));
     }
-    let newest = complete.max_by_key(|backup| backup.begun_ms);
+    let newest = complete.max_by_key(|backup| (!is_in_the_future(backup.begun_ms, now_ms), backup.begun_ms));
     match newest {
         Some(newest) if kept.iter().any(|backup| backup.complete && backup.cluster != newest.cluster) => {
             Err("contains backups of several clusters. Run `andante backup list` and choose one with --name")
@@ -147,9 +162,12 @@ mod tests {
             let ours = complete.iter().map(|hour| kept(*hour, CLUSTER, true));
             let ours = ours.chain(incomplete.iter().map(|hour| kept(*hour, CLUSTER, false)));
             let all: Vec<StoredBackup> = ours.chain([kept(0, other, true), kept(9, other, true)]).collect();
-            assert_eq!(newest(&all, CLUSTER).map(|backup| backup.begun_ms / HOUR_MS), complete.iter().max().copied());
+            assert_eq!(
+                newest(&all, CLUSTER, u64::MAX).map(|backup| backup.begun_ms / HOUR_MS),
+                complete.iter().max().copied()
+            );
             let mut gone: Vec<u64> =
-                obsolete(all, CLUSTER, keep).iter().map(|backup| backup.begun_ms / HOUR_MS).collect();
+                obsolete(all, CLUSTER, keep, u64::MAX).iter().map(|backup| backup.begun_ms / HOUR_MS).collect();
             gone.sort();
             assert_eq!(gone, expected, "{complete:?} {incomplete:?} {keep}");
         }
@@ -158,12 +176,23 @@ mod tests {
     #[test]
     fn the_newest_backup_is_the_default_unless_the_target_has_several_clusters() {
         let ours = [kept(1, CLUSTER, true), kept(2, CLUSTER, true), kept(3, CLUSTER, false)];
-        assert_eq!(choose(&ours, None), Ok(Some(&ours[1])));
-        assert_eq!(choose(&ours, Some(&ours[0].name)), Ok(Some(&ours[0])));
-        assert_eq!(choose(&ours, Some(&ours[2].name)), Ok(None), "it is not complete");
-        assert_eq!(choose(&[], None), Ok(None));
+        assert_eq!(choose(&ours, None, u64::MAX), Ok(Some(&ours[1])));
+        assert_eq!(choose(&ours, Some(&ours[0].name), u64::MAX), Ok(Some(&ours[0])));
+        assert_eq!(choose(&ours, Some(&ours[2].name), u64::MAX), Ok(None), "it is not complete");
+        assert_eq!(choose(&[], None, u64::MAX), Ok(None));
         let both = [ours[0].clone(), kept(4, "00000000", true)];
-        assert!(choose(&both, None).is_err());
-        assert_eq!(choose(&both, Some(&both[0].name)), Ok(Some(&both[0])));
+        assert!(choose(&both, None, u64::MAX).is_err());
+        assert_eq!(choose(&both, Some(&both[0].name), u64::MAX), Ok(Some(&both[0])));
+    }
+
+    #[test]
+    fn a_backup_from_the_future_is_neither_the_newest_nor_pushes_out_another() {
+        let at = |hour: u64| StoredBackup::read(&name(hour * HOUR_MS, id_prefix(CLUSTER)), true).expect("is a name");
+        let (all, now_ms) = (vec![at(1), at(2), at(720)], 3 * HOUR_MS);
+        assert_eq!(newest(&all, CLUSTER, now_ms), Some(&at(2)));
+        assert_eq!(choose(&all, None, now_ms), Ok(Some(&at(2))));
+        assert_eq!(obsolete(all.clone(), CLUSTER, 1, now_ms), [at(1)]);
+        // With a clock that is behind, nothing is removed.
+        assert_eq!(obsolete(all, CLUSTER, 1, 0), []);
     }
 }

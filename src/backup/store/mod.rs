@@ -1,4 +1,4 @@
-//! Stores the backups of a schedule in a target, which is a directory or S3-compatible storage.
+//! Stores the backups of a schedule in a target, which is a directory or a bucket.
 //!
 //! ```text
 //! 20270115T080000.123Z-5f3a90c1/manifest.json
@@ -8,8 +8,11 @@
 //! Each backup has its own folder, named after its start time and the first digits of the cluster's id. The manifest is
 //! written last and removed first, so a folder with a manifest is always a complete backup.
 
+mod bucket;
+mod credentials;
 mod error;
 pub(crate) mod listing;
+mod service;
 
 use std::{
     collections::BTreeMap,
@@ -17,17 +20,16 @@ use std::{
     path::{Path, PathBuf, absolute},
 };
 
-use andante_cluster::env::CallerEnv;
+use andante_cluster::env::{Clock as _, SystemClock};
 use async_recursion::async_recursion as boxed;
 use tokio::{fs, task::spawn_blocking};
 
-use self::listing::{backups, choose};
-pub use self::{error::TargetError, listing::StoredBackup};
-use crate::{
-    BackupError, MANIFEST, Manifest,
-    s3::{S3, S3Options},
-    verify,
+use self::{
+    bucket::Bucket,
+    listing::{backups, choose},
 };
+pub use self::{error::TargetError, listing::StoredBackup, service::BucketOptions};
+use crate::{BackupError, MANIFEST, Manifest, files, verify};
 
 /// Verifies a backup on a thread that may block.
 pub(crate) async fn verify_async(dir: &Path) -> Result<Manifest, BackupError> {
@@ -39,8 +41,8 @@ pub(crate) async fn verify_async(dir: &Path) -> Result<Manifest, BackupError> {
 pub enum Target {
     /// A directory, with an absolute path.
     Directory(PathBuf),
-    /// S3-compatible storage.
-    S3(Box<S3>),
+    /// A bucket of Amazon S3, a compatible store or Google Cloud Storage.
+    Bucket(Bucket),
 }
 
 /// Shows the target as a user would type it. The text contains no secrets.
@@ -48,7 +50,9 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(path) => write!(f, "{}", path.display()),
-            Self::S3(s3) => write!(f, "{s3}"),
+            // Two services may have buckets of the same name.
+            Self::Bucket(Bucket { url, endpoint: Some(endpoint), .. }) => write!(f, "{url} --endpoint {endpoint}"),
+            Self::Bucket(Bucket { url, .. }) => f.write_str(url),
         }
     }
 }
@@ -60,22 +64,29 @@ pub(crate) fn normalize(dir: &Path) -> io::Result<PathBuf> {
 }
 
 impl Target {
-    /// Parses `s3://BUCKET/PREFIX` or the path of a directory. It opens no connection.
+    /// Parses `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or the path of a directory. It opens no connection.
     ///
     /// # Errors
-    /// The text is neither of these, or the S3 options are invalid.
-    pub fn new(text: &str, options: S3Options) -> Result<Self, TargetError> {
+    /// The text is none of these, or the options are invalid.
+    pub fn new(text: &str, options: &BucketOptions) -> Result<Self, TargetError> {
         let invalid = |why: &str| TargetError::Invalid(format!("{text:?} {why}"));
-        if let Some(place) = text.strip_prefix("s3://") {
-            let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-            return Ok(Self::S3(Box::new(S3::new(bucket, prefix, options, CallerEnv::production())?)));
+        if let Some((scheme @ ("s3" | "gs"), place)) = text.split_once("://") {
+            return Bucket::new(scheme, place, options).map(Self::Bucket);
         }
         if text.is_empty() || text.contains("://") {
-            return Err(invalid("is not a valid target. Give a directory or s3://BUCKET/PREFIX"));
+            return Err(invalid("is not a valid target. Give a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX"));
         }
         normalize(Path::new(text))
             .map(Self::Directory)
             .map_err(|error| invalid(&format!("is not a usable path: {error}")))
+    }
+
+    /// The name under which released programs reported this target, if that differs from the present one.
+    pub(crate) fn former_name(&self) -> Option<&str> {
+        match self {
+            Self::Bucket(Bucket { url, endpoint: Some(_), .. }) => Some(url),
+            _ => None,
+        }
     }
 
     /// Lists all backups, oldest first.
@@ -86,7 +97,7 @@ impl Target {
     pub async fn list(&self) -> Result<Vec<StoredBackup>, TargetError> {
         let root = match self {
             Self::Directory(root) => root,
-            Self::S3(s3) => return s3.list().await,
+            Self::Bucket(bucket) => return bucket.list().await,
         };
         if !root.is_dir() {
             return Err(BackupError::Missing(root.clone()).into());
@@ -99,7 +110,7 @@ impl Target {
         Ok(backups(folders))
     }
 
-    /// Downloads a backup from S3-compatible storage and verifies it. The directory `to` must be empty or must not
+    /// Downloads a backup from a bucket and verifies it. The directory `to` must be empty or must not
     /// exist. Without a name, the newest backup is downloaded.
     ///
     /// # Errors
@@ -107,10 +118,11 @@ impl Target {
     #[boxed]
     pub async fn fetch(&self, name: Option<&str>, to: &Path) -> Result<Manifest, TargetError> {
         let stored = self.list().await?;
-        let chosen = choose(&stored, name).map_err(|why| TargetError::Invalid(format!("{self} {why}")))?;
+        let chosen = choose(&stored, name, SystemClock::default().now_ms())
+            .map_err(|why| TargetError::Invalid(format!("{self} {why}")))?;
         let StoredBackup { name, .. } = chosen.ok_or_else(|| TargetError::NoSuchBackup(self.to_string()))?;
-        let s3 = match self {
-            Self::S3(s3) => s3,
+        let bucket = match self {
+            Self::Bucket(bucket) => bucket,
             Self::Directory(root) => {
                 let path = root.join(name);
                 let why = format!(
@@ -126,12 +138,13 @@ impl Target {
             let why = "is not empty. Choose another directory".to_owned();
             return Err(BackupError::Occupied { dir: to.to_owned(), why }.into());
         }
-        s3.fetch(name, to).await?;
+        files::private_dir(to).map_err(BackupError::io(to))?;
+        bucket.fetch(name, to).await?;
         Ok(verify_async(to).await?)
     }
 
     /// Moves a verified backup from the directory `made` into the target. For a directory target, `made` must be inside
-    /// that directory. For S3, `sent` is called with the size of each file, and files that an interrupted call has
+    /// that directory. For a bucket, `sent` is called with the size of each file, and files that an interrupted call has
     /// already uploaded are skipped.
     pub(crate) async fn put(
         &self,
@@ -147,8 +160,8 @@ impl Target {
                 let synced = async { fs::File::open(root).await?.sync_all().await };
                 synced.await.map_err(BackupError::io(root))?;
             }
-            Self::S3(s3) => {
-                s3.store(made, &stored.name, manifest, sent).await?;
+            Self::Bucket(bucket) => {
+                bucket.store(made, &stored.name, manifest, sent).await?;
                 fs::remove_dir_all(made).await.map_err(BackupError::io(made))?;
             }
         }
@@ -159,7 +172,7 @@ impl Target {
     pub(crate) async fn remove(&self, name: &str) -> Result<(), TargetError> {
         let folder = match self {
             Self::Directory(root) => root.join(name),
-            Self::S3(s3) => return s3.remove(name).await,
+            Self::Bucket(bucket) => return bucket.remove(name).await,
         };
         let manifest = folder.join(MANIFEST);
         // The manifest is already gone if an earlier removal was interrupted.
@@ -176,17 +189,23 @@ mod tests {
 
     #[test]
     fn a_target_is_a_directory_or_a_bucket() {
-        let read = |text: &str| {
-            let options = S3Options { endpoint: Some("http://127.0.0.1:9000".into()), ..S3Options::default() };
-            Target::new(text, options).map(|target| target.to_string()).map_err(|error| error.to_string())
+        let read = |text: &str, variables: &[(&str, &str)]| {
+            let keys = [("AWS_ACCESS_KEY_ID", "k"), ("AWS_SECRET_ACCESS_KEY", "s"), ("GOOGLE_BEARER_TOKEN", "t")];
+            let variables = keys.iter().chain(variables).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            let options = BucketOptions { variables: variables.collect(), ..BucketOptions::default() };
+            Target::new(text, &options).map(|target| target.to_string()).map_err(|error| error.to_string())
         };
-        assert_eq!(read("/var/backups/andante").as_deref(), Ok("/var/backups/andante"));
-        assert_eq!(read("/var/backups/andante/").as_deref(), Ok("/var/backups/andante"));
-        assert_eq!(read("s3://music/andante/").as_deref(), Ok("s3://music/andante"));
-        assert_eq!(read("s3://music").as_deref(), Ok("s3://music"));
-        for wrong in ["", "gs://music/andante", "s3://", "s3:///andante"] {
-            let error = read(wrong).expect_err("is not a valid target");
+        let local = [("AWS_ENDPOINT_URL", "http://127.0.0.1:9000/"), ("AWS_ENDPOINT_URL_S3", "")];
+        assert_eq!(read("/var/backups/andante/", &[]).as_deref(), Ok("/var/backups/andante"));
+        assert_eq!(read("s3://music/andante/", &[]).as_deref(), Ok("s3://music/andante"));
+        assert_eq!(read("s3://music", &local).as_deref(), Ok("s3://music --endpoint http://127.0.0.1:9000"));
+        assert_eq!(read("gs://music/Our Backups", &local).as_deref(), Ok("gs://music/Our Backups"));
+        for wrong in ["", "az://music/andante", "s3://", "s3:///andante", "s3://music/a//b"] {
+            let error = read(wrong, &[]).expect_err("is not a valid target");
             assert!(error.contains("s3://BUCKET/PREFIX"), "{error}");
         }
+        let error =
+            read("s3://music", &[("AWS_ENDPOINT_URL", "http://user:secret@127.0.0.1")]).expect_err("is refused");
+        assert!(error.contains("password") && !error.contains("secret"), "{error}");
     }
 }

@@ -3,6 +3,7 @@
 
 use std::{
     fs,
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
@@ -11,7 +12,7 @@ use andante_api::{
     reason,
     v1::{self, OutcomeStatus},
 };
-use andante_backup::{self as backup, BackupError, MANIFEST, Manifest};
+use andante_backup::{self as backup, BackupError, LaterSpend, MANIFEST, Manifest};
 use andante_client::{CallError, Client, ClientConfig};
 use andante_testkit::{
     campaign::spec,
@@ -83,16 +84,19 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     assert_eq!((manifest.shards.len(), manifest.incarnation), (SHARDS as usize, 1));
     assert!(manifest.campaigns >= QUIET as u64 + 2, "{manifest:?}");
     assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
-    assert_eq!(reason_of(backup::restore(&old, dir.path(), true, |_| {}).await.unwrap_err()), reason::NOT_RESTORABLE);
+    assert_eq!(
+        reason_of(backup::restore(&old, dir.path(), LaterSpend::Ignored, true, |_| {}).await.unwrap_err()),
+        reason::NOT_RESTORABLE
+    );
 
     let new = Served::start().await;
     let to = client([new.grpc]);
-    assert!(!backup::restore(&to, dir.path(), true, |_| {}).await.expect("fits").repeated);
+    assert!(!backup::restore(&to, dir.path(), LaterSpend::Ignored, true, |_| {}).await.expect("fits").repeated);
     assert_eq!(new.node.incarnation(), 1, "a dry run changes nothing");
     begin_and_abandon_restore(&to, &new, &manifest).await;
-    let restored = backup::restore(&to, dir.path(), false, |_| {}).await.expect("restores");
+    let restored = backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
     assert_eq!((restored.incarnation, restored.shards, restored.repeated), (2, 2, false));
-    assert!(backup::restore(&to, dir.path(), false, |_| {}).await.expect("is done").repeated);
+    assert!(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("is done").repeated);
 
     for (i, token) in out.iter().enumerate() {
         let campaign = to.get_campaign(&quiet(i)).await.expect("is there");
@@ -111,7 +115,10 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     // A second restore is refused: the cluster already has campaigns.
     let later = tempfile::tempdir().expect("a folder");
     backup::create(&old, later.path(), &|_| {}).await.expect("backs up");
-    assert_eq!(reason_of(backup::restore(&to, later.path(), false, |_| {}).await.unwrap_err()), reason::NOT_RESTORABLE);
+    assert_eq!(
+        reason_of(backup::restore(&to, later.path(), LaterSpend::Ignored, false, |_| {}).await.unwrap_err()),
+        reason::NOT_RESTORABLE
+    );
     new.stop().await;
 }
 
@@ -139,6 +146,43 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
     assert!(refused.contains("0 campaigns with the digest"), "{refused}");
     let answer = node.score().score(request(&quiet(0), 1)).await.expect("answers").into_inner();
     assert_eq!(answer.placements, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_their_money_again() {
+    let old = Served::start().await;
+    let from = client([old.grpc]);
+    old.create(served::spec("running")).await;
+    old.create(served::spec("deleted")).await;
+    from.delete_campaign(v1::DeleteCampaignRequest { name: "deleted".into(), ..Default::default() })
+        .await
+        .expect("deletes");
+    let final_ledger = from.get_deleted_campaign("deleted").await.expect("is kept");
+    let dir = tempfile::tempdir().expect("a folder");
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("the folder is ours");
+    assert_eq!(backup::create(&from, dir.path(), &|_| {}).await.expect("backs up").final_ledgers(), 1);
+    old.stop().await;
+    let files = fs::read_dir(dir.path()).expect("lists").map(|entry| entry.expect("an entry").path());
+    for path in files.chain([dir.path().to_owned()]) {
+        assert_eq!(fs::metadata(&path).expect("is there").permissions().mode() & 0o077, 0, "{}", path.display());
+    }
+
+    let budget_micros = served::spec("running").budget_micros;
+    for (later_spend, state, open_micros) in [
+        (LaterSpend::Ignored, v1::CampaignState::Active, 0),
+        (LaterSpend::HeldBack, v1::CampaignState::Active, budget_micros),
+        (LaterSpend::Paused, v1::CampaignState::Paused, 0),
+    ] {
+        let new = Served::start().await;
+        let to = client([new.grpc]);
+        let restored = backup::restore(&to, dir.path(), later_spend, false, |_| {}).await.expect("restores");
+        assert_eq!(restored.held_back_micros, open_micros);
+        let campaign = to.get_campaign("running").await.expect("is there");
+        assert_eq!((campaign.state(), campaign.ledger.expect("a ledger").open_micros), (state, open_micros));
+        let deleted = to.get_deleted_campaign("deleted").await.expect("is restored");
+        assert_eq!((&deleted.spec, &deleted.ledger), (&final_ledger.spec, &final_ledger.ledger));
+        new.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,8 +19,9 @@ use super::{
         },
         token::campaign_key,
     },
-    Book, CampaignState, Effect, StoredCampaign,
+    Book, CampaignState, Effect, Loss, StoredCampaign,
     apply::refused,
+    expiring::Expiring,
     records::Part,
     restore::campaign_state,
 };
@@ -40,6 +41,8 @@ const NO_HOLDER: Holder = Holder { node_id: 0, boot_id: 0, cell_epoch: 0 };
 pub struct ShardBackup {
     /// The campaigns.
     pub campaigns: Vec<StoredCampaign>,
+    /// The final ledgers of deleted campaigns.
+    pub final_ledgers: Vec<Arc<proto::Campaign>>,
     /// The incarnation that the next campaign would get.
     pub next_incarnation: u32,
     /// The backup from which the book itself is being restored, or was restored.
@@ -106,6 +109,7 @@ impl Book {
     pub fn back_up(&self) -> ShardBackup {
         ShardBackup {
             campaigns: self.slots.iter().flatten().map(|slot| slot.stored()).collect(),
+            final_ledgers: self.final_ledgers.iter().cloned().collect(),
             next_incarnation: self.next_incarnation,
             restoration: self.restoration.clone(),
         }
@@ -147,6 +151,9 @@ impl Book {
 
     /// Adds campaigns. Those that an earlier attempt has already added are left as they are.
     fn restore_campaigns(&mut self, restore: &RestoreCampaigns) -> Reply {
+        if !restore.final_ledgers.iter().all(Expiring::is_valid) {
+            return refused(Refusal::Invalid, "the final ledger of a deleted campaign is invalid");
+        }
         let mut states = BTreeMap::new();
         let mut keys = BTreeSet::new();
         for backup in &restore.campaigns {
@@ -170,6 +177,9 @@ impl Book {
             let detail =
                 format!("a shard holds at most {CAMPAIGNS_PER_SHARD_MAX} campaigns. Use a cluster with more shards");
             return refused(Refusal::ShardFull, detail);
+        }
+        for ledger in &restore.final_ledgers {
+            self.final_ledgers.add(ledger.clone(), &mut self.changes);
         }
         for mut state in states.into_values() {
             let (key, incarnation) = (state.key, self.next_incarnation);
@@ -201,6 +211,28 @@ impl Book {
         self.changes.meta = true;
         Reply::default()
     }
+}
+
+/// Returns whether a restore would accept the final ledger of a deleted campaign.
+pub fn is_final_ledger(campaign: &proto::Campaign) -> bool {
+    campaign.is_valid()
+}
+
+/// Holds back the money that campaigns may have spent after their backup, which was made at `backup_ms`. As after a recovery
+/// from an old copy, that is all their free money. Returns the changed campaigns and the money that they have reserved.
+///
+/// # Errors
+/// A description of the first campaign that is invalid.
+pub fn hold_back_backups(campaigns: Vec<CampaignBackup>, backup_ms: u64) -> Result<(Vec<CampaignBackup>, u64), String> {
+    let mut book = Book { shard_time_ms: backup_ms.min(TIME_MAX_MS), ..Book::new() };
+    let reply = book.restore_campaigns(&RestoreCampaigns { campaigns, final_ledgers: Vec::new() });
+    if reply != Reply::default() {
+        return Err(reply.detail);
+    }
+    let loss = Loss { is_complete: false, served_longer: true, overdue_before_ms: 0 };
+    let recovered = book.hold_back(loss).map_err(|error| error.0)?;
+    let micros = recovered.held_back.iter().fold(0, |sum: u64, held| sum.saturating_add(held.micros));
+    Ok((recovered.book.back_up().campaigns.iter().map(|stored| stored.state().to_backup()).collect(), micros))
 }
 
 fn name_of(backup: &CampaignBackup) -> &str {

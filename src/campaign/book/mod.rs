@@ -58,7 +58,7 @@ mod settle;
 mod stored;
 mod tick;
 
-pub use backup::ShardBackup;
+pub use backup::{ShardBackup, hold_back_backups, is_final_ledger};
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
 pub use hold_back::{HeldBack, Loss, RecoveredBook};

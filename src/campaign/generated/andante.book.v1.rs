@@ -516,6 +516,9 @@ pub struct RestoreCampaigns {
     /// The campaigns.
     #[prost(message, repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<CampaignBackup>,
+    /// The final ledgers of deleted campaigns. Feature level 4.
+    #[prost(message, repeated, tag = "2")]
+    pub final_ledgers: ::prost::alloc::vec::Vec<Campaign>,
 }
 /// Ends the restore, so that the shard's campaigns start to deliver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -36,7 +36,7 @@ fn begin(next_incarnation: u32) -> Step {
 }
 
 fn campaigns(campaigns: &[CampaignBackup]) -> Step {
-    Step::Campaigns(RestoreCampaigns { campaigns: campaigns.to_vec() })
+    Step::Campaigns(RestoreCampaigns { campaigns: campaigns.to_vec(), final_ledgers: Vec::new() })
 }
 
 fn finish(book: &Book) -> Step {

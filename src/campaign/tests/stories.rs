@@ -220,7 +220,7 @@ impl Stage {
         let next_incarnation = self.backup.next_incarnation;
         let step = match step {
             "begin" => Step::Begin(RestoreBegin { next_incarnation }),
-            "campaigns" => Step::Campaigns(RestoreCampaigns { campaigns }),
+            "campaigns" => Step::Campaigns(RestoreCampaigns { campaigns, final_ledgers: Vec::new() }),
             "finish" => Step::Finish(RestoreFinish { campaigns: self.book.len() as u64, digest: Vec::new() }),
             _ => panic!("no such step: {step}"),
         };

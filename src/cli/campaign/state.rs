@@ -1,9 +1,6 @@
 //! `andante campaign` pause, resume, end, delete.
 
-use std::{
-    io::{IsTerminal as _, stderr, stdin},
-    process::ExitCode,
-};
+use std::process::ExitCode;
 
 use super::{
     bulk::{self, SELECTORS, Targets},
@@ -194,13 +191,7 @@ fn at_stake(campaign: &Campaign) -> Option<Failure> {
 
 /// Asks on a terminal. Where nobody can answer it is not confirmed.
 async fn is_confirmed(output: Output, money: &Failure) -> anyhow::Result<bool> {
-    if output.is_json() || !stdin().is_terminal() || !stderr().is_terminal() {
-        return Ok(false);
-    }
-    output.note(format_args!("{money}\nDelete it now? [y/N]"));
-    let mut answer = String::new();
-    let answer = tokio::task::spawn_blocking(move || stdin().read_line(&mut answer).map(|_| answer)).await??;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+    Ok(output.confirm(format!("{money}\nDelete it now?")).await? == Some(true))
 }
 
 #[cfg(test)]

@@ -85,7 +85,8 @@ fn claimed(share: f64) -> String {
 }
 
 /// The next line; `None`: the campaign has ended. A stream breaks when its node stops, or while the campaign's shard
-/// has no leader: then another one goes on.
+/// has no leader: then another one goes on. It also breaks when its token is revoked, and the token file may hold
+/// a new one by then.
 async fn next(
     client: &Client,
     request: &v1::WatchPacingRequest,
@@ -95,8 +96,10 @@ async fn next(
     loop {
         match stream.message().await {
             Err(broken)
-                if matches!(broken.code(), Code::Unavailable | Code::Unknown | Code::Internal)
-                    && begun.elapsed() < SILENCE_MAX => {}
+                if matches!(
+                    broken.code(),
+                    Code::Unavailable | Code::Unknown | Code::Internal | Code::Unauthenticated
+                ) && begun.elapsed() < SILENCE_MAX => {}
             message => return Ok(message?),
         }
         sleep(REOPEN_AFTER).await;

@@ -45,6 +45,13 @@ pub(in super::super) struct Args {
     /// forms a second cluster just because its volume is not mounted.
     #[arg(long)]
     form: bool,
+    /// After an upgrade, keep the data readable for the previous program until you run `andante cluster finalize`.
+    #[arg(long)]
+    hold_upgrade: bool,
+    /// Confirm that this node no longer runs at its former address. A node with a new address needs this only if it cannot
+    /// reach that address or most of the other nodes.
+    #[arg(long)]
+    pub(super) moved: bool,
     /// The join token from `andante access join-token`. Other users of this machine can see command lines, so prefer
     /// --join-token-file or ANDANTE_JOIN_TOKEN.
     #[arg(long, value_name = "TOKEN")]
@@ -134,6 +141,7 @@ impl Args {
             ("zone", "--zone", self.zone.clone()),
             ("join", "--join", self.join.clone()),
             ("form", "--form", self.form.then(|| "true".to_owned())),
+            ("hold_upgrade", "--hold-upgrade", self.hold_upgrade.then(|| "true".to_owned())),
             ("join_token", "--join-token", self.join_token.clone()),
             ("join_token_file", "--join-token-file", self.join_token_file.clone()),
             ("shards", "--shards", self.shards.map(|n| n.to_string())),

@@ -45,10 +45,8 @@ use andante_server::{
 const ONE_SIGNAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    anyhow::ensure!(
-        !andante_machine::mutants::BUILT_IN,
-        "this program was built with deliberate bugs to check the tests, so it refuses to run a node"
-    );
+    andante_machine::mutants::choose_for_node(std::env::var("ANDANTE_MUTANT").ok().as_deref())
+        .map_err(anyhow::Error::msg)?;
     let output = Output::new(args.json);
     let environment: HashMap<String, String> =
         std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?))).collect();
@@ -65,14 +63,14 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     loaded.validate()?;
     check_files(&loaded.config)?;
-    if let Some(folder) = args.crash_points {
+    if let Some(folder) = args.crash_points.clone() {
         enable_crash_points(folder);
     }
     telemetry::start(&loaded.config)?;
     for warning in loaded.warnings.iter().filter(|_| logs_json) {
         tracing::warn!("{warning}");
     }
-    match serve(Env::production(), loaded, args.feature_level, args.take_over, output).await {
+    match serve(Env::production(), loaded, &args, output).await {
         Err(error) if logs_json && tracing::enabled!(tracing::Level::ERROR) => {
             let failure = Failure::from(error);
             tracing::error!("{failure}");
@@ -135,17 +133,11 @@ fn why_it_cant_start(data_dir: &Path) -> String {
     format!("the node in {dir} can't start")
 }
 
-async fn serve(
-    env: Env,
-    loaded: Loaded,
-    feature_level: u32,
-    take_over: bool,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
+async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow::Result<ExitCode> {
     let set_keys = loaded.set_keys();
     let config = loaded.config;
     let logs_json = logs_json(&config, output);
-    let forms = forms(&config, take_over)?;
+    let forms = forms(&config, args.take_over)?;
     // An address in use is an error before anything is recovered.
     let listeners = Listeners::bind(&env, config.grpc, config.http).await?;
     let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());
@@ -156,8 +148,10 @@ async fn serve(
         settings: config.settings.clone(),
         set_keys,
         peers: peer_config(&config, forms)?,
-        feature_level,
-        take_over,
+        feature_level: args.feature_level,
+        take_over: args.take_over,
+        has_moved: args.moved,
+        hold_upgrade: config.hold_upgrade,
         client_port: grpc.port(),
         observer: None,
         actors: actors.handle(),

@@ -37,13 +37,6 @@
       <version>${grpc.version}</version>
       <scope>runtime</scope>
     </dependency>
-    <!-- This provides health checks. Without it, calls would also go to nodes that are about to stop. -->
-    <dependency>
-      <groupId>io.grpc</groupId>
-      <artifactId>grpc-services</artifactId>
-      <version>${grpc.version}</version>
-      <scope>runtime</scope>
-    </dependency>
   </dependencies>
 
   <build>

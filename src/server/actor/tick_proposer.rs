@@ -317,7 +317,7 @@ impl TickProposer {
     /// Proposes a closing if one is due, the grace is over, the clock is trusted and the cluster's settings are
     /// confirmed. The command carries the settings: all replicas close by the same ones.
     pub(super) fn maybe_close(&mut self, supervisor: &ActorRef<ShardMessage>, now_ms: u64) {
-        let purge_after_ms = self.settings.purge_after_ms;
+        let purge_after_ms = self.settings.purge_after_ms.saturating_add(self.clock.unverified_ms());
         // Read before the settings, because a change of settings is marked after it.
         let dirty = self.shard.take_due_dirty();
         let settings = self.cluster_settings.get();

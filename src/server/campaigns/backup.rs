@@ -1,6 +1,6 @@
 //! Backup and restore of whole shards.
 
-use std::vec;
+use std::{sync::Arc, vec};
 
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
 use andante_machine::mutant;
@@ -21,7 +21,7 @@ use crate::peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary};
 use andante_campaign::{
     backup::LedgersDigest,
     book::{ShardBackup, StoredCampaign},
-    proto::{Restore, command::Kind, restore::Step},
+    proto::{Campaign, Restore, command::Kind, restore::Step},
 };
 
 /// Shards that a node reads for backups at once: each keeps its campaigns of that moment in memory.
@@ -168,6 +168,7 @@ impl Campaigns {
 /// A shard's campaigns while they are being sent.
 struct Reading {
     campaigns: vec::IntoIter<StoredCampaign>,
+    final_ledgers: vec::IntoIter<Arc<Campaign>>,
     summary: ShardSummary,
     digest: LedgersDigest,
     _permit: OwnedSemaphorePermit,
@@ -175,7 +176,7 @@ struct Reading {
 
 impl Reading {
     fn new(index: Option<u64>, backup: ShardBackup, permit: OwnedSemaphorePermit) -> Self {
-        let ShardBackup { campaigns, next_incarnation, restoration } = backup;
+        let ShardBackup { campaigns, final_ledgers, next_incarnation, restoration } = backup;
         let summary = ShardSummary {
             applied_index: index.unwrap_or(0),
             campaigns: campaigns.len() as u64,
@@ -183,7 +184,8 @@ impl Reading {
             next_incarnation,
             restoration,
         };
-        Self { campaigns: campaigns.into_iter(), summary, digest: LedgersDigest::default(), _permit: permit }
+        let (campaigns, final_ledgers) = (campaigns.into_iter(), final_ledgers.into_iter());
+        Self { campaigns, final_ledgers, summary, digest: LedgersDigest::default(), _permit: permit }
     }
 
     /// The next campaigns; empty at the end.
@@ -199,6 +201,18 @@ impl Reading {
         }
         part
     }
+
+    /// The next final ledgers; empty at the end.
+    fn next_ledgers(&mut self) -> Vec<Vec<u8>> {
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        while bytes < PART_BYTES
+            && let Some(ledger) = self.final_ledgers.next()
+        {
+            bytes += ledger.encoded_len();
+            part.push(ledger.encode_to_vec());
+        }
+        part
+    }
 }
 
 fn parts(reading: Reading, summary_only: bool) -> impl Stream<Item = BackUpShardResponse> + Send {
@@ -206,13 +220,14 @@ fn parts(reading: Reading, summary_only: bool) -> impl Stream<Item = BackUpShard
         let mut reading = reading?;
         loop {
             let campaigns = reading.next_part();
-            if campaigns.is_empty() {
+            let final_ledgers = if campaigns.is_empty() && !summary_only { reading.next_ledgers() } else { Vec::new() };
+            if campaigns.is_empty() && final_ledgers.is_empty() {
                 let digest = reading.digest.to_bytes().to_vec();
                 let summary = Some(ShardSummary { digest, ..reading.summary });
-                return Some((BackUpShardResponse { campaigns, summary }, None));
+                return Some((BackUpShardResponse { campaigns, summary, final_ledgers }, None));
             }
             if !summary_only {
-                return Some((BackUpShardResponse { campaigns, summary: None }, Some(reading)));
+                return Some((BackUpShardResponse { campaigns, summary: None, final_ledgers }, Some(reading)));
             }
             yield_now().await;
         }

@@ -51,7 +51,8 @@ pub struct Explained {
 impl Loaded {
     /// Every value, where it came from and what it means.
     pub fn explain(&self) -> Vec<Explained> {
-        let mut values = keys_of(&self.config);
+        let otlp_endpoint = self.config.otlp_endpoint.as_deref().map(super::without_password);
+        let mut values = keys_of(&Config { otlp_endpoint, ..self.config.clone() });
         MEANINGS
             .iter()
             .map(|(key, meaning)| Explained {

@@ -63,6 +63,8 @@ documented! {
         /// Form a new cluster at the first start, even if `join` is set. A node that other machines can reach forms a
         /// cluster only if this is true or its data directory is a mount point.
         pub form: bool,
+        /// After an upgrade, keep the data readable for the previous program until you run `andante cluster finalize`.
+        pub hold_upgrade: bool,
         /// The join token that `andante access join-token` prints.
         pub join_token: Option<Secret>,
         /// A file that contains the join token.
@@ -152,6 +154,7 @@ impl Default for Config {
             zone: None,
             join: None,
             form: false,
+            hold_upgrade: false,
             join_token: None,
             join_token_file: None,
             tls: Switch::Auto,
@@ -270,7 +273,7 @@ impl Config {
                 _ => {
                     return invalid(
                         "otlp_endpoint",
-                        format!("{endpoint:?} is not a URL such as http://127.0.0.1:4317"),
+                        format!("{:?} is not a URL such as http://127.0.0.1:4317", without_password(endpoint)),
                     );
                 }
             }
@@ -458,9 +461,22 @@ fn is_host_and_port(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|p| p > 0))
 }
 
+/// Returns a URL without the user name and password that it may contain, for logs and messages.
+pub(crate) fn without_password(url: &str) -> String {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
+    rest.rsplit_once('@').map_or_else(|| url.to_owned(), |(_, host)| format!("{scheme}***@{host}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_is_shown_without_its_password() {
+        assert_eq!(without_password("https://anna:p@ss/w@collector:4317"), "https://***@collector:4317");
+        assert_eq!(without_password("anna:secret@collector"), "***@collector");
+        assert_eq!(without_password("http://collector:4317"), "http://collector:4317");
+    }
 
     #[test]
     fn the_default_configuration_is_valid() {

@@ -4,11 +4,17 @@ use std::{
     collections::HashMap,
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
-use futures::future::{Either, Ready, ready};
+use futures::{
+    Stream, StreamExt as _,
+    future::{Either, Ready, pending, ready},
+    stream::{self, BoxStream},
+};
 use http::{Request, Response, header::AUTHORIZATION};
-use tonic::Status;
+use tokio::time::sleep;
+use tonic::{Extensions, Status, metadata::MetadataMap};
 use tower::{Layer, Service};
 
 use super::{contract, error::ApiError};
@@ -20,6 +26,9 @@ use crate::{
 
 /// Health checks need no token: load balancers and kubelets have none, and the answer reveals nothing.
 const OPEN: &str = "/grpc.health.v1.Health/";
+
+/// How often an idle stream checks its token.
+const RECHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// What a call needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +129,57 @@ impl Guard {
         let grant = self.node.access().authenticate(authorization, self.node.agreed_ms())?;
         request.extensions_mut().insert(grant);
         Ok(())
+    }
+}
+
+/// The access token with which a stream was opened. The stream must end when the token is revoked or expires.
+#[derive(Clone)]
+pub(super) struct Credential {
+    node: Arc<Node>,
+    /// The header. It is `None` if authentication is off.
+    authorization: Option<Vec<u8>>,
+}
+
+impl Credential {
+    pub(super) fn of(node: &Arc<Node>, metadata: &MetadataMap, extensions: &Extensions) -> Self {
+        let header =
+            metadata.get(AUTHORIZATION.as_str()).filter(|_| extensions.get::<crate::access::Grant>().is_some());
+        Self { node: Arc::clone(node), authorization: header.map(|header| header.as_bytes().to_vec()) }
+    }
+
+    /// Checks that the token is still valid.
+    pub(super) fn check(&self) -> Result<(), ApiError> {
+        let Some(header) = &self.authorization else { return Ok(()) };
+        self.node.access().authenticate(Some(header), self.node.agreed_ms()).map(drop).map_err(ApiError::Denied)
+    }
+
+    async fn until_invalid(&self) -> ApiError {
+        while self.authorization.is_some() {
+            sleep(RECHECK_EVERY).await;
+            if let Err(denied) = self.check() {
+                return denied;
+            }
+        }
+        pending().await
+    }
+
+    /// Passes on the messages of a stream while the token is valid, and then ends the stream with an error.
+    pub(super) fn guard<T: Send + 'static>(
+        self,
+        messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let guarded = stream::unfold(Some((self, messages.boxed())), |open| async move {
+            let (credential, mut messages) = open?;
+            let message = tokio::select! {
+                message = messages.next() => credential.check().map(|()| message),
+                denied = credential.until_invalid() => Err(denied),
+            };
+            match message {
+                Ok(message) => Some((message?, Some((credential, messages)))),
+                Err(denied) => Some((Err(denied.into()), None)),
+            }
+        });
+        guarded.fuse().boxed()
     }
 }
 

@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream::BoxStream};
 use tokio::time::{Duration, Instant};
 use tonic::{Request, Response, Status};
 
-use super::{access::caller, call::Api, error::ApiError, server::hexadecimal};
+use super::{access::caller, auth::Credential, call::Api, error::ApiError, server::hexadecimal};
 use crate::{
     campaigns::WriteError,
     node::{BackedUp, BackupReport, RestoreError},
@@ -52,13 +52,14 @@ impl v1::backup_service_server::BackupService for BackupHandler {
     ) -> Result<Response<Self::ReadShardStream>, Status> {
         let api = &*self.0;
         let shard = request.get_ref().shard;
+        let credential = Credential::of(&api.node, request.metadata(), request.extensions());
         api.answer(Method::ReadShard, request.metadata(), "", |deadline| async move {
             let shards = api.node.info().shards;
             if shard >= shards {
                 return Err(ApiError::invalid("shard", format!("must be less than {shards}, the number of shards")));
             }
             let parts = api.node.campaigns().back_up(ShardId(shard), false, deadline).await?;
-            Ok(parts.map(|part| part.map(shown)).boxed())
+            Ok(credential.guard(parts.map(|part| part.map(shown))))
         })
         .await
     }
@@ -87,16 +88,16 @@ impl v1::backup_service_server::BackupService for BackupHandler {
         let api = &*self.0;
         let (metadata, _, request) = request.into_parts();
         api.answer(Method::RestoreCampaigns, &metadata, "", |deadline| async move {
-            let v1::RestoreCampaignsRequest { backup_id, campaigns } = request;
+            let v1::RestoreCampaignsRequest { backup_id, campaigns, final_ledgers } = request;
             check_id(&backup_id)?;
-            let bytes: usize = campaigns.iter().map(Vec::len).sum();
-            if campaigns.len() > 1 && bytes > BATCH_BYTES_MAX {
+            let bytes: usize = campaigns.iter().chain(&final_ledgers).map(Vec::len).sum();
+            if campaigns.len() + final_ledgers.len() > 1 && bytes > BATCH_BYTES_MAX {
                 return Err(ApiError::invalid(
                     "campaigns",
                     format!("must have at most {BATCH_BYTES_MAX} bytes, but has {bytes}"),
                 ));
             }
-            api.node.restore_campaigns(&backup_id, &campaigns, deadline).await?;
+            api.node.restore_campaigns(&backup_id, &campaigns, &final_ledgers, deadline).await?;
             Ok(v1::RestoreCampaignsResponse {})
         })
         .await
@@ -126,13 +127,13 @@ impl v1::backup_service_server::BackupService for BackupHandler {
         let api = &*self.0;
         let (metadata, _, request) = request.into_parts();
         api.answer(Method::ReportBackups, &metadata, "", |deadline| async move {
-            let v1::ReportBackupsRequest { target, keeper, every_ms, latest_ms } = request;
+            let v1::ReportBackupsRequest { target, keeper, every_ms, latest_ms, leaving } = request;
             for (field, text) in [("target", &target), ("keeper", &keeper)] {
                 if text.len() > PLACE_BYTES_MAX {
                     return Err(ApiError::invalid(field, format!("must have at most {PLACE_BYTES_MAX} bytes")));
                 }
             }
-            let report = BackupReport { target, keeper, every_ms, latest_ms };
+            let report = BackupReport { target, keeper, every_ms, latest_ms, leaving };
             let (other, targets) = api.node.report_backups(&report, deadline).await?;
             Ok(v1::ReportBackupsResponse { other_keeper: other.unwrap_or_default(), targets })
         })
@@ -163,7 +164,7 @@ fn shown(part: peer::v1::BackUpShardResponse) -> v1::ReadShardResponse {
         let peer::v1::ShardSummary { applied_index, campaigns, digest, next_incarnation, .. } = summary;
         v1::ShardSummary { applied_index, campaigns, digest, next_incarnation }
     });
-    v1::ReadShardResponse { campaigns: part.campaigns, summary }
+    v1::ReadShardResponse { campaigns: part.campaigns, summary, final_ledgers: part.final_ledgers }
 }
 
 impl From<RestoreError> for ApiError {

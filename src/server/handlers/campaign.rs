@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    auth::Credential,
     call::Api,
     error::ApiError,
     import, mask, page, spec, validate,
@@ -150,8 +151,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         request: Request<Streaming<v1::ImportCampaignsRequest>>,
     ) -> Result<Response<v1::ImportCampaignsResponse>, Status> {
         let api = &*self.0;
-        let (metadata, _, requests) = request.into_parts();
-        api.answer(Method::ImportCampaigns, &metadata, "", |deadline| import::run(api, requests, deadline)).await
+        let (metadata, extensions, requests) = request.into_parts();
+        let credential = Credential::of(&api.node, &metadata, &extensions);
+        api.answer(Method::ImportCampaigns, &metadata, "", |deadline| import::run(api, requests, credential, deadline))
+            .await
     }
 
     async fn check_import(
@@ -184,11 +187,11 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         request: Request<v1::WatchPacingRequest>,
     ) -> Result<Response<Self::WatchPacingStream>, Status> {
         let api = &self.0;
-        let (metadata, _, request) = request.into_parts();
-        let ends = &metadata;
+        let (metadata, extensions, request) = request.into_parts();
+        let (ends, credential) = (&metadata, Credential::of(&api.node, &metadata, &extensions));
         api.answer(Method::WatchPacing, &metadata, "", |deadline| async move {
             let stream = watch::start(Arc::clone(api), request, ends, deadline).await?;
-            Ok(Box::pin(stream) as Self::WatchPacingStream)
+            Ok(credential.guard(stream))
         })
         .await
     }

@@ -156,6 +156,19 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         .await
     }
 
+    async fn finalize_upgrade(
+        &self,
+        request: Request<v1::FinalizeUpgradeRequest>,
+    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
+        api.answer(Method::FinalizeUpgrade, &metadata, "", |deadline| async move {
+            tracing::info!(request.dry_run, by = caller(&extensions), "finalizing the upgrade was requested");
+            Ok(api.node.finalize_upgrade(request.dry_run, deadline).await?)
+        })
+        .await
+    }
+
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Result<Response<v1::ExplainResponse>, Status> {
         let api = &*self.0;
         let (metadata, _, request) = request.into_parts();

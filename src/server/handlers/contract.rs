@@ -13,7 +13,8 @@ use crate::rpc::Method;
 /// gRPC clients call it by themselves, and use no connection on which it fails, unless it does not exist.
 const WATCH_HEALTH: &str = "/grpc.health.v1.Health/Watch";
 /// Methods of the other services: health and reflection.
-const OTHERS: [&str; 4] = [
+const OTHERS: [&str; 5] = [
+    super::health::LIST,
     "/grpc.health.v1.Health/Check",
     WATCH_HEALTH,
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",

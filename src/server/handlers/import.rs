@@ -10,6 +10,7 @@ use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
+    auth::Credential,
     call::Api,
     campaign::new_spec,
     error::{ApiError, budget_too_low},
@@ -70,9 +71,12 @@ enum Earlier {
 pub(super) async fn run(
     api: &Api,
     requests: Streaming<v1::ImportCampaignsRequest>,
+    credential: Credential,
     deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
-    answer(api, requests, true, deadline).await
+    let answer = answer(api, credential.clone().guard(requests), true, deadline).await;
+    // If the token has ended the stream, that is the error, and not an invalid message.
+    answer.map_err(|error| credential.check().err().unwrap_or(error))
 }
 
 pub(super) async fn check(

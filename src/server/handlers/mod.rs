@@ -25,6 +25,7 @@ mod connections;
 mod contract;
 mod details;
 mod error;
+mod health;
 mod home;
 mod import;
 mod incoming;

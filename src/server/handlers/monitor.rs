@@ -1,4 +1,4 @@
-//! What monitoring and orchestrators ask over HTTP, besides the probes in `http`: `/metrics` and `/startedz`.
+//! What monitoring and orchestrators ask over HTTP, besides the probes in `http`: `/metrics`, `/startedz` and `/servingz`.
 
 use std::sync::Arc;
 
@@ -26,7 +26,11 @@ struct Served {
 /// The routes, for a node that is served from now on.
 pub(super) fn routes(node: Arc<Node>) -> Router {
     let served = Served { node, since: Instant::now() };
-    Router::new().route("/metrics", get(metrics)).route("/startedz", get(startedz)).with_state(served)
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route("/startedz", get(startedz))
+        .route("/servingz", get(servingz))
+        .with_state(served)
 }
 
 async fn metrics(State(served): State<Served>, headers: HeaderMap) -> impl IntoResponse {
@@ -42,5 +46,16 @@ async fn startedz(State(served): State<Served>) -> (StatusCode, &'static str) {
         (StatusCode::OK, "ok\n")
     } else {
         (StatusCode::SERVICE_UNAVAILABLE, "the catalog is not in sync with every shard yet\n")
+    }
+}
+
+/// Whether a load balancer should send calls to this node. Unlike `/readyz`, it keeps the last nodes of a cluster in service.
+async fn servingz(State(served): State<Served>) -> (StatusCode, &'static str) {
+    if served.node.is_leaving() {
+        (StatusCode::SERVICE_UNAVAILABLE, "the node is stopping\n")
+    } else if served.node.is_cut_off() {
+        (StatusCode::SERVICE_UNAVAILABLE, "the node is cut off from most other nodes\n")
+    } else {
+        startedz(State(served)).await
     }
 }

@@ -1,7 +1,7 @@
 //! Operations in `ClusterService`: validation of requests, and errors.
 
 use andante_cluster::{
-    directory::{BYTES_PER_SECOND_MIN, MAX_MOVES_AT_ONCE, MAX_REASON_BYTES, STEP_TIMEOUT_MS},
+    directory::{BYTES_PER_SECOND_MIN, MAX_MOVES_AT_ONCE, MAX_REASON_BYTES, REPLICATION_FACTORS, STEP_TIMEOUT_MS},
     host::{OperationError, ProposeError},
 };
 use tonic_types::FieldViolation;
@@ -23,10 +23,19 @@ pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpe
     let is_kind = !matches!(kind, OperationKind::Unspecified | OperationKind::Heal);
     bad.check(is_kind, || "spec.kind".into(), || "must be a kind of operation that an operator can start".into());
     let moves = kind == OperationKind::Move;
-    let names_node = is_kind && !moves && kind != OperationKind::Rebalance;
+    let names_node = is_kind && !moves && !matches!(kind, OperationKind::Rebalance | OperationKind::Replicate);
     bad.check(!names_node || requested.node_id != 0, || "spec.node_id".into(), || "must name a node".into());
     bad.check(!moves || requested.from_node_id != 0, || "spec.from_node_id".into(), || "must name a node".into());
     bad.check(!moves || requested.to_node_id != 0, || "spec.to_node_id".into(), || "must name a node".into());
+    let factor = requested.replication_factor;
+    match kind {
+        OperationKind::Replicate => bad.check(
+            REPLICATION_FACTORS.contains(&factor),
+            || "spec.replication_factor".into(),
+            || format!("must be 3 or 5, but is {factor}"),
+        ),
+        _ => bad.check(factor == 0, || "spec.replication_factor".into(), || "is allowed only for REPLICATE".into()),
+    }
     check_reason(&mut bad, "spec.reason", &requested.reason);
     bad.check(
         requested.until_ms == 0 || kind == OperationKind::Cordon,

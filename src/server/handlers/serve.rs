@@ -12,7 +12,6 @@ use futures::{
 };
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 use tonic::{codec::CompressionEncoding::Gzip, transport::Server};
-use tonic_health::{ServingStatus, pb::health_server::HealthServer, server::HealthReporter};
 
 use super::{
     access::AccessHandler,
@@ -23,6 +22,7 @@ use super::{
     cluster::ClusterHandler,
     connections::{Ages, serve_each},
     details::DetailsLayer,
+    health::HealthHandler,
     home::HomeLayer,
     http,
     incoming::{Connection, connections},
@@ -30,7 +30,7 @@ use super::{
     score::ScoreLayer,
     server::ServerHandler,
 };
-use crate::{access::ServerTls, node::Node, rpc::Method};
+use crate::{access::ServerTls, node::Node};
 use andante_api::{
     BACKUP_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX,
     v1::{
@@ -137,12 +137,8 @@ pub async fn serve<'a>(
     let api = Arc::new(Api::new(Arc::clone(&node), Arc::clone(&env.clock), draining.clone()));
     let mut tasks = JoinSet::new();
     tasks.spawn(Arc::clone(&api.shedding).probe(node.settings().clone(), Arc::clone(node.metrics())));
-    let health = HealthReporter::new();
-    set_health(&health, if node.has_been_in_sync() { ServingStatus::Serving } else { ServingStatus::NotServing }).await;
-    let health_service = tonic_health::server::HealthService::from_health_reporter(health.clone());
-    // Answers without compression: gRPC clients that check health by themselves can't read them otherwise.
-    let health_server =
-        HealthServer::new(health_service).max_decoding_message_size(MESSAGE_BYTES_MAX).accept_compressed(Gzip);
+    let (health, serves) = watch::channel(node.has_been_in_sync());
+    let health_server = HealthHandler { node: Arc::clone(&node), serves, draining: draining.clone() };
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(v1::FILE_DESCRIPTOR_SET)
@@ -204,7 +200,7 @@ pub async fn serve<'a>(
         () = until_shutdown => {}
     }
 
-    set_health(&health, ServingStatus::NotServing).await;
+    health.send_replace(false);
     // Other nodes take over leadership first; connections are served meanwhile.
     tokio::select! {
         () = &mut grpc => anyhow::bail!("gRPC stopped unexpectedly"),
@@ -221,16 +217,9 @@ pub async fn serve<'a>(
 
 /// Turns health to SERVING once the catalog has been in sync with every shard: until then replies to Score would lack
 /// shards that other nodes can answer for. The wait is bounded, since a shard may have no leader for long.
-async fn warm_up(node: &Node, health: &HealthReporter) {
+async fn warm_up(node: &Node, health: &watch::Sender<bool>) {
     if timeout(WARM_UP_MAX, node.until_in_sync()).await.is_err() {
         tracing::warn!(limit = ?WARM_UP_MAX, "the catalog is not in sync with every shard yet; serving anyway");
     }
-    set_health(health, ServingStatus::Serving).await;
-}
-
-/// Sets the health of the server as a whole and of each service.
-async fn set_health(health: &HealthReporter, status: ServingStatus) {
-    for service in [""].iter().chain(Method::SERVICES) {
-        health.set_service_status(*service, status).await;
-    }
+    health.send_replace(true);
 }

@@ -180,6 +180,16 @@ metrics! {
         "How long changes have been waiting to be written to the state store";
     pub refused_copies: Gauge = "refused", "copies",
         "Processes that this node recently refused because they were started from a copy of a node's data";
+    pub cut_off: Gauge = "cut_off", "bool",
+        "1 if this node has no link to a majority that may be working without it";
+    pub relayed_peers: Gauge = "relayed", "peers",
+        "Nodes that this node reaches only through a third node";
+    pub build: GaugeBy<&'static str> = "build", "info",
+        "Always 1, with the version of the program as a label";
+    pub process_start: Gauge = "process_start_time", "seconds",
+        "When the node started, as Unix time";
+    pub process_cpu: Counter = "process_cpu", "micros",
+        "CPU time that the process has used";
     pub backup_age: Gauge = "backup_age", "seconds",
         "Age of the latest backup of the most overdue backup schedule. It is 0 without a schedule";
     pub backup_interval: Gauge = "backup_interval", "seconds",
@@ -324,6 +334,7 @@ mod tests {
         // Families without a member are not scraped.
         metrics.rpc.begin(Method::Score).finish(tonic::Code::Ok, 1);
         metrics.peer.in_flight(1).set(0);
+        metrics.build.get_or_create(&[("version", "1")]).set(1);
         metrics.set_catalog_lag(0, Some(0));
         metrics.set_shard_money(0, ShardMoney::default());
         metrics.set_campaign_stranded(&[("c".to_owned(), 1)]);

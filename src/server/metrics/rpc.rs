@@ -15,6 +15,9 @@ use crate::rpc::Method;
 /// Status codes, 0 to 16.
 const CODES: usize = 17;
 
+/// The methods that alerts watch have a series for every code from the start. Otherwise `rate` would miss the first errors.
+const FROM_THE_START: [Method; 3] = [Method::Score, Method::Claim, Method::Report];
+
 /// Counts RPCs.
 #[derive(Debug)]
 pub struct RpcMetrics {
@@ -27,7 +30,8 @@ pub struct RpcMetrics {
 struct PerMethod {
     in_flight: Gauge,
     duration: DurationHistogram,
-    /// Made when a code is first seen: a series for each would be hundreds, most of them always 0.
+    /// Except for [`FROM_THE_START`], these are made when a code is first seen. A series for each would be hundreds, most of
+    /// them always 0.
     codes: [OnceLock<Counter>; CODES],
 }
 
@@ -47,7 +51,19 @@ impl RpcMetrics {
                 codes: Default::default(),
             }
         };
-        Self { methods: Method::ALL.iter().map(per_method).collect(), requests }
+        let metrics = Self { methods: Method::ALL.iter().map(per_method).collect(), requests };
+        for method in FROM_THE_START {
+            for code in 0..CODES {
+                metrics.counter(method, Code::from_i32(code as i32));
+            }
+        }
+        metrics
+    }
+
+    fn counter(&self, method: Method, code: Code) -> &Counter {
+        self.methods[method as usize].codes[code as usize].get_or_init(|| {
+            self.requests.get_or_create(&[("method", method.name()), ("code", code_name(code))]).clone()
+        })
     }
 
     /// An RPC begins. It ends with [`RpcGuard::finish`]; a guard that is dropped counts as CANCELLED.
@@ -84,11 +100,7 @@ impl Drop for RpcGuard<'_> {
         let method = &self.metrics.methods[self.method as usize];
         method.in_flight.dec();
         method.duration.observe_micros(micros);
-        let counter = method.codes[code as usize].get_or_init(|| {
-            let labels = [("method", self.method.name()), ("code", code_name(code))];
-            self.metrics.requests.get_or_create(&labels).clone()
-        });
-        counter.inc();
+        self.metrics.counter(self.method, code).inc();
     }
 }
 

@@ -11,11 +11,9 @@ use andante_cluster::{directory::Directory, host::SettingError};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{
-    Node,
-    records::{BackupSchedule, BackupSchedules},
-};
+use super::Node;
 use crate::directory_setting;
+use crate::records::{BackupSchedule, BackupSchedules};
 use andante_api::v1::Remark;
 
 /// Name of the directory's setting.
@@ -39,12 +37,16 @@ pub struct BackupReport {
     pub every_ms: u64,
     /// Begin of the latest complete backup, UTC milliseconds; 0: there is none.
     pub latest_ms: u64,
+    /// The program is about to exit, so another one may take its place at once.
+    pub leaving: bool,
 }
 
 impl BackupSchedule {
     /// Age of the latest backup. Without one the first should have been made when the schedule began.
+    /// A backup that is dated in the future comes from a wrong clock and does not count.
     fn age_ms(&self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(if self.latest_ms == 0 { self.since_ms } else { self.latest_ms })
+        let counts = (1..=now_ms.saturating_add(SILENT_MS)).contains(&self.latest_ms);
+        now_ms.saturating_sub(if counts { self.latest_ms } else { self.since_ms })
     }
 
     /// Making a backup takes a while, and so does a second try.
@@ -61,7 +63,7 @@ fn schedules(directory: &Directory) -> Vec<BackupSchedule> {
 
 /// Notes a report. `Some`: the keeper that makes the backups instead.
 fn note(schedules: &mut Vec<BackupSchedule>, report: &BackupReport, now_ms: u64) -> Option<String> {
-    let BackupReport { target, keeper, every_ms, latest_ms } = report;
+    let BackupReport { target, keeper, every_ms, latest_ms, leaving } = report;
     let known = schedules.iter().position(|schedule| schedule.target == *target);
     if *every_ms == 0 {
         schedules.retain(|schedule| schedule.target != *target);
@@ -74,12 +76,12 @@ fn note(schedules: &mut Vec<BackupSchedule>, report: &BackupReport, now_ms: u64)
         if there.keeper != *keeper && there.heard_ms.abs_diff(now_ms) < SILENT_MS {
             return Some(there.keeper.clone());
         }
-        since_ms = there.since_ms;
+        since_ms = there.since_ms.min(now_ms);
     }
     let reported = BackupSchedule {
         target: target.clone(),
         keeper: keeper.clone(),
-        heard_ms: now_ms,
+        heard_ms: if *leaving { now_ms.saturating_sub(SILENT_MS) } else { now_ms },
         since_ms,
         every_ms: *every_ms,
         latest_ms: *latest_ms,
@@ -115,7 +117,7 @@ fn command(schedule: &BackupSchedule) -> String {
     };
     // A keeper is called HOST:DIR.
     let staging = match keeper.split_once(':') {
-        _ if !target.starts_with("s3://") => String::new(),
+        _ if !target.contains("://") => String::new(),
         Some((_, dir)) => format!(" --staging {dir}"),
         None => " --staging DIR".to_owned(),
     };
@@ -173,7 +175,7 @@ mod tests {
     const NOW_MS: u64 = 500_000 * HOUR_MS;
 
     fn report(target: &str, keeper: &str, latest_ms: u64) -> BackupReport {
-        BackupReport { target: target.into(), keeper: keeper.into(), every_ms: HOUR_MS, latest_ms }
+        BackupReport { target: target.into(), keeper: keeper.into(), every_ms: HOUR_MS, latest_ms, leaving: false }
     }
 
     #[test]

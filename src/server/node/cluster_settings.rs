@@ -20,7 +20,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use super::records;
+use crate::records;
 use crate::{
     directory_setting,
     feature::{self, CLUSTER_SETTINGS, GUARDRAILS},

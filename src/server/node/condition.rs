@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
-use super::records::{
+use crate::records::{
     ReadConditionRequest, ReadConditionResponse,
     condition_service_client::ConditionServiceClient,
     condition_service_server::{ConditionService, ConditionServiceServer},
@@ -24,8 +24,8 @@ pub(super) struct OwnCondition {
 
 impl OwnCondition {
     /// All is well until the first sample.
-    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { sampled: Arc::default(), clock }
+    pub(super) fn new(clock: Arc<dyn Clock>, supported_level: u32) -> Self {
+        Self { sampled: Arc::new(Mutex::new(Condition { supported_level, ..Condition::default() })), clock }
     }
 
     /// Sets all but the CPU time, which is read when somebody asks.
@@ -33,8 +33,13 @@ impl OwnCondition {
         *self.sampled.lock() = condition;
     }
 
+    /// The CPU time that the process has used.
+    pub(super) fn cpu_micros(&self) -> u64 {
+        self.clock.cpu_micros()
+    }
+
     fn now(&self) -> Condition {
-        Condition { cpu_micros: self.clock.cpu_micros(), ..self.sampled.lock().clone() }
+        Condition { cpu_micros: self.cpu_micros(), ..self.sampled.lock().clone() }
     }
 
     /// Tells it to other nodes.
@@ -53,7 +58,7 @@ impl OwnCondition {
             let mut request = Request::new(ReadConditionRequest {});
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let answer = timeout_at(deadline, client.read_condition(request)).await.ok()?.ok()?;
-            Some((node, answer.into_inner().into()))
+            Some((node, answer.into_inner()))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -65,56 +70,6 @@ impl ConditionService for OwnCondition {
         &self,
         _request: Request<ReadConditionRequest>,
     ) -> Result<Response<ReadConditionResponse>, Status> {
-        Ok(Response::new(self.now().into()))
-    }
-}
-
-impl From<Condition> for ReadConditionResponse {
-    fn from(condition: Condition) -> Self {
-        let Condition {
-            client_port,
-            clock_untrusted,
-            sync_micros,
-            records_wait_ms,
-            refused_copies,
-            restoring,
-            disk_full,
-            cpu_micros,
-        } = condition;
-        Self {
-            client_port,
-            clock_untrusted,
-            sync_micros,
-            records_wait_ms,
-            refused_copies,
-            restoring,
-            disk_full,
-            cpu_micros,
-        }
-    }
-}
-
-impl From<ReadConditionResponse> for Condition {
-    fn from(answer: ReadConditionResponse) -> Self {
-        let ReadConditionResponse {
-            client_port,
-            clock_untrusted,
-            sync_micros,
-            records_wait_ms,
-            refused_copies,
-            restoring,
-            disk_full,
-            cpu_micros,
-        } = answer;
-        Self {
-            client_port,
-            clock_untrusted,
-            sync_micros,
-            records_wait_ms,
-            refused_copies,
-            restoring,
-            disk_full,
-            cpu_micros,
-        }
+        Ok(Response::new(self.now()))
     }
 }

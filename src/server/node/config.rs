@@ -32,6 +32,10 @@ pub struct NodeConfig {
     pub feature_level: u32,
     /// If `data_dir` has an old copy of the node's data, and the latest is lost: join as a new node in its place.
     pub take_over: bool,
+    /// An operator confirms that the node no longer runs at its former address.
+    pub has_moved: bool,
+    /// The node keeps its data readable for the previous program until an operator finalizes the upgrade.
+    pub hold_upgrade: bool,
     /// Port on which clients reach it, for the commands that the cluster's status proposes; 0: not known.
     pub client_port: u16,
     /// Observes the commands that are applied.
@@ -51,6 +55,8 @@ impl NodeConfig {
             peers: PeerConfig::default(),
             feature_level: FEATURE_LEVEL,
             take_over: false,
+            has_moved: false,
+            hold_upgrade: false,
             client_port: 0,
             observer: None,
             actors: None,
@@ -65,6 +71,8 @@ impl NodeConfig {
         host.zone.clone_from(&self.peers.zone);
         host.join.clone_from(&self.peers.join);
         host.take_over = self.take_over;
+        host.has_moved = self.has_moved;
+        host.hold_upgrade = self.hold_upgrade;
         host.plaintext_peers = self.peers.plaintext;
         host.feature_level = self.feature_level;
         host.snapshot_every = self.settings.snapshot_every_entries;

@@ -22,7 +22,7 @@ use tokio::{
     time::{Duration, Instant, MissedTickBehavior, interval},
 };
 
-use super::records::{TokenKey, TokenKeySet};
+use crate::records::{TokenKey, TokenKeySet};
 use crate::{
     clock::NodeClock,
     router::Router,

@@ -30,7 +30,7 @@ use tokio::{
     time::{Duration, Instant, sleep, timeout_at},
 };
 
-use super::records;
+use crate::records;
 use crate::{clock::NodeClock, directory_setting, router::Router, weeks::MarketWeeks};
 
 /// Names of the directory's settings begin with this; the market follows.

@@ -11,13 +11,14 @@ mod keys;
 mod market_weeks;
 mod operations;
 mod peer_service;
-mod records;
+mod purge_time;
 mod restore;
 mod sampler;
 mod start;
 mod status;
 mod stop;
 mod stored;
+mod upgrade;
 
 use async_recursion::async_recursion as boxed;
 use std::{
@@ -31,7 +32,7 @@ use std::{
 use andante_cluster::{
     ShardId,
     env::{Env, Rng},
-    host::{FatalReason, Host, Leadership},
+    host::{FatalReason, Host, Leadership, Standing},
 };
 use parking_lot::Mutex;
 use prost::Message;
@@ -120,6 +121,16 @@ impl Node {
     /// Whether its catalog has been in sync with every shard, so that its replies to Score can be complete.
     pub(crate) fn has_been_in_sync(&self) -> bool {
         self.topology.ready().is_ok()
+    }
+
+    /// Whether the node has begun to stop.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node has no link to a majority that may be working without it. Clients should use another node then.
+    pub fn is_cut_off(&self) -> bool {
+        self.host.standing() == Standing::CutOff
     }
 
     /// Resolves when its catalog has been in sync with every shard.
@@ -230,7 +241,7 @@ impl Node {
         if let Some(reason) = self.host.fatal().borrow().clone() {
             return Err(reason.to_string());
         }
-        if self.leaving.load(Ordering::Relaxed) {
+        if self.is_leaving() {
             return Err("the node is stopping".into());
         }
         if !self.host.directory().borrow().nodes.contains_key(&self.info.node_id) {
@@ -305,6 +316,8 @@ impl Node {
             ConfirmClockError::Refused(detail)
         })?;
         for shard in self.topology.shards.iter() {
+            // Campaigns may be due for purging now.
+            shard.mark_due_dirty();
             // Other shards are set back by their leaders, once those nodes' clocks are confirmed.
             if shard.role() != Role::Leading || shard.book().shard_time_ms() <= now_ms + margin_ms {
                 continue;

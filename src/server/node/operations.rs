@@ -145,6 +145,7 @@ impl Node {
             directory.replicas.get(shard).is_some_and(|here| !here.settled() && !here.nodes.contains(to))
         };
         match goal {
+            Some(Goal::Lead { shard, .. }) if shard.0 == OperationStep::DIRECTORY => Ok(()),
             Some(Goal::Lead { shard, node }) if !self.leads(node, shard) => Err(OperationError::Refused(format!(
                 "node {node} is the preferred leader of shard {} already; it takes over as soon as it can",
                 shard.0

@@ -25,7 +25,7 @@ use crate::{
 };
 use andante_campaign::{
     backup::LedgersDigest,
-    proto::{CampaignBackup, RestoreBegin, RestoreCampaigns, RestoreFinish, restore::Step},
+    proto::{Campaign, CampaignBackup, RestoreBegin, RestoreCampaigns, RestoreFinish, restore::Step},
     token::campaign_key,
 };
 
@@ -177,7 +177,7 @@ impl Node {
         Ok(false)
     }
 
-    /// Writes campaigns of a backup, each encoded.
+    /// Writes campaigns and final ledgers of a backup, each encoded.
     ///
     /// # Errors
     /// See [`RestoreError`].
@@ -186,27 +186,34 @@ impl Node {
         &self,
         backup_id: &[u8],
         campaigns: &[Vec<u8>],
+        final_ledgers: &[Vec<u8>],
         deadline: Instant,
     ) -> Result<(), RestoreError> {
         if self.host.disk_low() {
             let reason = "the node's disk is nearly full: add space".into();
             return Err(WriteError::Full { reason }.into());
         }
-        let mut shards: BTreeMap<ShardId, Vec<CampaignBackup>> = BTreeMap::new();
+        let mut shards: BTreeMap<ShardId, RestoreCampaigns> = BTreeMap::new();
         for bytes in campaigns {
             let campaign = CampaignBackup::decode(&bytes[..]).ok();
             let name = campaign.as_ref().and_then(|c| c.campaign.as_ref()?.spec.as_ref()).map(|spec| &spec.name);
             let shard = name.map(|name| self.host.shard_of(campaign_key(name)));
             match shard.zip(campaign) {
-                Some((shard, campaign)) => shards.entry(shard).or_default().push(campaign),
+                Some((shard, campaign)) => shards.entry(shard).or_default().campaigns.push(campaign),
                 None => return Err(RestoreError::NotRestorable("a campaign can't be decoded".into())),
             }
         }
-        try_join_all(shards.into_iter().map(|(shard, campaigns)| {
-            let step = Step::Campaigns(RestoreCampaigns { campaigns });
-            self.campaigns.restore(shard, backup_id, step, deadline)
-        }))
-        .await?;
+        if !final_ledgers.is_empty() && feature::level(&self.host.directory().borrow()) < feature::RESTORED_LEDGERS {
+            let why = format!("final ledgers need a cluster of feature level {}", feature::RESTORED_LEDGERS);
+            return Err(RestoreError::NotRestorable(why));
+        }
+        for bytes in final_ledgers {
+            let undecodable = |_| RestoreError::NotRestorable("a final ledger can't be decoded".into());
+            let ledger = Campaign::decode(&bytes[..]).map_err(undecodable)?;
+            shards.entry(self.host.shard_of(ledger.key)).or_default().final_ledgers.push(ledger);
+        }
+        let restore = |(shard, batch)| self.campaigns.restore(shard, backup_id, Step::Campaigns(batch), deadline);
+        try_join_all(shards.into_iter().map(restore)).await?;
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use andante_cluster::{
     directory::{Directory, OperationState},
-    host::{Host, Leadership},
+    host::{Host, Leadership, Standing},
     storage::LogStats,
 };
 use tokio::{
@@ -55,6 +55,8 @@ async fn sample(sampled: &Sampled) {
     let Sampled { host, topology, clock, metrics, condition, client_port } = sampled;
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
+    metrics.build.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     let mut before = LogStats::default();
     let mut syncs = SyncTimes::default();
     loop {
@@ -76,7 +78,12 @@ async fn sample(sampled: &Sampled) {
             restoring: topology.shards.iter().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
             disk_full: host.disk_full(),
             cpu_micros: 0,
+            supported_level: host.supported_level(),
+            tentative: host.is_tentative(),
         });
+        metrics.cut_off.set((host.standing() == Standing::CutOff).into());
+        metrics.relayed_peers.set(host.relayed_peers() as i64);
+        metrics.process_cpu.inc_by(condition.cpu_micros().saturating_sub(metrics.process_cpu.get()));
         metrics.transport.follow(&host.peer_stats());
         metrics.disk_low.set(host.disk_low().into());
         metrics.disk_full.set(host.disk_full().into());

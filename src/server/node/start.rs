@@ -26,6 +26,7 @@ use super::{
     keys::{self, KeyLives},
     market_weeks::{self, WeekRecorder},
     peer_service::{self, Parts},
+    purge_time,
     sampler::{self, Sampled},
 };
 use crate::{
@@ -66,7 +67,7 @@ impl Node {
         let table =
             Arc::new(ShardTable::new(settings.tick_ms, weeks.clone(), catalog.clone(), config.observer.clone()));
         let peer_parts = Arc::new(OnceLock::new());
-        let condition = OwnCondition::new(env.clock.clone());
+        let condition = OwnCondition::new(env.clock.clone(), config.feature_level);
         let services = peer_service::routes(peer_parts.clone()).add_service(condition.service());
         let host = Arc::new(start_host(&env, &config, table.clone(), services).await?);
         // The actors read the markets' weeks when they start.
@@ -84,6 +85,9 @@ impl Node {
 
         let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
         let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone());
+        let latest_ms = topology.shards.iter().map(|shard| shard.book().shard_time_ms()).max().unwrap_or(0);
+        let purge_time =
+            purge_time::start(clock.clone(), env.blocking.clone(), config.data_dir.clone(), latest_ms).await;
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
         let campaigns = Campaigns::new(topology.clone(), settings.clone(), cluster_settings.clone());
@@ -111,7 +115,7 @@ impl Node {
             cluster_settings,
             supervisor,
             ticker,
-            tasks: vec![week_follower],
+            tasks: vec![week_follower, purge_time],
             condition,
             access,
             rng: env.rng,

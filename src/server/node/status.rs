@@ -2,7 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 
-use andante_cluster::{directory::Directory, placement::REPLICATION};
+use andante_cluster::directory::Directory;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::Node;
@@ -14,7 +14,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Number of replicas that each shard should have.
 pub(super) fn replication_factor(directory: &Directory) -> u32 {
-    directory.nodes.len().min(REPLICATION) as u32
+    directory.nodes.len().min(directory.replication()) as u32
 }
 
 /// Longest wait for the directory's latest state, and at most a quarter of the caller's time. Without a majority this

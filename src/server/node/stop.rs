@@ -3,6 +3,7 @@
 use async_recursion::async_recursion as boxed;
 use std::sync::atomic::Ordering;
 
+use andante_cluster::host::Standing;
 use anyhow::Context;
 use futures::future::join_all;
 use tokio::{
@@ -40,7 +41,7 @@ impl Node {
             let mut last = Instant::now() + CUT_OFF_TIMEOUT;
             while Instant::now() < last {
                 sleep(CHECK_EVERY).await;
-                if !self.is_cut_off() {
+                if self.host.standing() == Standing::WithMajority {
                     last = Instant::now() + CUT_OFF_TIMEOUT;
                 }
             }
@@ -49,12 +50,6 @@ impl Node {
             done = work => Some(done),
             () = cut_off => None,
         }
-    }
-
-    fn is_cut_off(&self) -> bool {
-        let nodes: Vec<u64> = self.host.directory().borrow().nodes.keys().copied().collect();
-        let away = nodes.iter().filter(|node| self.host.away(**node).is_some()).count();
-        2 * away > nodes.len()
     }
 
     /// Ends all actors and returns the tokens that they did not hand out. From then on only outcomes change the state.

@@ -10,7 +10,7 @@ use andante_cluster::{
 };
 
 use super::{Reports, because, title_of};
-use crate::status::count_of;
+use crate::status::{count_of, network};
 
 /// The report of a group's leader.
 type Led<'a> = (NodeId, &'a GroupReport, &'a LeaderReport);
@@ -79,7 +79,8 @@ pub fn waits_for(shard: ShardId, directory: &Directory, reports: &Reports) -> St
     if voters != wanted || led.learners.iter().any(|node| !here.target.contains(node)) {
         return "the shard is switching to its new set of replicas".into();
     }
-    match here.target.first() {
+    let is_in_maintenance = |node: &NodeId| directory.nodes.get(node).is_some_and(|node| node.is_in_maintenance());
+    match here.target.first().filter(|first| !is_in_maintenance(first)) {
         Some(first) if *first != leads => format!("leadership is moving from node {leads} to node {first}"),
         _ => String::new(),
     }
@@ -94,9 +95,13 @@ fn led_by(group: GroupId, reports: &Reports) -> String {
 pub fn leaderless(reports: &Reports) -> Option<String> {
     let silent: Vec<NodeId> = reports.iter().filter(|(_, report)| report.is_err()).map(|(node, _)| *node).collect();
     (leader(GroupId::DIRECTORY, reports).is_none() && !silent.is_empty()).then(|| {
+        let recovery = match 2 * silent.len() >= reports.len() {
+            true => ". If their disks are permanently lost, see `andante cluster recover --help`",
+            false => "",
+        };
         format!(
-            "the directory has no leader, and nodes {silent:?} do not answer. Start them again. If their disks are \
-             permanently lost, see `andante cluster recover --help`"
+            "the directory has no leader, and nodes {silent:?} do not answer. Start them again, or repair the \
+             network{recovery}"
         )
     })
 }
@@ -119,17 +124,19 @@ pub fn explain_directory(directory: &Directory, reports: &Reports) -> Vec<String
             "node {node} does not answer, and no other node can take over its vote. Start it again, or add a node"
         ),
     }));
+    let broken = network::broken_links(reports, |node| voters.contains(&node));
     match directory.operation_on(ShardId(OperationStep::DIRECTORY)) {
         Some((operation, step)) => {
             let waits = Some(vote_waits_for(directory, reports)).filter(|waits| !waits.is_empty());
             reasons.push(format!("{} is moving it to nodes {:?}", title_of(operation), step.to_ids));
             reasons.extend(waits.map(|waits| format!("the move is waiting because {waits}")));
         }
-        None if !voters.iter().any(|node| is_silent(&node)) => {
+        None if !voters.iter().any(|node| is_silent(&node)) && broken.is_empty() => {
             reasons.push("no action is needed".to_owned());
         }
         None => {}
     }
+    reasons.extend(broken);
     reasons
 }
 
@@ -140,6 +147,7 @@ pub fn explain_shard(shard: ShardId, directory: &Directory, reports: &Reports) -
     let mut reasons = vec![format!("shard {} is on nodes {:?}, and {leads} leads it", shard.0, here.nodes)];
     reasons.extend(weakness(directory, None).filter(|_| here.nodes.len() == 2 && leaderless(reports).is_none()));
     let waits = waits_for(shard, directory, reports);
+    let broken = network::broken_links(reports, |node| here.nodes.contains(&node));
     match directory.operation_on(shard) {
         Some((operation, step)) if step.is_under_way() => {
             let back = if step.state() == StepState::Moving { "" } else { "back " };
@@ -162,7 +170,7 @@ pub fn explain_shard(shard: ShardId, directory: &Directory, reports: &Reports) -
                 Some((operation, step)) => format!("{} moved it there: {}", title_of(operation), step.why),
                 None => "no recorded operation has moved it".to_owned(),
             });
-            if waits.is_empty() {
+            if waits.is_empty() && broken.is_empty() {
                 reasons.push("no action is needed".to_owned());
             }
         }
@@ -170,6 +178,7 @@ pub fn explain_shard(shard: ShardId, directory: &Directory, reports: &Reports) -
     if !waits.is_empty() {
         reasons.push(format!("the move is waiting because {waits}"));
     }
+    reasons.extend(broken);
     Some(reasons)
 }
 
@@ -231,8 +240,12 @@ pub fn explain_node(
             _ if cordon.until_ms == 0 => String::new(),
             left_ms => format!(" for another {} s", left_ms.div_ceil(1_000)),
         };
-        reasons.push(format!("it accepts no new replicas{until} because {} cordoned it{why}", cordon.owner));
+        reasons.push(match cordon.maintenance {
+            true => format!("it leads nothing because {} put it into maintenance{why}", cordon.owner),
+            false => format!("it accepts no new replicas{until} because {} cordoned it{why}", cordon.owner),
+        });
     }
+    reasons.extend(network::broken_links(reports, |other| other == node));
     let open = directory.open_operations().filter(|operation| operation.node_id == node);
     reasons.extend(open.map(|operation| {
         let waits = execute::waits_for(directory, operation).map_or_else(String::new, |why| format!(": {why}"));

@@ -34,7 +34,7 @@ fn reports(voters: &[NodeId], followers: &[(NodeId, u64, u64, u64)]) -> Reports 
         ..Default::default()
     };
     let group = GroupReport { group: 1, term: 3, applied: 0, last_log: 100_000, leader: Some(leader) };
-    let first = NodeReport { node_id: 1, groups: vec![group], disk_low: false };
+    let first = NodeReport { node_id: 1, groups: vec![group], disk_low: false, links: Vec::new() };
     let others = (2..=4).map(|node_id| (node_id, Ok(NodeReport { node_id, ..Default::default() })));
     std::iter::once((1, Ok(first))).chain(others).collect()
 }
@@ -230,6 +230,7 @@ fn a_plan_names_what_the_cluster_does_not_survive_without_a_node() {
             placement_generation: 1,
             last_operation_id: 0,
             balanced_node_id: nodes,
+            replication_factor: 0,
         };
         let nodes = (1..=nodes).map(|node| (node, NodeInfo::default())).collect();
         let directory = Directory { cluster: Some(cluster), nodes, ..Default::default() };

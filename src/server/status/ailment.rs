@@ -13,7 +13,7 @@ const RECORDS_WAIT_MAX_MS: u64 = 25_000;
 /// Something that is wrong with a node although it answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ailment {
-    /// Its campaigns deliver nothing because it has no disk space.
+    /// It has no disk space, so it gives up its leaderships.
     DiskFull,
     /// It accepts no new campaigns or replicas because it has little disk space.
     DiskLow,
@@ -23,12 +23,14 @@ pub(super) enum Ailment {
     StoreHangs,
     /// It does not trust its clock.
     ClockUntrusted,
+    /// It does not vote, because it has a new address and may be a copy.
+    Tentative,
 }
 
 impl Ailment {
     /// All of them, the worst first.
-    pub(super) const ALL: [Self; 5] =
-        [Self::DiskFull, Self::DiskLow, Self::StoreHangs, Self::DiskSlow, Self::ClockUntrusted];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Tentative, Self::DiskFull, Self::DiskLow, Self::StoreHangs, Self::DiskSlow, Self::ClockUntrusted];
 
     /// Whether a node has it.
     pub(super) fn is_of(self, seen: &Seen<'_>, node: NodeId) -> bool {
@@ -40,6 +42,7 @@ impl Ailment {
             Self::DiskSlow => has(|condition| condition.sync_micros >= SYNC_MICROS_MAX),
             Self::StoreHangs => has(|condition| condition.records_wait_ms >= RECORDS_WAIT_MAX_MS),
             Self::ClockUntrusted => has(|condition| condition.clock_untrusted),
+            Self::Tentative => has(|condition| condition.tentative),
         }
     }
 
@@ -51,6 +54,7 @@ impl Ailment {
             Self::DiskSlow => "disk slow",
             Self::StoreHangs => "state store hangs",
             Self::ClockUntrusted => "clock not trusted",
+            Self::Tentative => "new address not confirmed",
         }
     }
 
@@ -62,6 +66,7 @@ impl Ailment {
             Self::DiskSlow => format!("the disk of {nodes} is slow"),
             Self::StoreHangs => format!("the state store of {nodes} hangs"),
             Self::ClockUntrusted => format!("the clock of {nodes} is not trusted"),
+            Self::Tentative => format!("the new address of {nodes} is not confirmed"),
         }
     }
 }

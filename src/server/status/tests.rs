@@ -19,6 +19,7 @@ fn directory(nodes: u64) -> Directory {
             placement_generation: 0,
             last_operation_id: 0,
             balanced_node_id: nodes,
+            replication_factor: 0,
         }),
         nodes: all.iter().map(info).collect(),
         replicas: [(ShardId(0), replicas.clone()), (ShardId(1), replicas)].into(),
@@ -227,21 +228,31 @@ fn each_trouble_has_its_sentence_and_its_command() {
         |view| drop(view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() })));
     let slow: Change = |view| view.condition(2).sync_micros = 150_000;
     let table: [(u64, Change, &str, &str); 16] = [
-        (3, down, "node 3 (n3:1) does not answer. Start it again, or add a new node", "andante access join-token"),
-        (4, down, "node 3 (n3:1) does not answer. Start it again, or replace it", "andante cluster replace 3"),
+        (
+            3,
+            down,
+            "node 3 (n3:1) does not answer. Check its process, its disk space and its network",
+            "andante cluster explain node 3",
+        ),
+        (
+            4,
+            down,
+            "node 3 (n3:1) does not answer. Check its process, its disk space and its network",
+            "andante cluster replace 3",
+        ),
         (3, full, "the disk of node 2 (n2:1) is nearly full. ", "andante campaign list --phase finished"),
         (4, full, "the disk of node 2 (n2:1) is nearly full. ", "andante cluster drain 2"),
         (
             3,
             |view| view.condition(1).disk_full = true,
-            "the disk of node 1 (n1:1) is full. The campaigns that it leads deliver nothing",
-            "andante cluster transfer 0 --to 2",
+            "the disk of node 1 (n1:1) is full. It gives up its leaderships if it can",
+            "andante campaign list --phase finished",
         ),
         (
             3,
-            |view| view.condition(2).disk_full = true,
-            "the disk of node 2 (n2:1) is full. The campaigns that it leads deliver nothing",
-            "andante campaign list --phase finished",
+            |view| view.condition(2).tentative = true,
+            "the new address of node 2 (n2:1) is not confirmed, so it does not vote",
+            "",
         ),
         (3, slow, "the disk of node 2 (n2:1) is slow: a sync takes 150 ms", "andante access join-token"),
         (4, slow, "the disk of node 2 (n2:1) is slow: a sync takes 150 ms", "andante cluster drain 2"),
@@ -326,10 +337,17 @@ fn without_a_majority_nodes_are_to_be_started_and_recovery_is_the_last_resort() 
     assert_eq!(
         said,
         [
-            ("node 1 (n1:1) does not answer. Start it again, because shards need it for a majority", ""),
-            ("node 3 (n3:1) does not answer. Start it again, because shards need it for a majority", ""),
             (
-                "only if the disks of these nodes are permanently lost, recover the cluster from a remaining node",
+                "node 1 (n1:1) does not answer. Check its process, its disk space and its network, because shards need it for a majority",
+                ""
+            ),
+            (
+                "node 3 (n3:1) does not answer. Check its process, its disk space and its network, because shards need it for a majority",
+                ""
+            ),
+            (
+                "these nodes may be working, and only the node that answered may be cut off, so ask them directly with \
+                 --addr. Only if their disks are permanently lost, recover the cluster from a remaining node",
                 "andante cluster recover --help"
             ),
             ("node 3 has an old copy", ""),

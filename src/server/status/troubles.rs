@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use andante_cluster::{NodeId, ShardId, placement::REPLICATION};
+use andante_cluster::{NodeId, ShardId};
 
-use super::{Seen, ailment::Ailment, count_of, is_in_step};
+use super::{Seen, ailment::Ailment, count_of, is_in_step, network};
 use andante_api::v1::{NodeStatus, Remark, ReplicaStatus, ShardStatus};
 
 /// The first step of adding a node, which can then take the replicas of another one.
 const JOIN: &str = "andante access join-token";
 /// Goes on with a restore that was interrupted.
 const RESTORE: &str = "andante backup restore DIR";
+/// The command of the remark that suggests a recovery.
+pub const RECOVER: &str = "andante cluster recover --help";
 /// Shows whether a problem resolves itself.
 const WATCH: &str = "andante cluster status --watch";
 
@@ -56,6 +58,8 @@ impl Shown<'_> {
     /// What is wrong, the worst first.
     pub(super) fn troubles(&self) -> Vec<Remark> {
         let mut troubles = self.silent_nodes();
+        troubles
+            .extend(first(network::broken_links(self.seen.reports, |_| true).into_iter().map(|text| remark(text, ""))));
         troubles.extend(self.unavailable());
         troubles.extend(self.nodes.iter().filter_map(|node| self.stuck(node.node_id)));
         troubles.extend(self.ailing());
@@ -84,10 +88,30 @@ impl Shown<'_> {
             let cordon = node.cordon.as_ref().filter(|cordon| cordon.until_ms == 0)?;
             let why = if cordon.reason.is_empty() { String::new() } else { format!(": {}", cordon.reason) };
             let (name, by) = (self.name(node.node_id), by(&cordon.owner));
-            let text = format!("{name} receives no new replicas because it was cordoned by {by}{why}");
+            let text = match cordon.maintenance {
+                true => format!("{name} leads nothing because it was put into maintenance by {by}{why}"),
+                false => format!("{name} receives no new replicas because it was cordoned by {by}{why}"),
+            };
             Some(remark(text, format!("andante cluster uncordon {}", node.node_id)))
         });
-        self.pair().into_iter().chain(cordoned).collect()
+        self.pair().into_iter().chain(self.held_upgrade()).chain(cordoned).collect()
+    }
+
+    fn held_upgrade(&self) -> Option<Remark> {
+        let supported =
+            |node: &NodeStatus| self.seen.conditions.get(&node.node_id).map_or(0, |own| own.supported_level);
+        let held = self
+            .nodes
+            .iter()
+            .filter(|node| supported(node) > node.feature_level)
+            .map(|node| node.feature_level)
+            .min()?;
+        let text =
+            format!("the upgrade is held at feature level {held}, so you can still go back to the previous program");
+        Some(remark(
+            text,
+            if self.nodes.iter().all(|node| supported(node) > held) { "andante cluster finalize" } else { "" },
+        ))
     }
 
     fn groups(&self) -> impl Iterator<Item = (Group, &ShardStatus)> {
@@ -109,7 +133,7 @@ impl Shown<'_> {
         let takes = |other: &&NodeStatus| {
             other.node_id != node && other.error.is_empty() && other.cordon.is_none() && self.has_room(other.node_id)
         };
-        self.nodes.iter().filter(takes).count() >= REPLICATION
+        self.nodes.iter().filter(takes).count() >= self.seen.directory.replication()
     }
 
     /// Whether shards or the directory count on a node. The newer one of two only copies: without it nothing is worse.
@@ -122,39 +146,32 @@ impl Shown<'_> {
         ![Ailment::DiskFull, Ailment::DiskLow].iter().any(|full| full.is_of(self.seen, node))
     }
 
-    /// Lets a node with space lead a shard of this one, whose campaigns deliver again then.
-    fn hand_over(&self, node: NodeId) -> Option<String> {
-        self.shards.iter().filter(|shard| shard.leader == node).find_map(|shard| {
-            let can_lead = |other: &&ReplicaStatus| {
-                other.voter && other.node_id != node && is_in_step(other) && self.has_room(other.node_id)
-            };
-            let other = shard.replicas.iter().find(can_lead)?;
-            Some(format!("andante cluster transfer {} --to {}", shard.shard, other.node_id))
-        })
-    }
-
     fn silent_nodes(&self) -> Vec<Remark> {
         let silent: Vec<NodeId> =
             self.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| node.node_id).collect();
         let lacks_majority = 2 * silent.len() >= self.nodes.len() && self.groups().any(|(_, group)| group.leader == 0);
         let silent_node = |node: &NodeId| {
-            let name = self.name(*node);
+            let check =
+                format!("{} does not answer. Check its process, its disk space and its network", self.name(*node));
             if lacks_majority {
-                remark(format!("{name} does not answer. Start it again, because shards need it for a majority"), "")
+                remark(format!("{check}, because shards need it for a majority"), "")
             } else if self.is_replaceable(*node) || !self.votes(*node) {
-                let text = format!("{name} does not answer. Start it again, or replace it if it is permanently lost");
-                remark(text, format!("andante cluster replace {node}"))
+                remark(
+                    format!("{check}. Only if it is permanently lost, replace it"),
+                    format!("andante cluster replace {node}"),
+                )
             } else {
-                let text =
-                    format!("{name} does not answer. Start it again, or add a new node if it is permanently lost");
-                remark(text, JOIN)
+                remark(
+                    format!("{check}. Only if it is permanently lost, add a new node"),
+                    format!("andante cluster explain node {node}"),
+                )
             }
         };
         let mut remarks: Vec<Remark> = silent.iter().map(silent_node).collect();
         if lacks_majority && !silent.is_empty() {
-            let text =
-                "only if the disks of these nodes are permanently lost, recover the cluster from a remaining node";
-            remarks.push(remark(text, "andante cluster recover --help"));
+            let text = "these nodes may be working, and only the node that answered may be cut off, so ask them directly with \
+                        --addr. Only if their disks are permanently lost, recover the cluster from a remaining node";
+            remarks.push(remark(text, RECOVER));
         }
         remarks
     }
@@ -201,18 +218,13 @@ impl Shown<'_> {
                 Ailment::DiskFull | Ailment::DiskLow => {
                     let effect = match ailment {
                         Ailment::DiskFull => {
-                            "The campaigns that it leads deliver nothing, and it will stop when no space is left"
+                            "It gives up its leaderships if it can. The campaigns that it still leads deliver nothing, \
+                             and it will stop when no space is left"
                         }
                         _ => "It accepts no new campaigns or replicas",
                     };
-                    let hand_over = self.hand_over(node.node_id).filter(|_| ailment == Ailment::DiskFull);
                     if self.is_replaceable(node.node_id) {
                         remark(format!("{what}. {effect}. Add disk space, or drain the node"), drain())
-                    } else if let Some(command) = hand_over {
-                        remark(
-                            format!("{what}. {effect}. Add disk space, and let other nodes lead its shards"),
-                            command,
-                        )
                     } else {
                         let text = format!("{what}. {effect}. Add disk space, or delete finished campaigns");
                         remark(text, "andante campaign list --phase finished")
@@ -223,6 +235,13 @@ impl Shown<'_> {
                     let text = format!("{takes}. If most nodes have disks this slow, shards cannot elect a leader");
                     remark(text, if self.is_replaceable(node.node_id) { drain() } else { JOIN.to_owned() })
                 }
+                Ailment::Tentative => remark(
+                    format!(
+                        "{what}, so it does not vote. It may be a copy of a node that still runs elsewhere. If it is not, start \
+                         the other nodes, or restart it with --moved"
+                    ),
+                    "",
+                ),
                 Ailment::StoreHangs => {
                     let waited_s = condition.records_wait_ms / 1_000;
                     remark(format!("{what}: changes have waited {waited_s} s to be written. Restart the node"), "")

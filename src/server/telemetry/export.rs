@@ -1,4 +1,4 @@
-//! Sends spans to a collector: OTLP over gRPC. The standard variables `OTEL_...` are respected.
+//! Sends spans to a collector: OTLP over gRPC or HTTP. The standard variables `OTEL_...` are respected.
 
 use std::{
     env, fs,
@@ -9,17 +9,19 @@ use std::{
 use anyhow::Context as _;
 use opentelemetry::{KeyValue, trace::TracerProvider as _};
 use opentelemetry_otlp::{
-    WithExportConfig as _, WithTonicConfig as _,
+    Protocol, WithExportConfig as _, WithTonicConfig as _,
     tonic_types::transport::{Certificate, ClientTlsConfig, Identity},
 };
 use opentelemetry_sdk::{
     Resource,
     error::OTelSdkResult,
-    resource::{EnvResourceDetector, TelemetryResourceDetector},
+    resource::TelemetryResourceDetector,
     trace::{SdkTracerProvider, SpanData, SpanExporter},
 };
+use percent_encoding::percent_decode_str;
 
 use super::spans::TRACER;
+use crate::config::without_password;
 
 /// Time to send the last spans when the process ends.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,21 +49,34 @@ impl Drop for Traces {
 pub fn export_traces(endpoint: Option<&str>, instance: String) -> Traces {
     let is_off = variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
         || variable("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
-    let endpoint = endpoint.map(str::to_owned).or_else(|| setting("ENDPOINT"));
-    let Some(endpoint) = endpoint.filter(|_| !is_off) else { return Traces::default() };
-    let exporter = match exporter(&endpoint) {
+    // Only the variable for traces names the whole URL. The others name the collector.
+    let is_whole_url = endpoint.is_none() && variable("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").is_some();
+    let url = endpoint.map(str::to_owned).or_else(|| setting("ENDPOINT"));
+    let Some(url) = url.filter(|_| !is_off) else { return Traces::default() };
+    let endpoint = without_password(&url);
+    let hide = |text: String| hide_password(&text, &url);
+    if let Some(ratio) = variable("OTEL_TRACES_SAMPLER_ARG")
+        .filter(|ratio| !ratio.parse().is_ok_and(|ratio: f64| (0.0..=1.0).contains(&ratio)))
+    {
+        tracing::warn!(
+            ratio,
+            "OTEL_TRACES_SAMPLER_ARG must be a number from 0 to 1, such as 0.001, so no traces will be sent"
+        );
+        return Traces::default();
+    }
+    let exporter = match exporter(&url, is_whole_url) {
         Ok(exporter) => exporter,
         Err(error) => {
             tracing::warn!(
                 endpoint,
-                error = format!("{error:#}"),
+                error = hide(format!("{error:#}")),
                 "cannot set up the trace exporter, so no traces will be sent"
             );
             return Traces::default();
         }
     };
     tracing::info!(endpoint, "sending traces to the collector");
-    let exporter = Watched { exporter, endpoint, fails: AtomicBool::new(false) };
+    let exporter = Watched { exporter, url, fails: AtomicBool::new(false) };
     // Spans wait in a bounded queue. A full queue drops them and never delays a request.
     let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource(instance)).build();
     let _first = TRACER.set(provider.tracer("andante"));
@@ -77,15 +92,46 @@ fn resource(instance: String) -> Resource {
     ];
     let resource = Resource::builder_empty()
         .with_attributes(own)
-        .with_detectors(&[Box::new(TelemetryResourceDetector), Box::new(EnvResourceDetector::new())]);
+        .with_detector(Box::new(TelemetryResourceDetector))
+        .with_attributes(attributes(&variable("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default()));
     match variable("OTEL_SERVICE_NAME") {
         Some(name) => resource.with_service_name(name).build(),
         None => resource.build(),
     }
 }
 
+/// Parses `KEY=VALUE,...`, where keys and values are percent-encoded.
+fn attributes(list: &str) -> Vec<KeyValue> {
+    let decode = |text: &str| percent_decode_str(text.trim()).decode_utf8_lossy().into_owned();
+    list.split(',')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(key, value)| KeyValue::new(decode(key), decode(value)))
+        .collect()
+}
+
+/// Removes the user name and password of `url` from a text, such as an error that repeats the URL.
+fn hide_password(text: &str, url: &str) -> String {
+    let authority = url.split_once("://").map_or(url, |(_, rest)| rest);
+    authority.rsplit_once('@').map_or_else(|| text.to_owned(), |(user, _)| text.replace(&format!("{user}@"), "***@"))
+}
+
 /// The library reads headers, timeout and compression from the environment.
-fn exporter(endpoint: &str) -> anyhow::Result<opentelemetry_otlp::SpanExporter> {
+fn exporter(endpoint: &str, is_whole_url: bool) -> anyhow::Result<opentelemetry_otlp::SpanExporter> {
+    match setting("PROTOCOL").as_deref() {
+        None | Some("grpc") => {}
+        Some("http/protobuf") => {
+            // The HTTP client takes the process's default provider. It is no error if one is installed already.
+            let _ = rustls::crypto::ring::default_provider().install_default();
+            let url = if is_whole_url {
+                endpoint.to_owned()
+            } else {
+                format!("{}/v1/traces", endpoint.trim_end_matches('/'))
+            };
+            let exporter = opentelemetry_otlp::SpanExporter::builder().with_http().with_protocol(Protocol::HttpBinary);
+            return Ok(exporter.with_endpoint(url).build()?);
+        }
+        Some(other) => anyhow::bail!("OTEL_EXPORTER_OTLP_PROTOCOL must be grpc or http/protobuf, but is {other:?}"),
+    }
     let exporter = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_endpoint(endpoint);
     // Without a scheme it is TLS, unless the environment says otherwise.
     let is_insecure = || setting("INSECURE").is_some_and(|value| value.eq_ignore_ascii_case("true"));
@@ -124,20 +170,21 @@ fn variable(name: &str) -> Option<String> {
 #[derive(Debug)]
 struct Watched<E> {
     exporter: E,
-    endpoint: String,
+    /// It may contain a password.
+    url: String,
     fails: AtomicBool,
 }
 
 impl<E: SpanExporter> SpanExporter for Watched<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.exporter.export(batch).await;
-        let (endpoint, failed) = (&self.endpoint, self.fails.swap(result.is_err(), Ordering::Relaxed));
+        let (endpoint, failed) = (without_password(&self.url), self.fails.swap(result.is_err(), Ordering::Relaxed));
         match &result {
             Err(error) if !failed => {
                 tracing::warn!(
                     endpoint,
-                    %error,
-                    "cannot send traces by OTLP over gRPC. They are dropped until the collector answers"
+                    error = hide_password(&error.to_string(), &self.url),
+                    "cannot send traces by OTLP. They are dropped until the collector answers"
                 );
             }
             Ok(()) if failed => tracing::info!(endpoint, "the collector answers, so traces are being sent again"),
@@ -188,7 +235,7 @@ mod tests {
             let answers = vec![true, false, false, false, true, true, false];
             let batches = answers.len();
             let (exporter, endpoint) = (Told(Mutex::new(answers)), "http://collector:4317".to_owned());
-            let watched = Watched { exporter, endpoint, fails: AtomicBool::new(false) };
+            let watched = Watched { exporter, url: endpoint, fails: AtomicBool::new(false) };
             for _ in 0..batches {
                 let _ = watched.export(Vec::new()).now_or_never().expect("is ready");
             }

@@ -127,7 +127,10 @@ pub(crate) struct Received<'a>(pub(crate) &'a MetadataMap);
 
 impl Extractor for Received<'_> {
     fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key)?.to_str().ok()
+        // The library would also accept ids that are too short. Version, trace, span and flags have these lengths.
+        let is_valid =
+            |value: &&str| key != "traceparent" || value.trim().split('-').map(str::len).take(4).eq([2, 32, 16, 2]);
+        self.0.get(key)?.to_str().ok().filter(is_valid)
     }
 
     fn keys(&self) -> Vec<&str> {

@@ -1,6 +1,7 @@
 //! Tests of whole nodes and clusters inside one process, on stores in memory.
 
 mod api;
+mod broken_links;
 mod cluster_router;
 mod connections;
 mod explain;

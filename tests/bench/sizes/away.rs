@@ -51,15 +51,16 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
         meanwhile.push(load.measure(options.rate_per_s, &|_| {}).await?);
     }
     let installed = cluster.members[AWAY].metric("andante_snapshot_installed_snapshots_total");
+    let sum = |count: fn(&Trial) -> u64| meanwhile.iter().map(count).sum::<u64>().to_string();
     Ok(vec![
         ("in step after", format!("{} s", back.elapsed().as_secs())),
         ("snapshots installed", installed.unwrap_or(f64::NAN).to_string()),
         ("score p99 before", p99(&before[windows..])),
         ("score p99 meanwhile", p99(&meanwhile)),
-        (
-            "failed or incomplete meanwhile",
-            meanwhile.iter().map(|t| t.failed + t.shed + t.incomplete).sum::<u64>().to_string(),
-        ),
+        ("requests meanwhile", sum(|trial| trial.answered + trial.failed + trial.shed)),
+        ("of these failed", sum(|trial| trial.failed)),
+        ("refused as overload", sum(|trial| trial.shed)),
+        ("incomplete", sum(|trial| trial.incomplete)),
     ])
 }
 

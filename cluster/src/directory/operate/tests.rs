@@ -148,7 +148,7 @@ impl World {
             OperationKind::Heal => automatic::heal(&now, &seen, node)?.operation.unwrap_or_default().steps,
             _ => {
                 let is_directory = matches!(goal, Goal::Move { shard: ShardId(OperationStep::DIRECTORY), .. });
-                let observed = if is_directory { seen.observed_voters(&now) } else { seen.observed(&now) };
+                let observed = if is_directory { seen.observed_voters(&now, false) } else { seen.observed(&now) };
                 plan(&observed, goal)?.into_iter().map(OperationStep::from).collect()
             }
         };

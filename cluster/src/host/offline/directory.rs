@@ -7,7 +7,8 @@ use prost::Message;
 use super::single_node::SKIPPED;
 use crate::{
     NodeId, Record, ShardId,
-    proto::{ClusterRecord, NodeRecord, OperationRecord, ReplicaRecord},
+    host::removal::RECOVERIES,
+    proto::{ClusterRecord, NodeRecord, OperationRecord, Recoveries, Recovery, ReplicaRecord, SettingRecord},
     raft::{codec::damaged, types::LogId},
 };
 
@@ -15,7 +16,10 @@ use crate::{
 const CLUSTER: u8 = 1;
 const NODE: u8 = 3;
 const REPLICAS: u8 = 4;
+const SETTING: u8 = 5;
 const OPERATION: u8 = 6;
+/// How many recoveries a cluster remembers. Each takes a few kilobytes at most.
+const RECOVERIES_MAX: usize = 8;
 
 /// The ids of new nodes start after the next multiple of this number. The lost nodes may have admitted other nodes,
 /// whose ids must not be reused. The gap also shows an operator which nodes joined after the recovery.
@@ -34,7 +38,7 @@ pub(super) fn with_one_node(
         let value = match key.first() {
             Some(&CLUSTER) => {
                 let mut cluster: ClusterRecord = decode(value)?;
-                cluster.last_node_id = (cluster.last_node_id / NODE_IDS + 1) * NODE_IDS;
+                cluster.last_node_id = last_removed(cluster.last_node_id);
                 // There is nothing to rebalance until another node joins.
                 cluster.levelled_node_id = cluster.last_node_id;
                 cluster.placement_generation += SKIPPED;
@@ -68,6 +72,23 @@ pub(super) fn with_one_node(
         kept.push(Record { key: key.clone(), value });
     }
     Ok(kept)
+}
+
+/// The highest node id that counts as removed by a recovery.
+pub(super) fn last_removed(last_node_id: NodeId) -> NodeId {
+    (last_node_id / NODE_IDS + 1) * NODE_IDS
+}
+
+/// Stores the latest of these recoveries among the directory's records, which stay in the order of their keys.
+pub(super) fn remember(records: &mut Vec<Record>, mut recoveries: Vec<Recovery>) {
+    recoveries.drain(..recoveries.len().saturating_sub(RECOVERIES_MAX));
+    let value = Recoveries { recoveries }.encode_to_vec().into();
+    let value = SettingRecord { name: RECOVERIES.to_owned(), value, revision: SKIPPED }.encode_to_vec();
+    let record = Record { key: [&[SETTING], RECOVERIES.as_bytes()].concat(), value };
+    match records.binary_search_by(|other| other.key.cmp(&record.key)) {
+        Ok(at) => records[at] = record,
+        Err(at) => records.insert(at, record),
+    }
 }
 
 fn decode<M: Message + Default>(value: &[u8]) -> io::Result<M> {

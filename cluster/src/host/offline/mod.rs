@@ -3,6 +3,7 @@
 //! - `stores` opens a stopped node's log and snapshots, and replays the log.
 //! - `copy` locks a data directory and copies it, because opening a log changes its files.
 //! - `node` reads one stopped node from such a copy.
+//! - `fork` compares the logs of two replicas.
 //! - `directory` removes the lost nodes from the cluster's directory.
 //! - `single_node` makes one node the only member of every Raft group.
 //!
@@ -11,6 +12,7 @@
 
 mod copy;
 mod directory;
+mod fork;
 mod node;
 mod single_node;
 mod stores;
@@ -24,12 +26,13 @@ use std::{
 
 use tempfile::TempDir;
 
-use self::node::StoppedNode;
 pub(super) use self::stores::StoppedStores;
 pub use self::{
     copy::COPIES,
+    fork::{CommandInfo, OwnWrites},
     single_node::{finish, is_interrupted},
 };
+use self::{fork::Commands, node::StoppedNode};
 use crate::{
     GroupId, Machine, NodeId, Record, ShardId,
     directory::{Directory, DirectoryMachine},
@@ -65,6 +68,9 @@ pub enum OfflineError {
     /// The node that should become the new cluster had been removed from the old one. Choose another node.
     #[error("node {0} had been removed from the cluster. Pass the data directory of another node as --data-dir")]
     Removed(NodeId),
+    /// The operator prefers the data of a node whose data directory was not given.
+    #[error("--prefer names node {0}, but none of the data directories belongs to it")]
+    NotGiven(NodeId),
     /// A file is damaged or cannot be read or written. If this interrupted the replacement of a node's data, [`finish`]
     /// completes it.
     #[error("{}: {why}", path.display())]
@@ -134,7 +140,7 @@ pub struct Survivors {
     limit: ReplayLimit,
     /// The first node can become the new cluster. The others only contribute their replicas.
     nodes: Vec<StoppedNode>,
-    old_copies: BTreeSet<NodeId>,
+    choice: Choice,
     directory: Arc<Directory>,
     directory_records: Vec<Record>,
     directory_summary: ReplicaSummary,
@@ -142,13 +148,45 @@ pub struct Survivors {
     _copies: TempDir,
 }
 
+/// Decides which replica of a group is used.
+struct Choice {
+    old_copies: BTreeSet<NodeId>,
+    /// An operator has chosen the old copies. Otherwise they are used only for groups without a true replica.
+    prefers_old_copies: bool,
+}
+
+impl Choice {
+    /// Returns the preferred kind of replica with the latest last entry. That log contains everything that any replica of
+    /// its kind knows to be committed. Raft elects its leaders by the same rule.
+    fn best<'a>(
+        &self,
+        nodes: &'a [StoppedNode],
+        group: GroupId,
+    ) -> Result<Option<(LogId, &'a StoppedNode)>, OfflineError> {
+        let mut replicas = Vec::new();
+        // Of equal replicas the last one in this list wins, which is the first node.
+        for node in nodes.iter().rev() {
+            replicas.extend(node.last(group).map_err(OfflineError::at(node.dir()))?.map(|last| (last, node)));
+        }
+        let is_preferred = |node: &StoppedNode| self.old_copies.contains(&node.id()) == self.prefers_old_copies;
+        Ok(replicas.into_iter().max_by_key(|(last, node)| (is_preferred(node), *last)))
+    }
+}
+
 impl Survivors {
     /// Copies the data directories into the folder `within` and opens the copies. They are removed when this value is
-    /// dropped. The first node is the one that can become the new cluster.
+    /// dropped. The first node is the one that can become the new cluster. Old copies are used instead of true replicas
+    /// only if `preferred` names one of them.
     ///
     /// # Errors
     /// See [`OfflineError`].
-    pub fn open(env: &Env, within: &Path, dirs: &[PathBuf], limit: ReplayLimit) -> Result<Self, OfflineError> {
+    pub fn open(
+        env: &Env,
+        within: &Path,
+        dirs: &[PathBuf],
+        limit: ReplayLimit,
+        preferred: Option<NodeId>,
+    ) -> Result<Self, OfflineError> {
         let dirs = distinct(dirs);
         let locks = dirs.iter().map(|dir| copy::lock(dir)).collect::<Result<Vec<_>, _>>()?;
         let copies = copy::folder(within).map_err(OfflineError::at(within))?;
@@ -166,12 +204,17 @@ impl Survivors {
         let marks: Result<BTreeMap<_, _>, OfflineError> =
             nodes.iter().map(|node| Ok((node.id(), node.marks()?))).collect();
         let old_copies = old_copies(&marks?);
+        if let Some(node) = preferred.filter(|preferred| nodes.iter().all(|node| node.id() != *preferred)) {
+            return Err(OfflineError::NotGiven(node));
+        }
+        let choice =
+            Choice { prefers_old_copies: preferred.is_some_and(|node| old_copies.contains(&node)), old_copies };
         let (mut machine, directory) = DirectoryMachine::new();
-        let directory_summary = restore(&nodes, &old_copies, GroupId::DIRECTORY, &mut machine, limit)?;
+        let directory_summary = restore(&nodes, &choice, GroupId::DIRECTORY, &mut machine, limit)?;
         let directory = directory.borrow().clone();
         let directory_records = machine.snapshot().collect();
         let env = env.clone();
-        Ok(Self { env, limit, nodes, old_copies, directory, directory_records, directory_summary, _copies: copies })
+        Ok(Self { env, limit, nodes, choice, directory, directory_records, directory_summary, _copies: copies })
     }
 
     /// Returns the node that can become the new cluster.
@@ -202,7 +245,30 @@ impl Survivors {
     /// # Errors
     /// See [`OfflineError`].
     pub fn restore(&self, shard: ShardId, machine: &mut dyn Machine) -> Result<ReplicaSummary, OfflineError> {
-        restore(&self.nodes, &self.old_copies, shard.group(), machine, self.limit)
+        restore(&self.nodes, &self.choice, shard.group(), machine, self.limit)
+    }
+
+    /// Compares a shard's best true replica with its best old copy. If the old copy has client writes that the true replica
+    /// lacks, returns what only the true replica has and what only the old copy has.
+    ///
+    /// # Errors
+    /// See [`OfflineError`].
+    pub fn fork(
+        &self,
+        shard: ShardId,
+        describe: fn(&[u8]) -> CommandInfo,
+    ) -> Result<Option<[OwnWrites; 2]>, OfflineError> {
+        let best = |prefers_old_copies| {
+            Choice { old_copies: self.choice.old_copies.clone(), prefers_old_copies }.best(&self.nodes, shard.group())
+        };
+        let (Some((_, original)), Some((_, copy))) = (best(false)?, best(true)?) else { return Ok(None) };
+        if original.id() == copy.id() {
+            return Ok(None);
+        }
+        let read =
+            |node: &StoppedNode| Commands::read(node, shard.group(), describe).map_err(OfflineError::at(node.dir()));
+        let (original, copy) = (read(original)?, read(copy)?);
+        Ok(Some([original.missing_in(&copy), copy.missing_in(&original)]).filter(|[_, copy]| copy.entries > 0))
     }
 }
 
@@ -222,26 +288,21 @@ fn old_copies(records: &BTreeMap<NodeId, MarkRecord>) -> BTreeSet<NodeId> {
     records.iter().filter(|(node, record)| is_old(**node, &record.marks)).map(|(node, _)| *node).collect()
 }
 
-/// Restores the machine from the replica with the latest last entry. That log contains everything that any of the
-/// replicas knows to be committed. Raft elects its leaders by the same rule.
+/// Restores the machine from the best replica.
 fn restore(
     nodes: &[StoppedNode],
-    old_copies: &BTreeSet<NodeId>,
+    choice: &Choice,
     group: GroupId,
     machine: &mut dyn Machine,
     limit: ReplayLimit,
 ) -> Result<ReplicaSummary, OfflineError> {
     let mut summary = ReplicaSummary::default();
-    let mut best: Option<(LogId, &StoppedNode)> = None;
     for node in nodes {
         let Some(last) = node.last(group).map_err(OfflineError::at(node.dir()))? else { continue };
         summary.replicas.insert(node.id(), last.index);
-        summary.old_copies.extend(old_copies.get(&node.id()));
-        if best.as_ref().is_none_or(|(latest, _)| *latest < last) {
-            best = Some((last, node));
-        }
+        summary.old_copies.extend(choice.old_copies.get(&node.id()));
     }
-    let Some((_, node)) = best else { return Ok(summary) };
+    let Some((_, node)) = choice.best(nodes, group)? else { return Ok(summary) };
     let applied = node.restore(group, machine, limit).map_err(OfflineError::at(node.dir()))?;
     summary.best = Some(node.id());
     summary.applied = applied.last.map(|id| id.index);

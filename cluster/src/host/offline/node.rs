@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use openraft::EntryPayload;
 use parking_lot::Mutex;
 use prost::Message as _;
 
@@ -75,6 +76,22 @@ impl StoppedNode {
     /// Returns the last entry of a group's log, or `None` if the node has no replica of the group.
     pub(super) fn last(&self, group: GroupId) -> io::Result<Option<LogId>> {
         Ok(self.copy.group_log(group)?.last())
+    }
+
+    /// Visits the commands in a group's log with their indexes. Returns the index up to which the log is purged.
+    pub(super) fn for_each_command(
+        &self,
+        group: GroupId,
+        mut visit: impl FnMut(u64, &[u8]),
+    ) -> io::Result<Option<u64>> {
+        let log = self.copy.group_log(group)?;
+        let [purged, last] = [log.purged(), log.last()].map(|id| id.map(|id| id.index));
+        self.copy.for_each_entry(group, purged, last, |entry| {
+            if let EntryPayload::Normal(command) = entry.payload {
+                visit(entry.log_id.index, &command.0);
+            }
+        })?;
+        Ok(purged)
     }
 
     /// Returns the highest term of a group that the node has seen.

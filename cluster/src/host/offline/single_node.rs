@@ -16,12 +16,15 @@ use std::{
 use super::{OfflineError, Survivors, copy, directory};
 use crate::{
     GroupId, Record, ShardId,
-    host::start::{
-        fence,
-        identity::write_identity,
-        stores::{LOG_DIR, SNAPSHOT_DIR, STATE_DIR},
+    host::{
+        removal::recoveries,
+        start::{
+            fence,
+            identity::write_identity,
+            stores::{LOG_DIR, SNAPSHOT_DIR, STATE_DIR},
+        },
     },
-    proto::NodeIdentity,
+    proto::{NodeIdentity, Recovery},
     raft::{
         codec::{self, Applied},
         types::{LeaderId, LogId, Member, Membership, StoredMembership, Vote},
@@ -72,8 +75,9 @@ impl Survivors {
         for shard in self.shards() {
             first_entries.insert(shard, first(shard.group())?);
         }
-        let directory_records =
+        let mut directory_records =
             directory::with_one_node(&self.directory_records, node, &first_entries).map_err(failed())?;
+        directory::remember(&mut directory_records, [recoveries(&self.directory), vec![self.recovery()?]].concat());
 
         let stores = NewStores::create(self, &new).map_err(failed())?;
         stores.write(GroupId::DIRECTORY, first(GroupId::DIRECTORY)?, &member, directory_records).map_err(failed())?;
@@ -93,6 +97,17 @@ impl Survivors {
         write(&new.join(COMPLETE), former.as_bytes()).map_err(failed())?;
         tracing::warn!(node, "this node is now a single-node cluster, without the writes that only lost nodes had");
         replace(dir, &former).map_err(failed())
+    }
+
+    /// Describes this recovery for the nodes that it removes.
+    fn recovery(&self) -> Result<Recovery, OfflineError> {
+        let mut last_kept = BTreeMap::new();
+        for group in self.shards().map(ShardId::group).chain([GroupId::DIRECTORY]) {
+            let best = self.choice.best(&self.nodes, group)?;
+            last_kept.extend(best.map(|(last, _)| (group.0, codec::log_id_to_proto(&last))));
+        }
+        let last_node_id = self.directory.cluster.as_ref().map_or(0, |cluster| cluster.last_node_id);
+        Ok(Recovery { last_node_id: directory::last_removed(last_node_id), kept_node_id: self.node_id(), last_kept })
     }
 
     /// Returns the entry with which a group continues. It is later than any entry that the surviving nodes know.

@@ -112,7 +112,7 @@ impl StoppedStores {
     }
 
     /// Visits the entries after the index `after`, up to and including the index `end`.
-    fn for_each_entry(
+    pub(super) fn for_each_entry(
         &self,
         group: GroupId,
         after: Option<u64>,

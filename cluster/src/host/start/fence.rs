@@ -3,6 +3,10 @@
 //! Marks in the node's log tell its data from copies; how, is told where nodes judge each other's starts
 //! (`peer/starts.rs`). Here they are written: with the first, other nodes have admitted this start; further ones follow
 //! while the node writes. The same record holds what this node knows of the others, so that a restart forgets nothing.
+//!
+//! A copy on the far side of a partition looks like its node after a move to another address. A node with a new address
+//! therefore starts *tentatively*, and takes no part in consensus until one of three things is true: most of the other nodes
+//! are linked to it, its former address is vacated, or an operator has confirmed the move.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,6 +36,10 @@ use crate::{
 
 /// Time between two marks: a copy that was made so shortly before the end of the node is not detected.
 const MARK_EVERY: Duration = Duration::from_secs(1);
+/// Time between two checks whether a tentative start can be confirmed.
+const CONFIRM_EVERY: Duration = Duration::from_millis(250);
+/// A start that stays tentative for this long is logged.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 /// Time after which an idle node records what it has learnt of the others.
 const LEARN_EVERY: Duration = Duration::from_secs(10);
 
@@ -70,10 +78,63 @@ impl Fence {
 
     /// Lets the other nodes judge this start, before it promises them anything. Nodes that can't be reached are left
     /// out: a cluster must be able to start after all of its nodes were down.
-    pub(super) async fn admit(&mut self) -> Result<(), StartError> {
+    pub(super) async fn admit(&mut self, has_moved: bool) -> Result<(), StartError> {
+        if let Some(former) = self.former_address().filter(|_| !has_moved) {
+            self.shared.peers.set_tentative(true);
+            if !self.shared.peers.is_vacated(&former).await && !self.are_most(&self.introduce(self.peers()).await?) {
+                return Ok(());
+            }
+        }
+        self.begin().await
+    }
+
+    /// The address under which the directory lists this node, if that is not its present one. A cluster of two has a single
+    /// voter, whose copy needs nobody's consent, so there the result is always `None`.
+    fn former_address(&self) -> Option<String> {
+        let directory = self.shared.directory.borrow();
+        let listed = &directory.nodes.get(&self.shared.node_id)?.address;
+        (directory.nodes.len() > 2 && *listed != self.shared.member.address).then(|| listed.clone())
+    }
+
+    fn peers(&self) -> Vec<NodeId> {
         let known = self.shared.peers.addresses().into_keys().chain(self.others.keys().copied());
-        let others = BTreeSet::from_iter(known.filter(|node| *node != self.shared.node_id));
-        let admitted = self.introduce(others.into_iter().collect()).await?;
+        BTreeSet::from_iter(known.filter(|node| *node != self.shared.node_id)).into_iter().collect()
+    }
+
+    /// Whether these are most of the other nodes. The node's original can then not be linked to a majority.
+    fn are_most(&self, nodes: &[NodeId]) -> bool {
+        2 * nodes.len() >= self.shared.directory.borrow().nodes.len()
+    }
+
+    /// Waits until a tentative start can be confirmed.
+    async fn until_confirmed(&self) {
+        let (begun, mut has_warned) = (Instant::now(), false);
+        while let Some(former) = self.former_address() {
+            let linked: Vec<NodeId> =
+                self.peers().into_iter().filter(|node| self.shared.peers.is_linked(*node)).collect();
+            if self.are_most(&linked) || self.shared.peers.is_vacated(&former).await {
+                return;
+            }
+            if begun.elapsed() >= WARN_AFTER && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    "this node was at {former} before and may still be running there, so this process does not vote until \
+                     most of the other nodes can reach it. If the node no longer runs at {former}, restart it with --moved"
+                );
+            }
+            sleep(CONFIRM_EVERY).await;
+        }
+    }
+
+    /// Has this start remembered by the nodes that can be reached, and then lets it take part in consensus.
+    async fn begin(&mut self) -> Result<(), StartError> {
+        self.shared.peers.set_tentative(false);
+        self.mark_start().await?;
+        self.shared.peers.join_consensus();
+        Ok(())
+    }
+
+    async fn mark_start(&mut self) -> Result<(), StartError> {
+        let admitted = self.introduce(self.peers()).await?;
         if admitted.is_empty() {
             return Ok(());
         }
@@ -95,6 +156,18 @@ impl Fence {
 
     /// Adds marks while the node writes, until it stops.
     pub(super) async fn run(mut self) {
+        if self.shared.peers.is_tentative() {
+            let shared = self.shared.clone();
+            let begun = tokio::select! {
+                () = self.until_confirmed() => self.begin().await,
+                by = shared.peers.superseded() => Err(StartError::Fatal(FatalReason::Superseded(by))),
+            };
+            match begun {
+                Ok(()) => tracing::info!("this node's new address is confirmed"),
+                Err(StartError::Fatal(reason)) => return shared.gate.fatal.stop(reason),
+                Err(error) => return shared.gate.fatal.fail(error),
+            }
+        }
         loop {
             let is_contested = tokio::select! {
                 () = sleep(MARK_EVERY) => false,

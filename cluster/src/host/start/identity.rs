@@ -1,8 +1,9 @@
 //! The identity file of a node, and the lock on its data directory.
 
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{self, File, Permissions, TryLockError},
     io::{self, Write},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -38,6 +39,10 @@ impl DataDir {
     pub(crate) fn lock(path: &Path) -> Result<Self, StartError> {
         let failed = |source| StartError::Io { what: "data directory", source };
         fs::create_dir_all(path).map_err(failed)?;
+        // The data includes the cluster's keys. A volume may belong to another user, who alone can change its mode.
+        if let Err(error) = make_private(path) {
+            tracing::warn!(%error, "other users may be able to read the data directory. Run `chmod go= {}`", path.display());
+        }
         // Otherwise a power loss could remove the whole directory.
         if let Some(parent) = path.canonicalize().map_err(failed)?.parent() {
             File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)?;
@@ -89,6 +94,23 @@ impl DataDir {
     pub(crate) fn write_identity(&self, identity: &NodeIdentity) -> Result<(), StartError> {
         write_identity(&self.path, identity).map_err(|source| StartError::Io { what: "identity file", source })
     }
+}
+
+/// Takes all rights to a directory, and to the entries directly in it, away from other users. The entries are covered too
+/// in case the directory's own mode cannot be changed.
+fn make_private(dir: &Path) -> io::Result<()> {
+    let restrict = |path: &Path| {
+        let mode = fs::metadata(path)?.permissions().mode();
+        if mode & 0o077 == 0 { Ok(()) } else { fs::set_permissions(path, Permissions::from_mode(mode & !0o077)) }
+    };
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        // An entry may belong to another user, as `lost+found` does. A link may point to anything.
+        if !entry.file_type()?.is_symlink() {
+            let _ = restrict(&entry.path());
+        }
+    }
+    restrict(dir)
 }
 
 /// Writes the identity file of a directory, durably and in one step.

@@ -16,6 +16,8 @@ use std::{
 use bytes::Bytes;
 use futures::future::try_join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 use tonic::service::Routes;
 
 use self::{
@@ -42,7 +44,9 @@ use super::{
     reconcile::reconcile,
     replicas::follow_directory,
     shared::Shared,
+    standing::StandingCell,
     table::GroupTable,
+    upgrade::{follow_finalized, level_at_start},
 };
 use crate::{
     GroupId, Machine, ShardId,
@@ -109,6 +113,11 @@ impl Host {
             node_id: identity.node_id,
             cluster_id,
             feature_level: config.feature_level,
+            announced_level: watch::Sender::new(level_at_start(
+                config.feature_level,
+                config.hold_upgrade,
+                identity.format_version,
+            )),
             heal_after_ms: AtomicU64::new(0),
             zone: config.zone.clone(),
             is_secure: !config.plaintext_peers,
@@ -121,6 +130,8 @@ impl Host {
             log: stores.log.clone(),
             gate: Arc::new(Gate::new(fatal)),
             groups: GroupTable::default(),
+            starting_logs: Mutex::new(restored.iter().map(|restored| restored.log.clone()).collect()),
+            standing: StandingCell::default(),
             leaders: Arc::new(LeaderTable::new(identity.node_id, identity.shard_count)),
             meter: Meter::default(),
             disk: DiskGuard::new(config.min_free_bytes),
@@ -143,7 +154,7 @@ impl Host {
             state: stores.state,
             tasks,
             closed: tokio::sync::Mutex::new(false),
-            data: parking_lot::Mutex::new(Some(data.clone())),
+            data: Mutex::new(Some(data.clone())),
             shared,
         };
         let fatal = host.shared.gate.fatal.clone();
@@ -170,7 +181,7 @@ impl Host {
         let handler = Arc::new(Handler(Arc::downgrade(&shared)));
         shared.peers.serve(incoming, handler.clone(), services);
         // Before consensus starts: a copy must neither vote nor acknowledge anything.
-        fence.admit().await?;
+        fence.admit(config.has_moved).await?;
         let directory = shared.start_group(replica, log, pristine).await?;
         shared.groups.insert(directory.clone());
         shared.peers.link(handler);
@@ -198,9 +209,10 @@ impl Host {
         for group in try_join_all(groups).await? {
             shared.groups.insert(group);
         }
+        shared.starting_logs.lock().clear();
         // Before this node announces its feature level to the directory: from then on the log may contain commands that
         // older programs misread.
-        let format = format_of(shared.feature_level);
+        let format = format_of(*shared.announced_level.borrow());
         if !identity.formed || identity.format_version < format {
             identity.formed = true;
             identity.format_version = identity.format_version.max(format);
@@ -214,6 +226,8 @@ impl Host {
         let hints = config.join.as_ref().map(|join| join.addresses.clone()).unwrap_or_default();
         self.tasks.spawn(find_peers(shared.clone(), hints));
         self.tasks.spawn(keep_record_current(shared.clone()));
+        self.tasks.spawn(follow_finalized(shared.clone(), config.data_dir.clone(), identity));
+        self.tasks.spawn(follow_standing(shared.clone()));
         self.tasks.spawn(coordinate(shared.clone()));
         self.tasks.spawn(reconcile(shared.clone()));
         self.tasks.spawn(balance(shared.clone()));
@@ -232,7 +246,7 @@ async fn restore(
     identity: &NodeIdentity,
     factory: &MachineFactory,
     machine: DirectoryMachine,
-    directory: &tokio::sync::watch::Receiver<Arc<Directory>>,
+    directory: &watch::Receiver<Arc<Directory>>,
     fatal: &Fatal,
 ) -> Result<(OpenStores, Vec<Restored>), StartError> {
     let panicked =
@@ -301,6 +315,10 @@ async fn secure(shared: &Shared, directory: &Group) -> Result<(), StartError> {
         directory_reply::Reply::Done(_) | directory_reply::Reply::Mismatch(_) => Ok(()),
         directory_reply::Reply::Refused(why) => Err(StartError::Security(why)),
     }
+}
+
+async fn follow_standing(shared: Arc<Shared>) {
+    shared.standing.follow(|| shared.standing_now()).await;
 }
 
 /// Sends the list of groups that this node leads to the peers, whenever it changes.

@@ -87,6 +87,12 @@ impl Host {
         operation.set_kind(OperationKind::Replace);
         let (deadline, mut backoff) = (Instant::now() + BEGIN_TIMEOUT, RETRY);
         loop {
+            // The directory's leader begins the replacement itself if this node has the former one's address.
+            let directory = self.shared.directory.borrow().clone();
+            let mut open = directory.open_operations();
+            if directory.has_forgotten(former) || open.any(|open| open.node_id == former && open.forgets_node()) {
+                return tracing::info!(former, "the former node is being replaced");
+            }
             let begun = self.begin_operation(operation.clone(), Begin::Goal(Goal::Empty(former)), deadline).await;
             match begun {
                 Ok(_) => return tracing::info!(former, "the former node is being replaced"),

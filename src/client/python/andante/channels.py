@@ -22,16 +22,20 @@ LAST_LOOK_S = 0.02
 OPTIONS: list[tuple[str, str | int]] = [
     (
         "grpc.service_config",
-        # One name may resolve to several nodes. The health check avoids those that are starting or stopping.
+        # One name may resolve to several nodes. The health check avoids those that are starting, stopping or
+        # cut off. Nodes report the last of these only to callers with the user agent below.
         json.dumps({"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}),
     ),
+    ("grpc.primary_user_agent", "andante-client"),
     # Reconnect to a restarted node within about a second. gRPC also uses the minimum backoff as its connect timeout.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 2_000),
     ("grpc.max_reconnect_backoff_ms", 1_000),
-    # Keepalive pings detect a machine that has disappeared without closing its connections.
+    # Keepalive pings detect a machine that is frozen, or has disappeared without closing its connections.
     ("grpc.keepalive_time_ms", 5_000),
     ("grpc.keepalive_timeout_ms", 3_000),
+    # Current versions of gRPC wait this long for the answer to a ping, whatever the option above says.
+    ("grpc.http2.ping_timeout_ms", 3_000),
     ("grpc.http2.max_pings_without_data", 0),
     # Never let a channel go idle, because it would stop tracking whether its node is ready.
     ("grpc.client_idle_timeout_ms", 2**31 - 1),

@@ -58,6 +58,12 @@ pub struct ReadConditionResponse {
     /// The CPU time that the process has used since it started, or 0 if it is not known.
     #[prost(uint64, tag = "8")]
     pub cpu_micros: u64,
+    /// The highest feature level that the node's program supports, even if the node holds an upgrade. 0 before level 4.
+    #[prost(uint32, tag = "9")]
+    pub supported_level: u32,
+    /// True if the node has a new address and does not vote yet, because it may be a copy.
+    #[prost(bool, tag = "10")]
+    pub tentative: bool,
 }
 /// Generated client implementations.
 pub mod condition_service_client {

@@ -635,6 +635,9 @@ pub struct BackUpShardResponse {
     /// The summary. Only the last message has it.
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<ShardSummary>,
+    /// Final ledgers of deleted campaigns, each an encoded andante.book.v1.Campaign.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub final_ledgers: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// What the shard holds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -40,6 +40,7 @@ import java.util.Set;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
 
 /**
  * A thread-safe client for one cluster.
@@ -62,8 +63,13 @@ public final class Client implements AutoCloseable {
     private static final int EVENTS_MAX = 1_000;
     /** The deadline of the call that finds out why no node is reachable. That call normally fails at once. */
     private static final long PROBE_MS = 10;
-    /** How often the client resets gRPC's backoff, which would otherwise delay a reconnect by up to two minutes. */
-    private static final long RECONNECT_EVERY_MS = 1_000;
+    /**
+     * How often the client checks the nodes' health. It also resets gRPC's backoff then, which would otherwise delay a
+     * reconnect by up to two minutes.
+     */
+    private static final long CHECK_EVERY_MS = 500;
+    /** Nodes tell callers with this user agent when they are cut off from their cluster. */
+    private static final String USER_AGENT = "andante-client";
     private static final long KEEPALIVE_S = 10;
     private static final long KEEPALIVE_TIMEOUT_S = 3;
 
@@ -86,22 +92,29 @@ public final class Client implements AutoCloseable {
     private static final Map<String, Object> CAMPAIGNS = Map.of(
         "name", List.of(Map.of("service", "andante.v1.CampaignService")),
         "waitForReady", true,
+        "timeout", "10s",
+        "retryPolicy", RETRY_POLICY);
+    /** An import may take long, and a watch has no end. */
+    private static final Map<String, Object> STREAMS = Map.of(
+        "name", List.of(
+            Map.of("service", "andante.v1.CampaignService", "method", "ImportCampaigns"),
+            Map.of("service", "andante.v1.CampaignService", "method", "WatchPacing")),
         "retryPolicy", RETRY_POLICY);
     private static final Map<String, Object> SERVICE_CONFIG = Map.of(
         "loadBalancingConfig", List.of(Map.of("round_robin", Map.of())),
-        // The health check avoids nodes that are starting or stopping.
-        "healthCheckConfig", Map.of("serviceName", ""),
-        "methodConfig", List.of(CAMPAIGNS));
+        "methodConfig", List.of(CAMPAIGNS, STREAMS));
 
     static {
         NameResolverRegistry.getDefaultRegistry().register(new Nodes());
     }
 
     private final ManagedChannel channel;
+    private final Health health;
     private final ScheduledExecutorService reconnects;
 
-    private Client(ManagedChannelBuilder<?> builder) {
-        channel = builder
+    private Client(List<String> addresses, Function<String, ManagedChannelBuilder<?>> builder) {
+        health = new Health(node -> builder.apply(Nodes.target(node)).userAgent(USER_AGENT).build());
+        channel = builder.apply(Nodes.target(addresses, health))
             .defaultServiceConfig(SERVICE_CONFIG)
             .enableRetry()
             .intercept(new Home())
@@ -114,8 +127,10 @@ public final class Client implements AutoCloseable {
             thread.setDaemon(true);
             return thread;
         });
-        reconnects.scheduleWithFixedDelay(
-            channel::resetConnectBackoff, RECONNECT_EVERY_MS, RECONNECT_EVERY_MS, TimeUnit.MILLISECONDS);
+        reconnects.scheduleWithFixedDelay(() -> {
+            channel.resetConnectBackoff();
+            health.check();
+        }, CHECK_EVERY_MS, CHECK_EVERY_MS, TimeUnit.MILLISECONDS);
         warmUp();
     }
 
@@ -165,14 +180,14 @@ public final class Client implements AutoCloseable {
         if (!sent.isEmpty()) {
             headers.put(Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER), "Bearer " + sent);
         }
-        return new Client(Grpc.newChannelBuilder(Nodes.target(addresses), trusted)
+        return new Client(addresses, target -> Grpc.newChannelBuilder(target, trusted)
             .overrideAuthority(tlsName)
             .intercept(MetadataUtils.newAttachHeadersInterceptor(headers)));
     }
 
     /** Creates a client without TLS or an access token, for nodes on this machine. */
     public static Client connectPlain(List<String> addresses) {
-        return new Client(Grpc.newChannelBuilder(Nodes.target(addresses), InsecureChannelCredentials.create()));
+        return new Client(addresses, target -> Grpc.newChannelBuilder(target, InsecureChannelCredentials.create()));
     }
 
     /** Calls {@link #rank(RankRequest, Duration)} with {@link #SCORE_DEADLINE}. */
@@ -309,6 +324,8 @@ public final class Client implements AutoCloseable {
     @Override
     public void close() {
         reconnects.shutdown();
+        health.close();
+        Nodes.forget(health);
         channel.shutdown();
     }
 

@@ -13,6 +13,9 @@ import java.net.UnknownHostException;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicBoolean;
 
@@ -20,8 +23,29 @@ import java.util.concurrent.atomic.AtomicBoolean;
 final class Nodes extends NameResolverProvider {
     private static final String SCHEME = "andante";
 
+    /** The health checks of the open clients, by the authority in their targets. gRPC gives a resolver only the target. */
+    private static final Map<String, Health> CHECKS = new ConcurrentHashMap<>();
+
+    /** Returns a channel target for those of the addresses that pass their health check. Call {@link #forget} later. */
+    static String target(List<String> addresses, Health health) {
+        String path = URI.create(target(addresses)).getRawPath();
+        String id = UUID.randomUUID().toString();
+        CHECKS.put(id, health);
+        return SCHEME + "://" + id + path;
+    }
+
+    static void forget(Health health) {
+        CHECKS.values().remove(health);
+    }
+
+    /** Returns a channel target for a single node. */
+    static String target(InetSocketAddress node) {
+        String ip = node.getAddress().getHostAddress();
+        return target(List.of((ip.contains(":") ? "[" + ip + "]" : ip) + ":" + node.getPort()));
+    }
+
     /** Returns a channel target for these addresses, each given as {@code host:port}. */
-    static String target(List<String> addresses) {
+    private static String target(List<String> addresses) {
         if (addresses.isEmpty()) {
             throw new IllegalArgumentException("no address is given");
         }
@@ -55,7 +79,8 @@ final class Nodes extends NameResolverProvider {
         if (!SCHEME.equals(target.getScheme())) {
             return null;
         }
-        return new Resolver(target.getPath().substring(1).split(","), args.getOffloadExecutor());
+        Health health = target.getAuthority() == null ? null : CHECKS.get(target.getAuthority());
+        return new Resolver(target.getPath().substring(1).split(","), args.getOffloadExecutor(), health);
     }
 
     private static int port(String address) {
@@ -65,10 +90,13 @@ final class Nodes extends NameResolverProvider {
     private static final class Resolver extends NameResolver {
         private final String[] addresses;
         private final Executor executor;
+        /** The client's health checks. It is null for a channel to a single node. */
+        private final Health health;
         private final AtomicBoolean resolving = new AtomicBoolean();
         private Listener listener;
 
-        Resolver(String[] addresses, Executor executor) {
+        Resolver(String[] addresses, Executor executor, Health health) {
+            this.health = health;
             this.addresses = addresses;
             this.executor = executor;
         }
@@ -96,13 +124,13 @@ final class Nodes extends NameResolverProvider {
         public void shutdown() {}
 
         private void resolve() {
-            List<EquivalentAddressGroup> found = new ArrayList<>();
+            List<InetSocketAddress> found = new ArrayList<>();
             UnknownHostException unknown = null;
             for (String address : addresses) {
                 String host = address.substring(0, address.lastIndexOf(':'));
                 try {
                     for (InetAddress ip : InetAddress.getAllByName(host)) {
-                        found.add(new EquivalentAddressGroup(new InetSocketAddress(ip, port(address))));
+                        found.add(new InetSocketAddress(ip, port(address)));
                     }
                 } catch (UnknownHostException e) {
                     // One unknown name is not an error, because any other node can answer.
@@ -112,10 +140,20 @@ final class Nodes extends NameResolverProvider {
             if (found.isEmpty()) {
                 String text = "could not resolve any of these addresses: " + String.join(", ", addresses);
                 listener.onError(Status.UNAVAILABLE.withDescription(text).withCause(unknown));
+            } else if (health == null) {
+                publish(found);
             } else {
-                listener.onAddresses(found, Attributes.EMPTY);
+                // The lock keeps an older list from overtaking a newer one.
+                synchronized (health) {
+                    health.watch(found, () -> publish(health.usable()), this::refresh);
+                    publish(health.usable());
+                }
             }
             resolving.set(false);
+        }
+
+        private void publish(List<InetSocketAddress> nodes) {
+            listener.onAddresses(nodes.stream().map(EquivalentAddressGroup::new).toList(), Attributes.EMPTY);
         }
     }
 }

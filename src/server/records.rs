@@ -1,7 +1,7 @@
 //! Records of the node in the directory (`andante.node.v1`).
 #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all)]
 
-include!("generated/andante.node.v1.rs");
+include!("node/generated/andante.node.v1.rs");
 
 /// Never shows the key.
 impl std::fmt::Debug for TokenKey {

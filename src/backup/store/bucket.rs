@@ -1,0 +1,260 @@
+//! Stores backups in a bucket. Each object is read back after its upload.
+
+use std::{collections::BTreeMap, error::Error, iter::successors, path::Path, sync::Arc};
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, client::HttpError, path::Path as Key};
+use tokio::{
+    fs::{self, File},
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+};
+
+use super::{
+    listing::backups,
+    service::{self, BucketOptions, NO_CREDENTIALS},
+};
+use crate::{BackupError, MANIFEST, Manifest, StoredBackup, TargetError, files};
+
+/// Larger files are uploaded in parts of at least this size, and one part is in memory at a time. S3 requires parts of at
+/// least 5 MiB.
+const PART_BYTES: u64 = 8 << 20;
+/// The maximum number of parts that S3 allows for one object.
+const PARTS_MAX: u64 = 10_000;
+/// The largest manifest that is read into memory.
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+/// The most objects in a listing, which fits 1,000 backups of 256 shards.
+const OBJECTS_MAX: usize = 1_000_000;
+/// The most characters of a service's error that a message repeats.
+const ERROR_CHARS_MAX: usize = 400;
+
+/// A bucket and a prefix in it.
+pub struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    prefix: Key,
+    /// The target as a user would type it, such as `s3://music/andante`.
+    pub(crate) url: String,
+    /// The URL of the service, unless it is Amazon's or Google's. It contains no secrets.
+    pub(crate) endpoint: Option<String>,
+}
+
+impl Bucket {
+    /// `scheme` is `s3` or `gs`, and `place` is `BUCKET/PREFIX`.
+    pub(super) fn new(scheme: &str, place: &str, options: &BucketOptions) -> Result<Self, TargetError> {
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let invalid = |why: String| TargetError::Invalid(format!("{why}. Write {scheme}://BUCKET/PREFIX"));
+        if bucket.is_empty() || !bucket.bytes().all(|c| c.is_ascii_alphanumeric() || b".-_".contains(&c)) {
+            return Err(invalid("the target has no valid bucket name".to_owned()));
+        }
+        let prefix =
+            Key::parse(prefix.trim_matches('/')).map_err(|error| invalid(format!("the prefix is invalid: {error}")))?;
+        let (store, endpoint) =
+            if scheme == "gs" { service::google(bucket, options) } else { service::s3(bucket, options) }?;
+        let url = format!("{scheme}://{bucket}/{prefix}").trim_end_matches('/').to_owned();
+        Ok(Self { store, prefix, url, endpoint })
+    }
+
+    /// Lists all backups, oldest first.
+    pub(super) async fn list(&self) -> Result<Vec<StoredBackup>, TargetError> {
+        let mut folders = BTreeMap::new();
+        for key in self.objects(&self.prefix).await?.into_keys() {
+            let parts: Vec<_> = key.prefix_match(&self.prefix).into_iter().flatten().collect();
+            if let [folder, file] = &parts[..] {
+                *folders.entry(folder.as_ref().to_owned()).or_default() |= file.as_ref() == MANIFEST;
+            }
+        }
+        Ok(backups(folders))
+    }
+
+    /// Uploads the files of a backup, the manifest last, and reads each one back. Files that already exist with the right
+    /// content are skipped.
+    pub(super) async fn store(
+        &self,
+        from: &Path,
+        name: &str,
+        manifest: &Manifest,
+        sent: &(dyn Fn(u64) + Sync),
+    ) -> Result<(), TargetError> {
+        let existing = self.objects(&self.folder(name)).await?;
+        for file in manifest.files() {
+            let key = self.folder(name).join(file.name.as_str());
+            if existing.get(&key) != Some(&file.bytes) || self.download(&key, file.bytes, None).await? != file.checksum
+            {
+                self.upload(&key, &from.join(&file.name)).await?;
+                if self.download(&key, file.bytes, None).await? != file.checksum {
+                    return Err(TargetError::Differs(key.to_string()));
+                }
+            }
+            sent(file.bytes);
+        }
+        let key = self.folder(name).join(MANIFEST);
+        self.upload(&key, &from.join(MANIFEST)).await?;
+        if !Manifest::parse(&self.manifest(name).await?).is_ok_and(|stored| stored == *manifest) {
+            return Err(TargetError::Differs(key.to_string()));
+        }
+        // A backup that the listing lacks could be neither fetched nor removed.
+        if !self.objects(&self.folder(name)).await?.contains_key(&key) {
+            let why = format!("the service stored {key}, but does not list it");
+            return Err(TargetError::Unavailable { what: format!("listing {}", self.url), why });
+        }
+        Ok(())
+    }
+
+    /// Copies the files that a backup's manifest names to a directory, and then the manifest.
+    pub(super) async fn fetch(&self, name: &str, to: &Path) -> Result<(), TargetError> {
+        let text = self.manifest(name).await?;
+        let existing = self.objects(&self.folder(name)).await?;
+        for file in Manifest::parse(&text)?.files() {
+            let key = self.folder(name).join(file.name.as_str());
+            // The verification that follows reports a missing file.
+            if existing.contains_key(&key) {
+                self.download(&key, file.bytes, Some(&to.join(&file.name))).await?;
+            }
+        }
+        let path = to.join(MANIFEST);
+        Ok(files::write(path.clone(), &text).map_err(BackupError::io(&path))?)
+    }
+
+    /// Removes a backup, its manifest first.
+    pub(super) async fn remove(&self, name: &str) -> Result<(), TargetError> {
+        let mut keys: Vec<Key> = self.objects(&self.folder(name)).await?.into_keys().collect();
+        keys.sort_by_key(|key| key.filename() != Some(MANIFEST));
+        for key in &keys {
+            match self.store.delete(key).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(failed("removing", key)(error)),
+            }
+        }
+        Ok(())
+    }
+
+    fn folder(&self, name: &str) -> Key {
+        self.prefix.clone().join(name)
+    }
+
+    /// Returns the key and size of each object below a prefix.
+    async fn objects(&self, prefix: &Key) -> Result<BTreeMap<Key, u64>, TargetError> {
+        let listed = self.store.list(Some(prefix)).take(OBJECTS_MAX).map_ok(|object| (object.location, object.size));
+        let listed: Vec<(Key, u64)> = listed.try_collect().await.map_err(failed("listing", &self.url))?;
+        if listed.len() == OBJECTS_MAX {
+            let why = "there are too many objects. Use a prefix that holds only backups".to_owned();
+            return Err(TargetError::Refused { what: format!("listing {}", self.url), why });
+        }
+        Ok(listed.into_iter().collect())
+    }
+
+    async fn manifest(&self, name: &str) -> Result<Vec<u8>, TargetError> {
+        let key = self.folder(name).join(MANIFEST);
+        let object = self.store.get(&key).await.map_err(failed("reading", &key))?;
+        if object.meta.size > MANIFEST_BYTES_MAX {
+            return Err(
+                BackupError::Damaged(vec![format!("{MANIFEST}: it has more than {MANIFEST_BYTES_MAX} bytes")]).into()
+            );
+        }
+        Ok(object.bytes().await.map_err(failed("reading", &key))?.into())
+    }
+
+    /// Uploads a file, in parts if it is large.
+    async fn upload(&self, key: &Key, path: &Path) -> Result<(), TargetError> {
+        let bytes = fs::metadata(path).await.map_err(BackupError::io(path))?.len();
+        if bytes <= PART_BYTES {
+            let content = fs::read(path).await.map_err(BackupError::io(path))?;
+            return self.store.put(key, content.into()).await.map(drop).map_err(failed("uploading", key));
+        }
+        let mut upload = self.store.put_multipart(key).await.map_err(failed("uploading", key))?;
+        let sent = upload_parts(&mut *upload, key, path, bytes).await;
+        if sent.is_err() {
+            // If the abort fails too, the parts keep using space. The first error is more useful to the user.
+            let _left = upload.abort().await.is_err();
+        }
+        sent
+    }
+
+    /// Returns the BLAKE3 hash of an object, and writes the object to a file on request. It stops reading once the object has
+    /// turned out to be longer than `bytes`.
+    async fn download(&self, key: &Key, bytes: u64, to: Option<&Path>) -> Result<String, TargetError> {
+        let mut chunks = self.store.get(key).await.map_err(failed("reading", key))?.into_stream();
+        let create =
+            |path| files::private_file(path).map(|file| (File::from_std(file), path)).map_err(BackupError::io(path));
+        let (mut file, mut hash) = (to.map(create).transpose()?, blake3::Hasher::new());
+        while hash.count() <= bytes
+            && let Some(chunk) = chunks.try_next().await.map_err(failed("reading", key))?
+        {
+            hash.update(&chunk);
+            if let Some((file, path)) = &mut file {
+                file.write_all(&chunk).await.map_err(BackupError::io(path))?;
+            }
+        }
+        if let Some((file, path)) = &mut file {
+            file.flush().await.and(file.sync_all().await).map_err(BackupError::io(path))?;
+        }
+        Ok(hash.finalize().to_string())
+    }
+}
+
+async fn upload_parts(upload: &mut dyn MultipartUpload, key: &Key, path: &Path, bytes: u64) -> Result<(), TargetError> {
+    let mut file = File::open(path).await.map_err(BackupError::io(path))?;
+    let mut left = bytes;
+    while left > 0 {
+        let mut part = vec![0; PART_BYTES.max(bytes.div_ceil(PARTS_MAX)).min(left) as usize];
+        file.read_exact(&mut part).await.map_err(BackupError::io(path))?;
+        left -= part.len() as u64;
+        upload.put_part(part.into()).await.map_err(failed("uploading", key))?;
+    }
+    upload.complete().await.map(drop).map_err(failed("uploading", key))
+}
+
+fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    successors(Some(error as &(dyn Error + 'static)), |&cause| cause.source())
+}
+
+/// Returns a function for `map_err` that names the request and says whether a retry can help.
+fn failed(action: &str, subject: &impl ToString) -> impl FnOnce(object_store::Error) -> TargetError {
+    let what = format!("{action} {}", subject.to_string());
+    move |error| {
+        // The library has no public type for the status of an answer, or for the step that failed.
+        let text = error.to_string();
+        let is_network = causes(&error).any(|cause| cause.is::<HttpError>());
+        if is_network && ["/latest/api/token", "/computeMetadata/"].iter().any(|path| text.contains(path)) {
+            return TargetError::Invalid(format!("{NO_CREDENTIALS}. The metadata service did not answer"));
+        }
+        let transient = ["status code: 5", "status code: 408", "status code: 429", "returned error response"];
+        match is_network || transient.iter().any(|sign| text.contains(sign)) {
+            true => TargetError::Unavailable { what, why: describe(&error) },
+            false => TargetError::Refused { what, why: describe(&error) },
+        }
+    }
+}
+
+/// Describes an error in one line. Of a service's answer it keeps only the code and the message, because the rest can repeat
+/// the request with its credentials. The same holds for the URLs in the outer causes.
+pub(super) fn describe(error: &object_store::Error) -> String {
+    let text = causes(error).last().map(ToString::to_string).unwrap_or_default();
+    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+    let text = match (element("Code"), element("Message")) {
+        (Some(code), Some(message)) => format!("{code}: {message}"),
+        (Some(code), None) => code.to_owned(),
+        (None, _) => text.split_whitespace().collect::<Vec<_>>().join(" "),
+    };
+    text.chars().take(ERROR_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answered(text: &str) -> TargetError {
+        failed("reading", &"x")(object_store::Error::Generic { store: "S3", source: text.into() })
+    }
+
+    #[test]
+    fn an_error_says_whether_a_retry_helps_and_repeats_no_credentials() {
+        let body = "<Error><Code>SignatureDoesNotMatch</Code><Message>Check your key.</Message>\
+                    <CanonicalRequest>x-amz-security-token:secret</CanonicalRequest></Error>";
+        let refused = answered(&format!("Server returned non-2xx status code: 403 Forbidden: {body}"));
+        assert_eq!(refused.to_string(), "reading x failed: SignatureDoesNotMatch: Check your key.");
+        assert!(refused.is_final());
+        for busy in ["non-2xx status code: 503: ", "non-2xx status code: 429: ", "Server returned error response: "] {
+            assert!(!answered(busy).is_final(), "{busy}");
+        }
+    }
+}
