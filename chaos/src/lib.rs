@@ -1,5 +1,7 @@
 //! The whole cluster in a deterministic simulation: one process per seed plays real nodes and clients over a simulated
 //! network, clocks and disks, under faults, and holds them to their promises at every step.
+//!
+//! [`real`] plays the real program instead, on a network with real faults.
 
 pub mod dice;
 mod draw;
@@ -11,6 +13,7 @@ pub mod markers;
 pub mod mutants;
 pub mod oracles;
 pub mod plan;
+pub mod real;
 pub mod report;
 pub mod simulation;
 pub mod trace;

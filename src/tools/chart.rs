@@ -18,22 +18,27 @@ const LETTER_WIDTH: i32 = 7;
 /// The logarithmic scale of latencies begins here.
 const LATENCY_MIN_MS: f64 = 0.05;
 
-pub(crate) const BLUE: RGBColor = RGBColor(31, 119, 180);
+/// The colour of bars and of a chart's main curve.
+pub const BLUE: RGBColor = RGBColor(31, 119, 180);
 pub(crate) const GREEN: RGBColor = RGBColor(44, 160, 44);
 pub(crate) const GREY: RGBColor = RGBColor(120, 120, 120);
-pub(crate) const ORANGE: RGBColor = RGBColor(221, 107, 32);
+/// The colour of a second curve.
+pub const ORANGE: RGBColor = RGBColor(221, 107, 32);
 pub(crate) const PURPLE: RGBColor = RGBColor(148, 60, 189);
 
 /// A line through points.
-pub(crate) struct Curve {
-    pub(crate) points: Vec<(f64, f64)>,
-    pub(crate) colour: RGBColor,
-    pub(crate) name: &'static str,
+pub struct Curve {
+    /// The points, as x and y.
+    pub points: Vec<(f64, f64)>,
+    /// The line's colour.
+    pub colour: RGBColor,
+    /// The name in the legend.
+    pub name: &'static str,
 }
 
 /// A vertical line that marks an event.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Mark {
+pub struct Mark {
     pub(crate) x: f64,
     pub(crate) colour: RGBColor,
     pub(crate) name: &'static str,
@@ -41,25 +46,37 @@ pub(crate) struct Mark {
 
 /// A chart whose horizontal axis runs from 0 to `x_max`.
 #[derive(Default)]
-pub(crate) struct Chart {
-    pub(crate) x_name: &'static str,
-    pub(crate) x_max: f64,
-    pub(crate) curves: Vec<Curve>,
-    pub(crate) marks: Vec<Mark>,
+pub struct Chart {
+    /// The label of the horizontal axis.
+    pub x_name: &'static str,
+    /// The end of the horizontal axis.
+    pub x_max: f64,
+    /// The curves.
+    pub curves: Vec<Curve>,
+    /// The events.
+    pub marks: Vec<Mark>,
     /// Bars, each with its left edge, right edge and height.
-    pub(crate) bars: Vec<[f64; 3]>,
+    pub bars: Vec<[f64; 3]>,
+    /// Shaded periods, each with its beginning, its end and a short label.
+    pub periods: Vec<(f64, f64, String)>,
 }
 
 impl Chart {
     /// Draws the chart with a linear vertical axis that begins at 0.
-    pub(crate) fn linear(&self, y_name: &str) -> anyhow::Result<String> {
+    ///
+    /// # Errors
+    /// The chart could not be drawn.
+    pub fn linear(&self, y_name: &str) -> anyhow::Result<String> {
         // Bars show counts, and a shorter axis would be labelled with halves.
         let top = self.top(if self.bars.is_empty() { 0.01 } else { 6.0 });
         self.draw(y_name, 0.0..top, (0.0, top))
     }
 
     /// Draws latencies in milliseconds on a logarithmic vertical axis.
-    pub(crate) fn latencies(&self) -> anyhow::Result<String> {
+    ///
+    /// # Errors
+    /// The chart could not be drawn.
+    pub fn latencies(&self) -> anyhow::Result<String> {
         let top = self.top(1.0);
         self.draw("score latency (ms)", (LATENCY_MIN_MS..top).log_scale(), (LATENCY_MIN_MS, top))
     }
@@ -88,6 +105,11 @@ impl Chart {
         let mut mesh = chart.configure_mesh();
         mesh.light_line_style(TRANSPARENT).label_style(FONT).x_labels(13).x_desc(self.x_name).y_desc(y_name);
         mesh.x_label_formatter(&number).y_label_formatter(&number).draw().map_err(failed)?;
+        for (from, to, label) in &self.periods {
+            let shade = Rectangle::new([(*from, bottom), (*to, top)], GREY.mix(0.18).filled());
+            chart.draw_series([shade]).map_err(failed)?;
+            chart.draw_series([Text::new(label.clone(), (*from, top), FONT)]).map_err(failed)?;
+        }
         let bar = |&[left, right, height]: &[f64; 3]| Rectangle::new([(left, bottom), (right, height)], BLUE.filled());
         chart.draw_series(self.bars.iter().map(bar)).map_err(failed)?;
 

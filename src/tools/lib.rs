@@ -11,7 +11,7 @@
 pub mod backtest;
 pub mod bench;
 mod chance;
-mod chart;
+pub mod chart;
 pub mod demo;
 pub mod load;
 pub mod market;

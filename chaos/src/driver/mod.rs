@@ -19,6 +19,7 @@ mod mutants;
 mod output;
 mod player;
 mod queue;
+mod real;
 mod reductions;
 mod replay;
 mod seeds;
@@ -64,6 +65,8 @@ enum Command {
     Ci(ci::Args),
     /// Play seeds from a random start.
     Fresh(fresh::Args),
+    /// Play the real program on a network with real faults.
+    Real(real::Args),
 }
 
 /// Parses the process's arguments and runs the command.
@@ -112,6 +115,7 @@ impl Command {
             Command::Mutants(args) => Box::pin(mutants::run(args)).await,
             Command::Ci(args) => Box::pin(ci::run(args)).await,
             Command::Fresh(args) => Box::pin(fresh::run(args)).await,
+            Command::Real(args) => Box::pin(real::run(args)).await,
         }
     }
 
@@ -125,6 +129,7 @@ impl Command {
             Command::Mutants(args) => args.common.json,
             Command::Ci(args) => args.common.json,
             Command::Fresh(args) => args.common.json,
+            Command::Real(args) => args.json,
         }
     }
 }

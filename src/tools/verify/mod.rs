@@ -1,5 +1,5 @@
-//! Checks a cluster from the outside, for `replay` and `demo`: reports outcomes, records what was acknowledged, and
-//! compares the ledgers with this record.
+//! Checks a cluster from the outside, for `replay`, `demo` and the tests with real processes: reports outcomes, records
+//! what was acknowledged, and compares the ledgers with this record.
 //!
 //! The checks trust no answer: each acknowledged event must be in the ledgers exactly once. Offers, claims and
 //! billed amounts must agree with the campaigns' settings.
@@ -10,6 +10,7 @@ mod findings;
 mod offers;
 mod outcome;
 mod tally;
+pub mod workload;
 
 pub use audit::{Audit, compare_ledgers, repeat_tokens, stream_released_tokens};
 pub use client::{MeteredClient, Timeouts};

@@ -1,0 +1,169 @@
+//! Runs the real program on a network with real faults, and judges money and availability from outside.
+//!
+//! The seed decides the faults and their order. The kernel decides the timing, so two runs of one seed differ in detail.
+
+pub mod machine;
+mod nodes;
+mod operator;
+mod page;
+mod probes;
+pub mod schedule;
+pub mod verdict;
+
+use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
+
+use andante_client::{Client, ClientConfig, Deadlines, Incomplete, ScoreRetries};
+use andante_tools::verify::{
+    MeteredClient, Timeouts,
+    workload::{Shape, Workload},
+};
+use anyhow::{Context as _, ensure};
+use tokio::time::{Instant, sleep};
+
+use self::{
+    machine::Machine,
+    nodes::Nodes,
+    operator::{Operator, PATIENCE},
+    probes::Probes,
+    schedule::{Fault, Kind, Layout},
+    verdict::{Period, Verdict},
+};
+
+const SHARDS: u32 = 4;
+const LOAD: Shape = Shape { shards: SHARDS, workers: 3, pause: Duration::from_millis(150), offers: true };
+/// The load runs this long before the first fault.
+const WARM_UP: Duration = Duration::from_secs(3);
+
+/// The conditions of a run.
+#[derive(Debug, Clone)]
+pub struct Setup {
+    /// The seed of the schedule.
+    pub seed: u64,
+    /// The program of the nodes.
+    pub program: PathBuf,
+    /// The seeded bug that the nodes run with.
+    pub mutant: Option<String>,
+    /// The kinds of faults to draw from.
+    pub kinds: Vec<Kind>,
+    /// No fault begins after this time.
+    pub length: Duration,
+    /// The time that the cluster has to react when a fault begins or ends.
+    pub settle: Duration,
+    /// The clients' deadline for each call.
+    pub deadline: Duration,
+    /// Whether this process has namespaces of its own, in which it may create hosts.
+    pub isolated: bool,
+    /// The folder for the timeline and the nodes' logs.
+    pub out: PathBuf,
+    /// The command that repeats the run.
+    pub command: String,
+}
+
+/// Plays one run, and writes its timeline.
+///
+/// # Errors
+/// The machine or the cluster could not be set up, so there is no verdict.
+pub async fn run(setup: &Setup) -> anyhow::Result<Verdict> {
+    let machine = Machine::set_up(&setup.out, Layout::of(setup.seed).nodes, setup.isolated).await?;
+    let verdict = play(setup, &machine).await;
+    machine.tear_down().await;
+    verdict
+}
+
+async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
+    let (seed, layout) = (setup.seed, Layout::of(setup.seed));
+    let impossible: Vec<_> = machine.impossible().into_iter().filter(|(kind, _)| setup.kinds.contains(kind)).collect();
+    let left_out: Vec<String> = impossible
+        .iter()
+        .map(|(kind, needs)| format!("The fault {kind} was left out, because it needs {needs}."))
+        .collect();
+    let kinds: Vec<Kind> =
+        setup.kinds.iter().copied().filter(|k| impossible.iter().all(|(kind, _)| kind != k)).collect();
+    ensure!(!kinds.is_empty(), "{}", left_out.join(" "));
+
+    let mut nodes = Nodes::new(setup, machine, layout.nodes);
+    let operator = Operator::form(&mut nodes, layout).await.context("the cluster did not form")?;
+    // The client does not repeat a score whose reply lacks a shard, so the run sees every such reply.
+    let score_retries = ScoreRetries { incomplete: Incomplete::Accept, lost_placements: false };
+    let config = ClientConfig { deadlines: Deadlines::each(setup.deadline), score_retries, ..operator.config.clone() };
+    let probes = Probes::new(&config)?;
+    let load = Workload::start(Client::production(config)?, LOAD).await?;
+
+    let mut course =
+        Course { setup, machine, operator: &operator, zero: Instant::now(), periods: vec![], broken: vec![] };
+    tokio::select! {
+        result = course.follow_schedule(&mut nodes, kinds) => result?,
+        () = probes.run() => {}
+        () = operator.keep_moving(seed) => {}
+        () = operator.keep_creating_campaigns() => {}
+    }
+    load.stop().await;
+    let Course { zero, periods, mut broken, .. } = course;
+
+    // The audit reads what is on the disks, and not what the processes remember.
+    for node in 0..layout.nodes {
+        nodes.kill(node).await?;
+    }
+    nodes.heal(&[]).await?;
+    let mut auditor = MeteredClient::new(operator.config.clone(), Timeouts { call: PATIENCE, outage: PATIENCE })?;
+    match load.audit(&mut auditor).await {
+        Ok((findings, _)) => broken.extend(verdict::money(&findings)),
+        Err(error) => broken.push(format!("recovery: the cluster did not answer the audit: {error}")),
+    }
+
+    let plays: Vec<_> = load.take_plays().into_iter().chain(probes.into_plays(&periods)).collect();
+    let periods =
+        periods.iter().map(|period| verdict::judge(period, &plays, zero, setup.settle, &mut broken)).collect();
+    let (moves, transfers) = (operator.moves.load(Ordering::Relaxed), operator.transfers.load(Ordering::Relaxed));
+    if moves + transfers == 0 {
+        broken.push("operations: no move and no transfer succeeded".into());
+    }
+    let verdict = Verdict { seed, layout, broken, left_out, billed: load.billed(), moves, transfers, periods };
+    std::fs::write(setup.out.join("timeline.html"), page::render(&verdict, &plays, zero, &setup.command)?)?;
+    Ok(verdict)
+}
+
+/// The course of a run so far.
+struct Course<'a> {
+    setup: &'a Setup,
+    machine: &'a Machine,
+    operator: &'a Operator,
+    /// When the load began.
+    zero: Instant,
+    periods: Vec<Period>,
+    broken: Vec<String>,
+}
+
+impl Course<'_> {
+    async fn follow_schedule(&mut self, nodes: &mut Nodes<'_>, kinds: Vec<Kind>) -> anyhow::Result<()> {
+        sleep(WARM_UP).await;
+        for episode in schedule::episodes(self.setup.seed, kinds) {
+            self.end_period(&[], None);
+            nodes.inject(&episode.faults).await?;
+            // The time includes one deadline, so that a request that hangs has failed before the faults end.
+            sleep(self.setup.settle + episode.judged + self.setup.deadline).await;
+            let filtered = episode.faults.iter().any(|fault| fault.kind.drops_packets());
+            let dropped_packets = if filtered { Some(self.machine.dropped_packets().await?) } else { None };
+            self.end_period(&episode.faults, dropped_packets);
+            for (node, status) in nodes.heal(&episode.faults).await? {
+                self.broken.push(format!("endings: node {} ended by itself ({status})", node + 1));
+            }
+            if let Err(error) = self.operator.until_healthy().await {
+                self.broken.push(format!("recovery: the cluster was not healthy {PATIENCE:?} after a fault: {error}"));
+                break;
+            }
+            sleep(episode.pause).await;
+            if self.zero.elapsed() >= self.setup.length {
+                sleep(self.setup.settle).await;
+                break;
+            }
+        }
+        self.end_period(&[], None);
+        Ok(())
+    }
+
+    fn end_period(&mut self, faults: &[Fault], dropped_packets: Option<u64>) {
+        let begun = self.periods.last().map_or(self.zero, |period| period.ended);
+        self.periods.push(Period { begun, ended: Instant::now(), faults: faults.to_vec(), dropped_packets });
+    }
+}

@@ -1,0 +1,129 @@
+//! The processes of the nodes, and the faults that happen to them.
+
+use std::{
+    fs::OpenOptions,
+    process::{ExitStatus, Stdio},
+};
+
+use anyhow::Context as _;
+use tokio::process::Child;
+
+use super::{
+    SHARDS, Setup,
+    machine::{Machine, signal},
+    schedule::{Fault, Kind},
+};
+
+/// The exit code of a node whose disk has failed or is completely full.
+const DISK_FAILED: i32 = 70;
+
+/// The nodes of a run. Dropping it kills them.
+#[derive(Debug)]
+pub(super) struct Nodes<'a> {
+    setup: &'a Setup,
+    machine: &'a Machine,
+    processes: Vec<Option<Child>>,
+    /// The token with which the other nodes join the first one.
+    pub(super) join_token: String,
+}
+
+impl<'a> Nodes<'a> {
+    pub(super) fn new(setup: &'a Setup, machine: &'a Machine, nodes: usize) -> Self {
+        Self { setup, machine, processes: (0..nodes).map(|_| None).collect(), join_token: String::new() }
+    }
+
+    /// The nodes' addresses for clients.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        (0..self.processes.len()).map(|node| format!("{}:7400", self.machine.ip(node))).collect()
+    }
+
+    /// The access token that the first node has written when it formed the cluster.
+    pub(super) fn operator_token(&self) -> std::io::Result<String> {
+        Ok(std::fs::read_to_string(self.machine.disk(0).join("data/operator.token"))?.trim().to_owned())
+    }
+
+    /// Starts a node, without waiting until it is ready.
+    pub(super) fn start(&mut self, node: usize) -> anyhow::Result<()> {
+        let (Setup { program, deadline, mutant, out, .. }, machine) = (self.setup, self.machine);
+        let log = OpenOptions::new().create(true).append(true).open(out.join(format!("node-{}.log", node + 1)))?;
+        let mut command = machine.command(node, program);
+        command.args(["node", "--tls", "on", "--auth", "on", "--insecure-http", "--shards", &SHARDS.to_string()]);
+        command.arg("--data-dir").arg(machine.disk(node).join("data"));
+        for (flag, port) in [("--grpc", 7400), ("--http", 7401), ("--peer", 7402)] {
+            command.args([flag, &format!("{}:{port}", machine.ip(node))]);
+        }
+        command.args(["--set", "settings.min_free_bytes=33554432"]);
+        command.args(["--set", &format!("settings.score_deadline_ms={}", deadline.as_millis())]);
+        if node > 0 {
+            command.args(["--join", &format!("{}:7402", machine.ip(0))]).env("ANDANTE_JOIN_TOKEN", &self.join_token);
+        } else if self.join_token.is_empty() {
+            command.arg("--form");
+        }
+        if let Some(library) = &machine.faketime {
+            command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", machine.clock_file(node));
+            command.envs([("FAKETIME_CACHE_DURATION", "1"), ("DONT_FAKE_MONOTONIC", "1"), ("NO_FAKE_STAT", "1")]);
+        }
+        command.env_remove("ANDANTE_PROGRAM").envs(mutant.iter().map(|id| ("ANDANTE_MUTANT", id)));
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
+        self.processes[node] = Some(command.spawn().with_context(|| format!("{} cannot start", program.display()))?);
+        Ok(())
+    }
+
+    /// Makes the faults begin.
+    pub(super) async fn inject(&mut self, faults: &[Fault]) -> anyhow::Result<()> {
+        for &Fault { kind, node, amount, .. } in faults {
+            match kind {
+                Kind::Kill => self.kill(node).await?,
+                Kind::Freeze => self.signal(node, "STOP").await?,
+                Kind::Clock => self.machine.shift_clock(node, amount)?,
+                Kind::Disk => self.machine.fill_disk(node, amount).await?,
+                Kind::Partition | Kind::OneWay | Kind::Link | Kind::Loss | Kind::Mtu => {}
+            }
+        }
+        if faults.iter().any(|fault| fault.kind.drops_packets()) {
+            self.machine.filter(faults).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the faults, and starts the nodes that do not run. Returns the nodes that ended without a good reason.
+    pub(super) async fn heal(&mut self, faults: &[Fault]) -> anyhow::Result<Vec<(usize, ExitStatus)>> {
+        if faults.iter().any(|fault| fault.kind.drops_packets()) {
+            self.machine.filter(&[]).await?;
+        }
+        for &Fault { kind, node, .. } in faults {
+            match kind {
+                Kind::Freeze => self.signal(node, "CONT").await?,
+                Kind::Clock => self.machine.shift_clock(node, 0)?,
+                Kind::Disk => self.machine.free_disk(node)?,
+                _ => {}
+            }
+        }
+        let mut ended = Vec::new();
+        for node in 0..self.processes.len() {
+            if let Some(process) = &mut self.processes[node] {
+                let Some(status) = process.try_wait()? else { continue };
+                let had_no_space = |fault: &Fault| (fault.kind, fault.node, fault.amount) == (Kind::Disk, node, 0);
+                if !(status.code() == Some(DISK_FAILED) && faults.iter().any(had_no_space)) {
+                    ended.push((node, status));
+                }
+            }
+            self.start(node)?;
+        }
+        Ok(ended)
+    }
+
+    pub(super) async fn kill(&mut self, node: usize) -> anyhow::Result<()> {
+        if let Some(mut process) = self.processes[node].take() {
+            process.kill().await?;
+        }
+        Ok(())
+    }
+
+    async fn signal(&self, node: usize, name: &str) -> anyhow::Result<()> {
+        match self.processes[node].as_ref().and_then(Child::id) {
+            Some(pid) => signal(pid, name).await,
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! What an operator does during a run: forming the cluster, moving shards, creating campaigns, and
+//! waiting until the cluster is healthy.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use andante_api::v1::{self, ClusterHealth, OperationKind, OperationState};
+use andante_client::{Authority, Client, ClientConfig};
+use andante_tools::verify::workload;
+use anyhow::{Context as _, anyhow};
+use tokio::time::{Instant, sleep};
+
+use super::{nodes::Nodes, schedule::Layout};
+use crate::dice::Dice;
+
+/// The longest wait for a node to start, for the cluster to recover, or for an operation to end.
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(250);
+/// The pause between two operations.
+const OPERATION_PAUSE: Duration = Duration::from_secs(2);
+/// A move that a fault has stopped is undone after this time.
+const STEP_TIMEOUT_MS: u64 = 30_000;
+
+/// Repeats an attempt until it succeeds. Returns the last error after [`PATIENCE`].
+async fn until<T>(mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(POLL).await,
+            result => return result,
+        }
+    }
+}
+
+/// An operator with a client that knows all nodes.
+pub(super) struct Operator {
+    /// The addresses, the token and the certificate authority of the cluster.
+    pub(super) config: ClientConfig,
+    client: Client,
+    /// The shard moves that succeeded.
+    pub(super) moves: AtomicU64,
+    /// The leadership transfers that succeeded.
+    pub(super) transfers: AtomicU64,
+}
+
+impl Operator {
+    /// Starts the nodes, and waits until they form a healthy cluster with this layout.
+    pub(super) async fn form(nodes: &mut Nodes<'_>, layout: Layout) -> anyhow::Result<Self> {
+        let addresses = nodes.addresses();
+        nodes.start(0)?;
+        let secrets = until(async || Ok((nodes.operator_token()?, Authority::presented(&addresses[0]).await?))).await;
+        let (token, authority) = secrets.context("the first node did not start")?;
+        let (token, ca_pem) = (Some(token), Some(authority.pem().into_bytes()));
+        let config = ClientConfig { token, ca_pem, ..ClientConfig::new(addresses) };
+        let client = Client::production(config.clone())?;
+        let operator = Self { config, client, moves: 0.into(), transfers: 0.into() };
+
+        let create = async || Ok(operator.client.create_join_token(v1::CreateJoinTokenRequest::default()).await?);
+        nodes.join_token = until(create).await?.join_token;
+        for node in 1..layout.nodes {
+            // The nodes join one by one, so that their ids follow the order of their hosts.
+            nodes.start(node)?;
+            let joined = async || {
+                let count = operator.client.cluster_status().await?.nodes.len();
+                if count > node { Ok(()) } else { Err(anyhow!("node {} did not join", node + 1)) }
+            };
+            until(joined).await?;
+        }
+        operator.until_healthy().await?;
+        let replication_factor = layout.replicas as u32;
+        if operator.client.cluster_status().await?.replication_factor != replication_factor {
+            let kind = OperationKind::Replicate.into();
+            let spec = v1::OperationSpec { kind, replication_factor, moves_at_once: 8, ..Default::default() };
+            until(async || operator.carry_out(spec.clone()).await).await?;
+            operator.until_healthy().await?;
+        }
+        Ok(operator)
+    }
+
+    /// Waits until every node answers and every shard has a leader and all its replicas.
+    pub(super) async fn until_healthy(&self) -> anyhow::Result<()> {
+        until(async || {
+            let status = self.client.cluster_status().await?;
+            let troubles: Vec<&str> = status.troubles.iter().map(|trouble| trouble.text.as_str()).collect();
+            anyhow::ensure!(status.health() == ClusterHealth::Healthy, "{} {troubles:?}", status.verdict);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Moves shards and transfers leaderships, one after the other and regardless of faults.
+    pub(super) async fn keep_moving(&self, seed: u64) {
+        let dice = Dice::new(seed, "real operations");
+        loop {
+            sleep(OPERATION_PAUSE).await;
+            let Some(spec) = self.client.cluster_status().await.ok().and_then(|status| draw(&dice, &status)) else {
+                continue;
+            };
+            let succeeded = if spec.kind() == OperationKind::Move { &self.moves } else { &self.transfers };
+            // The cluster may refuse or undo an operation that needs a faulty node.
+            if self.carry_out(spec).await.is_ok() {
+                succeeded.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Creates a campaign with many tracks every second. Nothing else in the load needs large packets.
+    pub(super) async fn keep_creating_campaigns(&self) {
+        let track_ids: Vec<String> = (0..100).map(|track| format!("{track:064}")).collect();
+        for number in workload::CAMPAIGNS.. {
+            sleep(Duration::from_secs(1)).await;
+            let spec = Some(v1::CampaignSpec { track_ids: track_ids.clone(), ..workload::spec(number) });
+            // A fault may make the call fail. Nobody asks for these campaigns.
+            let _failed = self.client.create_campaign(v1::CreateCampaignRequest { spec, ..Default::default() }).await;
+        }
+    }
+
+    async fn carry_out(&self, spec: v1::OperationSpec) -> anyhow::Result<()> {
+        let request = v1::StartOperationRequest { spec: Some(spec), ..Default::default() };
+        let started = self.client.start_operation(request).await?.operation.context("the reply has no operation")?;
+        let request = v1::GetOperationRequest { operation_id: started.operation_id };
+        let ended = until(async || {
+            let operation = self.client.get_operation(request).await?.operation;
+            operation.filter(|operation| operation.ended_ms > 0).context("an operation did not end")
+        });
+        let ended = ended.await?;
+        anyhow::ensure!(ended.state() == OperationState::Done, "an operation failed: {}", ended.result);
+        Ok(())
+    }
+}
+
+/// Draws a move, or a transfer. If all nodes have all shards, only transfers are possible.
+fn draw(dice: &Dice, status: &v1::GetClusterStatusResponse) -> Option<v1::OperationSpec> {
+    let one = |nodes: Vec<u64>| dice.several(&nodes, 1).pop();
+    let shard = dice.several(&status.shards, 1).pop()?;
+    let outsider = one(status.nodes.iter().map(|node| node.node_id).filter(|id| !shard.target.contains(id)).collect());
+    let spec = v1::OperationSpec { shard: shard.shard, step_timeout_ms: STEP_TIMEOUT_MS, ..Default::default() };
+    Some(match outsider {
+        Some(to_node_id) if !dice.one_in(3) => {
+            let from_node_id = one(shard.target.clone())?;
+            v1::OperationSpec { kind: OperationKind::Move.into(), from_node_id, to_node_id, ..spec }
+        }
+        _ => {
+            let node_id = one(shard.target.iter().copied().filter(|id| *id != shard.leader).collect())?;
+            v1::OperationSpec { kind: OperationKind::Transfer.into(), node_id, ..spec }
+        }
+    })
+}

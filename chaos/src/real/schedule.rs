@@ -1,0 +1,162 @@
+//! The faults of a run, which its seed decides.
+
+use std::{fmt, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use crate::dice::Dice;
+
+/// The shifts of a clock, in seconds. The smallest ones stay within the default skew margin.
+const CLOCK_SHIFTS_S: [i64; 6] = [-600, -60, -2, 2, 60, 600];
+
+/// The size of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    /// The number of nodes.
+    pub nodes: usize,
+    /// The replication factor.
+    pub replicas: usize,
+}
+
+impl Layout {
+    /// Three seeds in a row have all three layouts.
+    pub fn of(seed: u64) -> Self {
+        let (nodes, replicas) = [(5, 5), (3, 3), (5, 3)][(seed % 3) as usize];
+        Self { nodes, replicas }
+    }
+}
+
+/// A kind of fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// A process is killed, and started again later.
+    Kill,
+    /// A process is stopped with SIGSTOP. Its connections stay open.
+    Freeze,
+    /// A node is cut off from all other nodes, but clients still reach it.
+    Partition,
+    /// A node hears no other node, but they hear it.
+    OneWay,
+    /// The link between two nodes is cut. Both still reach all others.
+    Link,
+    /// A share of the packets between a node and the others is lost.
+    Loss,
+    /// The link between two nodes silently drops large packets.
+    Mtu,
+    /// A node's clock is shifted.
+    Clock,
+    /// A node's disk is full, or nearly so.
+    Disk,
+}
+
+impl Kind {
+    /// Whether packet filters inject this fault.
+    pub fn drops_packets(self) -> bool {
+        matches!(self, Self::Partition | Self::OneWay | Self::Link | Self::Loss | Self::Mtu)
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = clap::ValueEnum::to_possible_value(self).ok_or(fmt::Error)?;
+        f.write_str(value.get_name())
+    }
+}
+
+/// A fault. Nodes are numbered from 0 here, and from 1 in sentences.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fault {
+    /// What happens.
+    pub kind: Kind,
+    /// The node to which it happens.
+    pub node: usize,
+    /// The other end of a link.
+    pub other: usize,
+    /// The lost packets in percent, the clock's shift in seconds, or the space that remains on the disk in MiB.
+    pub amount: i64,
+}
+
+impl Fault {
+    /// Whether a node cannot be expected to serve while this fault lasts.
+    pub fn takes_out(&self, node: usize) -> bool {
+        let is_fatal = matches!(self.kind, Kind::Kill | Kind::Freeze | Kind::Partition | Kind::OneWay);
+        self.node == node && (is_fatal || (self.kind, self.amount) == (Kind::Disk, 0))
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (node, other, amount) = (self.node + 1, self.other + 1, self.amount);
+        match self.kind {
+            Kind::Kill => write!(f, "node {node} is killed"),
+            Kind::Freeze => write!(f, "node {node} is frozen"),
+            Kind::Partition => write!(f, "node {node} is cut off from the other nodes"),
+            Kind::OneWay => write!(f, "node {node} hears no other node"),
+            Kind::Link => write!(f, "the link between nodes {node} and {other} is cut"),
+            Kind::Loss => write!(f, "node {node} loses {amount} % of its packets"),
+            Kind::Mtu => write!(f, "the link between nodes {node} and {other} drops large packets"),
+            Kind::Clock => write!(f, "the clock of node {node} is shifted by {amount:+} s"),
+            Kind::Disk => write!(f, "the disk of node {node} has {amount} MiB left"),
+        }
+    }
+}
+
+/// Faults that begin and end together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Episode {
+    /// The faults, on different nodes. They never take a shard's majority.
+    pub faults: Vec<Fault>,
+    /// How long the faults go on after the cluster has had its time to react.
+    pub judged: Duration,
+    /// The time between the cluster's recovery and the next episode.
+    pub pause: Duration,
+}
+
+/// An endless schedule. It uses each kind of fault once before it repeats any.
+pub fn episodes(seed: u64, kinds: Vec<Kind>) -> impl Iterator<Item = Episode> {
+    let (dice, layout, mut deck) = (Dice::new(seed, "real faults"), Layout::of(seed), Vec::new());
+    std::iter::repeat_with(move || {
+        let mut nodes = dice.several(&(0..layout.nodes).collect::<Vec<_>>(), layout.nodes);
+        let mut draw = |_| {
+            if deck.is_empty() {
+                deck = dice.several(&kinds, kinds.len());
+            }
+            let (kind, node, other) = (deck.pop()?, nodes.pop()?, nodes.pop()?);
+            let amount = match kind {
+                Kind::Loss => dice.within(1..=5) as i64,
+                Kind::Clock => *dice.pick(&CLOCK_SHIFTS_S),
+                Kind::Disk => *dice.pick(&[0, 8]),
+                _ => 0,
+            };
+            Some(Fault { kind, node, other, amount })
+        };
+        let faults = (0..layout.replicas / 2).filter_map(&mut draw).collect();
+        let seconds = |range| Duration::from_secs(dice.within(range));
+        Episode { faults, judged: seconds(3..=6), pause: seconds(1..=4) }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::ValueEnum as _;
+
+    use super::*;
+
+    #[test]
+    fn a_schedule_repeats_uses_every_kind_and_leaves_each_shard_its_majority() {
+        for seed in 0..30 {
+            let draw = || episodes(seed, Kind::value_variants().to_vec()).take(9).collect::<Vec<_>>();
+            assert_eq!(draw(), draw());
+            let kinds: BTreeSet<Kind> = draw().iter().flat_map(|episode| &episode.faults).map(|f| f.kind).collect();
+            assert_eq!(kinds.len(), 9);
+            for Episode { faults, .. } in draw() {
+                assert_eq!(faults.len(), if Layout::of(seed).replicas == 5 { 2 } else { 1 });
+                let nodes: BTreeSet<usize> = faults.iter().flat_map(|fault| [fault.node, fault.other]).collect();
+                assert_eq!(nodes.len(), 2 * faults.len());
+            }
+        }
+    }
+}
