@@ -41,6 +41,8 @@ pub fn fault_of(id: &str) -> Option<&'static str> {
         "StandbyVotes" => Some("second-node-off"),
         "NothingHeldBack" => Some("majority-lost"),
         "ReportedAddressIgnored" => Some("new-addresses"),
+        "NoRelay" => Some("link-cut"),
+        "PurgeTrustsClock" => Some("clock-wrong-at-start"),
         _ => None,
     }
 }

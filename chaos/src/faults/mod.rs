@@ -4,6 +4,7 @@
 mod actor_panics;
 mod clock_drift;
 mod clock_jump;
+mod clock_wrong_at_start;
 mod cloned_node;
 mod crash;
 mod disk_full;
@@ -11,6 +12,7 @@ mod disk_lost;
 mod executor_crash;
 mod held_messages;
 mod latency;
+mod link_cut;
 mod lost_messages;
 mod lost_volume;
 mod majority_lost;
@@ -89,7 +91,7 @@ pub const ALL: &[&dyn Fault] = &[
 pub const OF_OPERATIONS: &[&dyn Fault] = &[&executor_crash::ExecutorCrash];
 
 /// Faults that come only once or twice in a run, in addition to the others.
-pub const OCCASIONAL: &[&dyn Fault] = &[&new_addresses::NewAddresses];
+pub const OCCASIONAL: &[&dyn Fault] = &[&new_addresses::NewAddresses, &link_cut::LinkCut];
 
 /// Mistakes of operators, and how they are mended. A plan has one at most, and no other fault comes with it or after
 /// it: what must become of it is certain then.
@@ -100,6 +102,7 @@ pub const MISTAKES: &[&dyn Fault] = &[
     &second_node_off::SecondNodeOff,
     &shrinking::Shrinking,
     &majority_lost::MajorityLost,
+    &clock_wrong_at_start::ClockWrongAtStart,
 ];
 
 /// The fault of this name.

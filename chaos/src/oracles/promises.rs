@@ -16,6 +16,7 @@ use andante_campaign::{
     proto::{self, command::Kind as Command},
     token::campaign_key,
 };
+use andante_cluster::ShardId;
 
 use super::{Applied, ClientEvent, Found, Oracle, Placed, TokenId, is_long_play};
 use crate::{markers::Markers, world::World};
@@ -28,6 +29,10 @@ pub(super) struct Promises {
     markers: Arc<Markers>,
     /// Tokens that were billed, with the shard time since when.
     billed: BTreeMap<TokenId, u64>,
+    /// The shard of each campaign that has billed, by the campaign's key.
+    shards: BTreeMap<u64, ShardId>,
+    /// The shard time at which each shard has last forgotten what was due.
+    forgotten_ms: BTreeMap<ShardId, u64>,
     /// The shortest retry window by which anything was forgotten.
     retry_window_ms: u64,
     /// Billed money and tokens by campaign and incarnation.
@@ -62,6 +67,8 @@ impl Promises {
         Self {
             markers,
             billed: BTreeMap::new(),
+            shards: BTreeMap::new(),
+            forgotten_ms: BTreeMap::new(),
             retry_window_ms: u64::MAX,
             sums: BTreeMap::new(),
             released: BTreeSet::new(),
@@ -125,6 +132,7 @@ impl Promises {
         if self.closed.contains_key(&allowance) {
             return Err(format!("{at}: {token:?} is billed, though its allowance is closed"));
         }
+        self.shards.insert(token.campaign, applied.shard);
         if self.billed.insert(token, applied.book.shard_time_ms()).is_some() {
             return Err(format!("{at}: {token:?} is billed twice"));
         }
@@ -360,11 +368,17 @@ impl Oracle for Promises {
             Some(Command::Settle(settle)) => self.settle(applied, settle)?,
             Some(Command::CloseExpired(close)) => {
                 self.retry_window_ms = self.retry_window_ms.min(close.retry_window_ms);
+                self.forgotten_ms.insert(applied.shard, applied.book.shard_time_ms());
             }
             Some(Command::Restore(_)) => self.import(applied),
-            // The retry window counts from the new time.
+            // A retry window that a wrong clock has ended stays over. All others count from the new time.
             Some(Command::SetShardTime(set)) => {
-                self.billed.values_mut().for_each(|since_ms| *since_ms = set.now_ms.min(*since_ms));
+                let forgotten_ms = self.forgotten_ms.remove(&applied.shard).unwrap_or(0);
+                for (token, since_ms) in &mut self.billed {
+                    let is_over = self.shards.get(&token.campaign) == Some(&applied.shard)
+                        && since_ms.saturating_add(self.retry_window_ms) <= forgotten_ms;
+                    *since_ms = if is_over { 0 } else { set.now_ms.min(*since_ms) };
+                }
             }
             _ => {}
         }
