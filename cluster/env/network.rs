@@ -30,8 +30,8 @@ pub trait Network: Send + Sync + 'static {
     /// Connects to `host:port`.
     async fn connect(&self, addr: &str) -> io::Result<Box<dyn Io>>;
 
-    /// Connects like [`Network::connect`], but both ends send only small packets. They also pass a path that drops large
-    /// packets without telling the sender.
+    /// Connects like [`Network::connect`], but both ends send only small packets. Such a connection also works on a
+    /// network that silently drops large packets.
     async fn connect_with_small_packets(&self, addr: &str) -> io::Result<Box<dyn Io>> {
         self.connect(addr).await
     }

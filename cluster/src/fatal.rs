@@ -13,7 +13,8 @@ pub enum FatalReason {
     /// It was decommissioned or replaced. Starting it again is useless.
     #[error("this node was taken out of the cluster; its data can be deleted")]
     TakenOut,
-    /// A forced recovery removed it, but it holds writes that the recovered cluster lacks. Starting it again is useless.
+    /// A forced recovery removed it, but it holds writes that the recovered cluster lacks. Starting it again is
+    /// useless.
     #[error(
         "the cluster was recovered without this node, but this node has writes that the recovered cluster lacks. Keep this \
          data directory. `andante backup create --from-directory DATA_DIR DIR` saves its campaigns and ledgers"

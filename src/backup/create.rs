@@ -95,7 +95,8 @@ pub(crate) fn prepare(dir: &Path) -> Result<(), BackupError> {
     leftovers.iter().try_for_each(|path| fs::remove_file(path).map_err(BackupError::io(path)))
 }
 
-/// Backs up one shard's campaigns, with retries. Also returns its final ledgers, of which a shard keeps a limited number.
+/// Backs up one shard's campaigns, with retries. Also returns its final ledgers, of which a shard keeps a limited
+/// number.
 async fn back_up(
     client: &Client,
     dir: &Path,

@@ -30,7 +30,8 @@ pub(crate) fn private_dir(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let mode = fs::metadata(dir)?.permissions().mode();
     if mode & 0o077 != 0 {
-        // Some file systems have no modes, and a mounted volume may belong to another user. New files are private anyway.
+        // Some file systems have no modes, and a mounted volume may belong to another user. New files are private
+        // anyway.
         let _ = fs::set_permissions(dir, Permissions::from_mode(mode & !0o077));
     }
     Ok(())

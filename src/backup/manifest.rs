@@ -44,8 +44,9 @@ pub struct Manifest {
     pub checksum: String,
 }
 
-/// The cluster's settings in a manifest. The checksum covers the fields as they are written. A field that came with a later
-/// feature level is therefore left out below that level, so that all programs of a level compute the same checksum.
+/// The cluster's settings in a manifest. The checksum covers the fields as they are written. A field that came with a
+/// later feature level is therefore left out below that level, so that all programs of a level compute the same
+/// checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupSettings {

@@ -58,8 +58,8 @@ pub struct Restored {
 /// Restores a backup into a cluster that has no campaigns. With `dry_run`, it only checks that a restore is possible.
 ///
 /// The cluster may have any number of nodes and shards. The campaigns start to deliver after the cluster has compared
-/// all of them with the backup. An interrupted restore can be repeated with the same `later_spend`. `progress` is called with
-/// numbers of campaigns, first while they are verified and then while they are restored.
+/// all of them with the backup. An interrupted restore can be repeated with the same `later_spend`. `progress` is
+/// called with numbers of campaigns, first while they are verified and then while they are restored.
 ///
 /// # Errors
 /// See [`BackupError`]. No restored campaign delivers until a restore has succeeded.

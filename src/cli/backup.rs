@@ -45,8 +45,8 @@ enum Command {
     /// The cluster may have any number of nodes and shards. Stop the old cluster first, or both will spend the same
     /// budgets. If the command is interrupted, it is safe to repeat it.
     ///
-    /// The backup does not show what campaigns spent after it was made. They can spend that money again, unless you pass
-    /// --paused or --hold-back.
+    /// The backup does not show what campaigns spent after it was made. They can spend that money again, unless you
+    /// pass --paused or --hold-back.
     #[command(after_help = RESTORE_HELP)]
     Restore(Restore),
     #[command(flatten)]
@@ -118,8 +118,8 @@ struct Restore {
     /// Pause all active campaigns, so that you can lower their budgets by the later spend before you resume them.
     #[arg(long, conflicts_with = "hold_back")]
     paused: bool,
-    /// Reserve all free money until each flight ends, as `cluster recover` does for an old copy. A campaign then delivers
-    /// only if you raise its budget.
+    /// Reserve all free money until each flight ends, as `cluster recover` does for an old copy. A campaign then
+    /// delivers only if you raise its budget.
     #[arg(long)]
     hold_back: bool,
     #[command(flatten)]
@@ -349,8 +349,9 @@ fn describe_later_spend(shown: &RestoreSummary) -> String {
             money(shown.held_back_micros)
         ),
         LaterSpend::Paused => format!(
-            "Every active campaign {is} paused ({} in all). Lower their budgets by that money, and then resume them.",
-            shown.paused
+            "The restore {} {}. Lower each budget by what the campaign spent since the backup, and then resume it.",
+            if shown.dry_run { "would pause" } else { "paused" },
+            counted(shown.paused, "campaign")
         ),
     };
     format!("The backup was made at {made}, {age} ago. What campaigns spent since the backup is unknown.\n{effect}")

@@ -97,8 +97,8 @@ enum Command {
     Replicate(operation::Replicate),
     /// Check whether a node can be stopped without an outage, for a rolling restart.
     ///
-    /// The exit code is 0 if it can and 10 if it cannot. Problems that a restart does not make worse, such as an overdue
-    /// backup, do not count.
+    /// The exit code is 0 if it can and 10 if it cannot. Problems that a restart does not make worse, such as an
+    /// overdue backup, do not count.
     #[command(after_help = "Examples:
   andante cluster can-stop 2
   andante cluster can-stop --wait 10m")]

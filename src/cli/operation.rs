@@ -1,5 +1,5 @@
-//! `andante cluster` plan, apply, move, transfer, drain, cordon, maintain, uncordon, decommission, replace, replicate, ops,
-//! events.
+//! `andante cluster` plan, apply, move, transfer, drain, cordon, maintain, uncordon, decommission, replace, replicate,
+//! ops, events.
 
 mod change;
 mod follow;

@@ -34,7 +34,8 @@ impl Output {
         !self.json && io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
-    /// Asks a question and returns the answer. Returns `None` if nobody can answer.
+    /// Asks a question on the terminal and returns the answer. Returns `None` if there is no terminal or the output is
+    /// JSON.
     pub(super) async fn ask(self, question: impl Display) -> anyhow::Result<Option<String>> {
         if !self.can_ask() {
             return Ok(None);

@@ -49,7 +49,8 @@ pub(super) struct Args {
     /// entry, all free money is held back. The default is `latest`, which means that the surviving data was up to date.
     #[arg(long, value_name = "TIME", value_parser = lost_at, allow_hyphen_values = true)]
     lost_at: Option<u64>,
-    /// If an old copy has writes that a true replica lacks, keep the side of this node. The other side's writes are lost.
+    /// If an old copy has writes that a true replica lacks, keep the side of this node. The other side's writes are
+    /// lost.
     #[arg(long, value_name = "NODE")]
     prefer: Option<u64>,
     /// Do not ask for confirmation. This requires --lost-at, because a wrong assumption could spend money twice.

@@ -66,8 +66,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Asks all clients at once, and returns the first status in which every shard answers. A node that is cut off from the others
-/// cannot tell that from their failure, so "unavailable" is returned only after all have answered.
+/// Asks all clients at once, and returns the first status in which every shard answers. A node that is cut off from the
+/// others cannot tell that from their failure, so "unavailable" is returned only after all have answered.
 pub(super) async fn ask_all(clients: &[Client]) -> Result<GetClusterStatusResponse, CallError> {
     let mut answers: FuturesUnordered<_> = clients.iter().map(Client::cluster_status).collect();
     let (mut unavailable, mut errors) = (Vec::new(), Vec::new());
@@ -78,13 +78,13 @@ pub(super) async fn ask_all(clients: &[Client]) -> Result<GetClusterStatusRespon
             Err(error) => errors.push(error),
         }
     }
-    // A refusal says more than a node that is down.
+    // An error such as an invalid token is more useful than "connection refused", so it is sorted last and returned.
     errors.sort_by_key(|error| !error.transient());
     merged(unavailable).ok_or_else(|| errors.pop().expect("there is at least one address"))
 }
 
-/// Returns the status of the node that reaches the most nodes, completed with what the others say about their own links. It
-/// suggests no recovery if a majority has answered to anybody.
+/// Returns the status of the node that reaches the most nodes, completed with what the others say about their own
+/// links. It suggests no recovery if a majority has answered to anybody.
 fn merged(statuses: Vec<GetClusterStatusResponse>) -> Option<GetClusterStatusResponse> {
     let answering =
         |status: &GetClusterStatusResponse| status.nodes.iter().filter(|node| node.error.is_empty()).count();

@@ -30,9 +30,9 @@
 //! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
 //!
 //! # Load balancing
-//! Any node answers any call. The client has one connection per address, opened at the first call. A node that is draining
-//! or cut off from its cluster gets no new calls; a failing one is ejected and probed again. A refused connection costs a call only the time to try the
-//! next address.
+//! Any node answers any call. The client has one connection per address, opened at the first call. A node that is
+//! draining or cut off from its cluster gets no new calls; a failing one is ejected and probed again. A refused
+//! connection costs a call only the time to try the next address.
 //!
 //! A client stays with the cluster that it knows. A node that comes back in another one, because its volume is not
 //! mounted, gets no calls until it has found its data: the other cluster would refuse outcomes for good. If another

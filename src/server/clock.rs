@@ -6,9 +6,9 @@
 //! operator confirms it. A clock that differs from most other clocks is untrusted even without a step, because the node
 //! may have started with a wrong time.
 //!
-//! Purging deletes data for good, so it needs more than a trusted clock. A node that starts with a wrong clock, or a cluster
-//! whose clocks all jump together, cannot notice that. Purging therefore counts only the time that the node has measured
-//! itself, and gaps of up to an hour. Longer gaps count once an operator confirms the clock.
+//! Purging deletes data for good, so it needs more than a trusted clock. A node that starts with a wrong clock, or a
+//! cluster whose clocks all jump together, cannot notice that. Purging therefore counts only the time that the node has
+//! measured itself, and gaps of up to an hour. Longer gaps count once an operator confirms the clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -149,8 +149,8 @@ impl NodeClock {
         self.purge_offset_ms.store(stored_ms - self.monotonic_ms() as i64, Ordering::Relaxed);
     }
 
-    /// The time up to which this node has measured the passing of time itself, in UTC milliseconds. A short gap between it and
-    /// the node's time is closed here.
+    /// Returns the time by which campaigns are purged, in UTC milliseconds. It advances with the monotonic clock. If it
+    /// lags the node's time by at most an hour, this call moves it forward to that time.
     pub fn purge_time_ms(&self) -> u64 {
         if self.unverified_ms() == 0 {
             self.purge_offset_ms.fetch_max(self.offset_ms.load(Ordering::Relaxed), Ordering::Relaxed);

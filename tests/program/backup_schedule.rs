@@ -39,7 +39,8 @@ pub(crate) fn andante(cluster: &Cluster, args: &[&str]) -> Command {
     command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).stdin(Stdio::null());
     command.env("AWS_ACCESS_KEY_ID", "key").env("AWS_SECRET_ACCESS_KEY", SECRET).env_remove("AWS_ENDPOINT_URL_S3");
     command.env("GOOGLE_BEARER_TOKEN", SECRET).env_remove("GOOGLE_APPLICATION_CREDENTIALS");
-    // If the credentials were ever ignored, the library would ask these closed ports instead of a cloud's metadata service.
+    // If the credentials were ever ignored, the library would ask these closed ports instead of a cloud's metadata
+    // service.
     command.env("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1");
     command.envs(["GCE_METADATA_HOST", "GCE_METADATA_IP"].map(|name| (name, "127.0.0.1:1")));
     command

@@ -96,8 +96,8 @@ impl Nodes {
         })
     }
 
-    /// Kills a node, and later freezes it, while a program sends scores and outcomes. Checks that no call fails and that
-    /// the node gets its share of the calls again. The program must end when its standard input is closed.
+    /// Kills a node, and later freezes it, while a program sends scores and outcomes. Checks that no call fails and
+    /// that the node gets its share of the calls again. The program must end when its standard input is closed.
     pub(crate) fn fail_over(&mut self, program: &mut Command) {
         let program = self.prepare(program).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut load = program.spawn().expect("starts");

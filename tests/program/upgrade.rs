@@ -355,7 +355,7 @@ fn a_held_upgrade_can_go_back_to_the_released_program_until_it_is_finalized() {
     assert!(new(&cluster, &["cluster", "finalize", "--dry-run"]).status.success());
     assert_eq!(level(&cluster, 0), released_level);
 
-    // Each program reads the backups of the other one.
+    // The new program verifies a backup that the released one made, and the other way round.
     let [by_old, by_new] = ["by-old", "by-new"].map(|name| dir.path().join(name).display().to_string());
     cluster.command(0, &["backup", "create", &by_old]);
     for args in [["backup", "verify", &by_old], ["backup", "create", &by_new]] {

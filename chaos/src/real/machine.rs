@@ -137,7 +137,7 @@ impl Machine {
 
     /// Fills a node's disk, except for `left_mib`.
     pub(super) async fn fill_disk(&self, node: usize, left_mib: i64) -> anyhow::Result<()> {
-        // The allocation fails when the disk is full, and keeps what it got.
+        // `fallocate` asks for more than the disk has. It fails, but the file keeps the space that it was given.
         let script = format!(
             r#"fallocate -l {DISK_MIB}M "$1/filler" 2>/dev/null || true; truncate -s -{left_mib}M "$1/filler"
                stat -f -c '%a %S' "$1" | {{ read -r blocks size; echo $((blocks * size >> 20)); }}"#

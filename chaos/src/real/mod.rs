@@ -1,6 +1,7 @@
 //! Runs the real program on a network with real faults, and judges money and availability from outside.
 //!
-//! The seed decides the faults and their order. The kernel decides the timing, so two runs of one seed differ in detail.
+//! The seed decides the faults and their order. The kernel decides the timing, so two runs of one seed differ in
+//! detail.
 
 pub mod machine;
 mod nodes;

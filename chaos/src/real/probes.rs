@@ -1,4 +1,5 @@
-//! Asks each node for scores on its own. A client with all addresses avoids a node that answers badly, and would hide it.
+//! Asks each node for scores on its own. A client with all addresses avoids a node that answers badly, and would hide
+//! it.
 
 use std::time::Duration;
 

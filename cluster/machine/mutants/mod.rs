@@ -13,10 +13,11 @@ pub use seeded::{Mutant, UnknownMutant, choose, hits, is_chosen};
 /// Whether this program was built with seeded bugs: it must not run in production then.
 pub const BUILT_IN: bool = cfg!(andante_mutants);
 
-/// Activates the seeded bug with this id in a node's process. A program without seeded bugs ignores the id.
+/// Activates the seeded bug with this id in a node's process.
 ///
 /// # Errors
-/// The program has seeded bugs, and the id names none of them. Such a program must never run by mistake.
+/// A program with seeded bugs got no valid id, so it may have been started by mistake. Or a program without them got an
+/// id, so a test would wrongly believe that the bug is active.
 pub fn choose_for_node(id: Option<&str>) -> Result<(), String> {
     #[cfg(andante_mutants)]
     {
@@ -25,10 +26,17 @@ pub fn choose_for_node(id: Option<&str>) -> Result<(), String> {
         choose(id).map_err(|error| error.to_string())
     }
     #[cfg(not(andante_mutants))]
-    {
-        let _ = id;
-        Ok(())
+    match id {
+        Some(id) => Err(format!("ANDANTE_MUTANT is {id:?}, but this program was built without ANDANTE_MUTANTS=1")),
+        None => Ok(()),
     }
+}
+
+#[cfg(all(test, not(andante_mutants)))]
+#[test]
+fn a_program_without_seeded_bugs_refuses_to_run_with_one() {
+    assert_eq!(choose_for_node(None), Ok(()));
+    assert!(choose_for_node(Some("NoRelay")).is_err());
 }
 
 /// Whether a seeded bug is chosen: never, except in builds that have them.

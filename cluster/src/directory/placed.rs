@@ -24,12 +24,13 @@ const JOIN_NONCE_BYTES: usize = 16;
 /// From this feature level on, the newer of two replicas of a shard is a standby, and clusters can shrink to two nodes
 /// and to one. Operations can change the directory's voters.
 const STANDBYS: u32 = 3;
-/// From this feature level on, operations can put a node into maintenance, change the number of replicas, and transfer the
-/// directory's leadership.
+/// From this feature level on, operations can put a node into maintenance, change the number of replicas, and transfer
+/// the directory's leadership.
 const MAINTENANCE: u32 = 4;
 /// The number of replicas of a shard, unless an operator chooses another. The shard survives the loss of one of them.
 pub const REPLICATION: usize = 3;
-/// The numbers of replicas that an operator can choose. An even number would survive no more failures than the odd one below.
+/// The numbers of replicas that an operator can choose. An even number would survive no more failures than the odd one
+/// below.
 pub const REPLICATION_FACTORS: [u32; 2] = [3, 5];
 
 impl Directory {

@@ -75,7 +75,7 @@ pub(super) async fn balance(shared: Arc<Shared>) {
             let alive = tokio::select! {
                 changed = directory.changed() => changed.is_ok(),
                 changed = led.changed() => changed.is_ok(),
-                // Disks fill and nodes return without an event.
+                // No event announces that a disk has filled up or that a node has returned, so the loop also polls.
                 () = sleep(again) => true,
             };
             if !alive {

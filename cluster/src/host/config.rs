@@ -37,15 +37,16 @@ pub struct HostConfig {
     /// cluster (`join`) as a new one in its former self's place. The old data is moved aside once the cluster has
     /// admitted the node. No effect on a node that has its latest data.
     pub take_over: bool,
-    /// An operator confirms that the node no longer runs at its former address. Otherwise a node with a new address waits
-    /// until it can rule out that it is a copy.
+    /// True if an operator has confirmed that the node no longer runs at its former address. Without that, a node with
+    /// a new address does not vote until it knows that it is not a copy of a running node.
     pub has_moved: bool,
     /// Nodes talk without TLS: for trusted networks and simulations. The same on all nodes of a cluster.
     pub plaintext_peers: bool,
     /// Highest feature level of the layer above.
     pub feature_level: u32,
     /// The node keeps the format of its data, and reports only that format's feature level, until
-    /// [`Host::finalize_upgrade`](super::Host::finalize_upgrade) is called. The previous program can open the data meanwhile.
+    /// [`Host::finalize_upgrade`](super::Host::finalize_upgrade) is called. The previous program can open the data
+    /// meanwhile.
     pub hold_upgrade: bool,
     /// Log entries of a shard after which its snapshot is built and its log purged: fewer keep the log short and a
     /// rebuild quick, at the price of writing the whole shard more often.

@@ -1,7 +1,7 @@
 //! Decides whether a node that was removed from its cluster may delete its data.
 //!
-//! An orderly removal leaves nothing behind. A forced recovery removes nodes whose data it has not seen, and these nodes may
-//! have gone on serving. The recovered cluster therefore tells them where its logs end.
+//! An orderly removal leaves nothing behind. A forced recovery removes nodes whose data it has not seen, and these
+//! nodes may have gone on serving. The recovered cluster therefore tells them where its logs end.
 
 use std::io;
 
@@ -41,8 +41,8 @@ pub(super) async fn reason(shared: &Shared, details: &[u8]) -> FatalReason {
     logs.extend(shared.groups.all().iter().map(|group| group.log.clone()));
     let store = shared.log.clone();
     let has_more = shared.env.blocking.call(move || {
-        // The directory's entries count too, because they hold access tokens and settings. A log that cannot be read may
-        // hold anything.
+        // The directory's entries count too, because they hold access tokens and settings. A log that cannot be read
+        // may hold anything.
         logs.iter().any(|log| {
             let kept = recovery.last_kept.get(&log.group().0).map(codec::log_id_from_proto);
             has_commands_after(&*store, log, kept).unwrap_or(true)
@@ -51,8 +51,8 @@ pub(super) async fn reason(shared: &Shared, details: &[u8]) -> FatalReason {
     if has_more.await == Some(false) { FatalReason::TakenOut } else { FatalReason::HasLostWrites }
 }
 
-/// Whether a log has, or once had, a command after the entry `kept`. Elections and changes of members write entries without a
-/// command. Blocking.
+/// Whether a log has, or once had, a command after the entry `kept`. Elections and changes of members write entries
+/// without a command. Blocking.
 fn has_commands_after(store: &dyn LogStore, log: &GroupLog, kept: Option<LogId>) -> io::Result<bool> {
     let first = log.purged().map_or(0, |id| id.index + 1);
     for index in (first..log.last().map_or(0, |id| id.index + 1)).rev() {

@@ -80,7 +80,7 @@ impl Shared {
         is_full || directory.nodes.get(&node).is_some_and(NodeInfo::is_in_maintenance)
     }
 
-    /// Whether the directory's voters include a majority that this node is linked to, and if not, why.
+    /// Computes whether this node is connected to a majority of the directory's voters. See [`Standing`].
     pub(super) fn standing_now(&self) -> Standing {
         let voters = self.directory_voters().pop().unwrap_or_default();
         let is_linked = |node: NodeId| node == self.node_id || self.peers.is_linked(node);

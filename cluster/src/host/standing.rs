@@ -9,10 +9,11 @@ use tokio::{
 
 use crate::NodeId;
 
-/// The time between two checks. Voters change, and attempts to connect fail, without a change of any link.
+/// The time between two checks. The standing can change while all links stay as they are, for example when the voters
+/// change.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// A node's position in its cluster.
+/// Whether a node can reach a majority of its cluster, and if not, whether that majority may be working without it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Standing {
     /// The node is linked to a majority of the directory's voters.

@@ -1,8 +1,8 @@
 //! Holds an upgrade until an operator finalizes it.
 //!
 //! A node reports a feature level only after it has marked its data with that level's format, and older programs refuse
-//! such data. A node that holds the upgrade does neither until the directory says that the upgrade is final. The cluster's
-//! level cannot rise meanwhile, because it needs every node's report.
+//! such data. A node that holds the upgrade does neither until the directory says that the upgrade is final. The
+//! cluster's level cannot rise meanwhile, because it needs every node's report.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -19,7 +19,8 @@ use crate::{directory::Directory, proto::NodeIdentity};
 
 /// The directory's setting with the highest feature level that an operator has finalized, as four big-endian bytes.
 const FINALIZED: &str = "finalized_level";
-/// An upgrade is never held below this level. Programs of level 1 cannot read the commands that every later program proposes.
+/// An upgrade is never held below this level. Programs of level 1 cannot read the commands that every later program
+/// proposes.
 const HELD_LEVEL_MIN: u32 = 2;
 
 /// The feature level that a node reports when it starts with data of this format.
@@ -32,8 +33,8 @@ fn finalized_level(directory: &Directory) -> u32 {
     stored.map_or(0, u32::from_be_bytes)
 }
 
-/// Marks the data with each higher level that an operator finalizes, and then reports that level. Ends once this program's
-/// own level is reached.
+/// Marks the data with each higher level that an operator finalizes, and then reports that level. Ends once this
+/// program's own level is reached.
 pub(super) async fn follow_finalized(shared: Arc<Shared>, data_dir: PathBuf, identity: NodeIdentity) {
     let mut directory = shared.directory.clone();
     loop {

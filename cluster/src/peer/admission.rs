@@ -64,8 +64,8 @@ impl Connector {
         }
     }
 
-    /// Whether it is certain that no other process runs as this node at an address. That is so if the machine there refuses
-    /// connections, or if another node or this very process answers.
+    /// Whether it is certain that no other process runs as this node at an address. That is so if the machine there
+    /// refuses connections, or if another node or this very process answers.
     pub(super) async fn is_vacated(&self, address: &str) -> bool {
         let own = self.starts.own().nonce;
         let asked = async {

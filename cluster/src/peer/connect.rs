@@ -256,8 +256,8 @@ impl Connector {
         connected
     }
 
-    /// Connects to a node at an address. Fails if another node answers there, or a copy of the node. Clears `is_silent` if
-    /// the machine at the address accepts or refuses the connection.
+    /// Connects to a node at an address. Fails if another node answers there, or a copy of the node. Clears `is_silent`
+    /// if the machine at the address accepts or refuses the connection.
     pub(super) async fn connect_at(&self, node: NodeId, address: &str, is_silent: &mut bool) -> io::Result<PeerIo> {
         let connected = async {
             let dialled = self.dial(address, node).await;

@@ -17,8 +17,8 @@
 //! (`starts`, `admission`). Two nodes share one bidirectional stream (`link`, opened in `dial` by the node with the
 //! lower id) for the Raft frames of all groups and the questions of the layer above. Outgoing frames wait in the
 //! `outbox`, by urgency; a `session` hands incoming ones to their groups. Snapshots and unary calls have connections of
-//! their own, so that they never delay a vote. Any connection can go through a third node (`relay`), and `paths` records
-//! when that is needed.
+//! their own, so that they never delay a vote. Any connection can go through a third node (`relay`), and `paths`
+//! records when that is needed.
 //!
 //! Dropping [`Peers`] closes all connections at once.
 
@@ -137,7 +137,7 @@ struct Inner {
     stall: Mutex<Duration>,
     /// Permits to relay connections.
     relayed: Arc<Semaphore>,
-    /// This start is tentative, so no Raft call leaves or reaches it.
+    /// True while this process may be a copy of a running node. It then neither sends nor answers Raft calls.
     is_tentative: AtomicBool,
     stats: Arc<PeerStats>,
     /// The server and the dialers.
@@ -353,7 +353,8 @@ impl Peers {
         self.inner.connector.starts.change_own(change);
     }
 
-    /// Makes this start tentative, or ends that. See [`NodeStart::tentative`].
+    /// Sets whether this process tells its peers that its address is unconfirmed. See [`NodeStart::tentative`]. Setting
+    /// it also blocks Raft calls until [`Self::join_consensus`] is called.
     pub(crate) fn set_tentative(&self, is_tentative: bool) {
         self.change_own_start(|start| start.tentative = is_tentative);
         if is_tentative {

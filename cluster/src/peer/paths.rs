@@ -86,8 +86,8 @@ impl Paths {
         self.change(peer, |path| path.is_silent = is_silent);
     }
 
-    /// The peers that may be running although this node has no link to them. Their machines are silent, and no other node
-    /// has confirmed that they are down.
+    /// The peers that may be running although this node has no link to them. Their machines are silent, and no other
+    /// node has confirmed that they are down.
     pub(super) fn out_of_reach(&self) -> BTreeSet<NodeId> {
         self.peers_with(|path| !path.is_linked && path.is_silent && !path.is_missed_by_most)
     }
@@ -116,8 +116,8 @@ impl Paths {
         Some(self.0.lock().get(&peer)?.detour.as_ref()?.via)
     }
 
-    /// Records that a connection to a peer goes through `via`. Returns the token that closes it when the direct path works
-    /// again, or when `stopped` is cancelled.
+    /// Records that a connection to a peer goes through `via`. Returns the token that closes it when the direct path
+    /// works again, or when `stopped` is cancelled.
     pub(super) fn begin_detour(&self, peer: NodeId, via: NodeId, stopped: &CancellationToken) -> CancellationToken {
         let mut paths = self.0.lock();
         let Some(path) = paths.get_mut(&peer) else { return stopped.child_token() };

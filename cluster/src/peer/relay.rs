@@ -1,8 +1,9 @@
 //! Connects two nodes through a third one while the network between them is broken.
 //!
-//! The caller greets the relay and names the target. The relay opens a connection to the target and passes bytes on in both
-//! directions. Caller and target then run their usual TLS handshake and greeting inside that connection, so the relay can
-//! neither read nor forge their messages, and the target needs no support for relays. A connection has at most one relay.
+//! The caller greets the relay and names the target. The relay opens a connection to the target and passes bytes on in
+//! both directions. Caller and target then run their usual TLS handshake and greeting inside that connection, so the
+//! relay can neither read nor forge their messages, and the target needs no support for relays. A connection has at
+//! most one relay.
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
@@ -19,7 +20,7 @@ use super::{
 };
 use crate::{NodeId, env::Io, mutant, proto::Hello};
 
-/// The most connections that a node relays at once. Two nodes need about five.
+/// The maximum number of connections that a node relays at once. One pair of nodes needs about five.
 pub(super) const RELAYED_MAX: usize = 256;
 /// The most relays that are tried at once for one connection.
 const TRIED_AT_ONCE: usize = 3;

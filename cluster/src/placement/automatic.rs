@@ -1,8 +1,8 @@
 //! Operations that the directory's leader begins itself: a node has joined and gets its share, or is lost and is replaced.
 //!
-//! Every shard is on [`Directory::replication`] nodes (fewer while there are fewer), in different zones if possible. After a node has
-//! joined, all nodes have equally many replicas and preferred leaders, give or take one. A rebalance copies no more than
-//! that needs. A node that is down for a while keeps its replicas; it gets no new ones meanwhile.
+//! Every shard is on [`Directory::replication`] nodes (fewer while there are fewer), in different zones if possible.
+//! After a node has joined, all nodes have equally many replicas and preferred leaders, give or take one. A rebalance
+//! copies no more than that needs. A node that is down for a while keeps its replicas; it gets no new ones meanwhile.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -61,8 +61,8 @@ pub fn heal(directory: &Directory, seen: &Observation, node: NodeId) -> Result<B
     Ok(begin(directory, seen, OperationKind::Heal, operation))
 }
 
-/// Begins to replace a node whose address a newly joined node has taken, which means that it came back with an empty disk.
-/// This is tried once, before the new node gets its share, so that it receives the replicas of its predecessor.
+/// Begins to replace a node whose address a newly joined node has taken, which means that it came back with an empty
+/// disk. This is tried once, before the new node gets its share, so that it receives the replicas of its predecessor.
 pub fn replace_predecessor(directory: &Directory, seen: &Observation) -> Option<Command> {
     let balanced = directory.cluster.as_ref()?.balanced_node_id;
     let joined = directory.nodes.iter().filter(|(node, _)| **node > balanced && !seen.away.contains_key(node));

@@ -126,10 +126,11 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
     if reached { Ok(()) } else { Err(format!("the steps do not reach the goal {goal:?}")) }
 }
 
-/// Whether a node can go into maintenance. Every shard in which it votes, and the directory, need another voter that can lead.
+/// Whether a node can go into maintenance. Every shard in which it votes, and the directory, need another voter that
+/// can lead.
 ///
 /// # Errors
-/// The first of them that has none, in words.
+/// A sentence that names the first shard without such a voter.
 pub fn check_maintenance(directory: &Directory, seen: &Observation, node: NodeId) -> Result<(), String> {
     let can_lead = |other: &NodeId| *other != node && !seen.away.contains_key(other) && !seen.yielding.contains(other);
     let voters = |here: &Replicas| Replicas::voters_among(&here.nodes, directory.has_standbys());

@@ -72,7 +72,8 @@ impl<'a> Draft<'a> {
         self.drop_lost_standbys();
         for (_, target) in self.targets.iter_mut().filter(|(shard, _)| !self.stuck.contains(shard)) {
             while target.len() > self.replication {
-                // The preferred leader stays. Nodes that are away go first, and then nodes that share a zone.
+                // The preferred leader keeps its replica. Unreachable nodes lose theirs first, and then nodes that
+                // share a zone.
                 let surplus = |node: &&NodeId| {
                     (!self.nodes[*node].leads, neighbours(self.nodes, target, **node), self.counts[*node])
                 };
@@ -192,13 +193,14 @@ impl<'a> Draft<'a> {
         let mut fewest: Vec<(NodeId, usize)> =
             most.iter().filter(|(node, _)| self.nodes[node].takes).copied().collect();
         let is_away = |node: &NodeId| !self.nodes[node].leads;
-        // Nodes that are away give first. Among equals the last node gives and the first one receives.
+        // Replicas are taken from unreachable nodes first. Among nodes with equal load, they move from the highest id
+        // to the lowest.
         most.sort_by_key(|(node, load)| Reverse((is_away(node), *load, *node)));
         fewest.sort_by_key(|(_, load)| *load);
         for (from, most) in most {
             for (to, _) in fewest.iter().take_while(|(_, fewest)| most > fewest + 1) {
                 let movable = self.movable().filter(|(_, target)| target.contains(&from) && !target.contains(to));
-                // A shard with a replica that is away must keep those that work.
+                // If one replica of a shard is unreachable, its working replicas are not moved.
                 let movable = movable.filter(|(_, target)| is_away(&from) || !target.iter().any(is_away));
                 let movable = movable.filter(|(_, target)| {
                     let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();

@@ -182,7 +182,7 @@ fn is_led(operation: &Operation, step: &OperationStep, so_far: UnderWay, seen: &
     // this time it either did, or the next hand-over brings the leadership here.
     let doubtful = TAKE_OVER_WITHIN.min(Duration::from_millis(operation.step_timeout_ms));
     let stays = so_far.led_by != Some(*leader) || so_far.taken >= doubtful;
-    // A preferred leader that yields takes over later.
+    // A preferred leader that is in maintenance or has a full disk takes over later, so any new replica may lead.
     let yields = step.to_ids.first().is_some_and(|node| seen.yielding.contains(node));
     if moves || yields { step.to_ids.contains(leader) } else { step.to_ids.first() == Some(leader) && stays }
 }
@@ -257,7 +257,7 @@ fn count(operation: &Operation, state: StepState) -> usize {
     operation.steps.iter().filter(|step| step.state() == state).count()
 }
 
-/// How many steps are done, in words. A failed step that a later one has made up for does not count.
+/// Describes the progress, such as "5 of 6 steps are done". A step that failed and was retried counts only once.
 fn made(operation: &Operation) -> String {
     let is_repeated = |(at, step): &(usize, &OperationStep)| {
         step.state() == StepState::Failed && operation.steps[at + 1..].iter().any(|later| later.shard == step.shard)

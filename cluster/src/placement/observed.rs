@@ -23,8 +23,8 @@ pub struct Place {
     pub is_full: bool,
     /// Whether it has been away for so long that no shard waits for it.
     pub is_gone: bool,
-    /// Whether it should lead nothing for now, because it is in maintenance or its disk is full. It can still be a preferred
-    /// leader, and takes over afterwards.
+    /// Whether it should lead nothing for now, because it is in maintenance or its disk is full. It can still be a
+    /// preferred leader, and takes over afterwards.
     pub yields: bool,
 }
 
@@ -138,8 +138,8 @@ impl Observation {
         observed
     }
 
-    /// The input of a plan for the directory's voters: the directory takes the place of the shards. With `leader_first`,
-    /// its present leader stands where a shard has its preferred leader.
+    /// Returns the planner's input for a change of the directory, which the planner treats as a single shard. With
+    /// `leader_first`, the directory's present leader counts as that shard's preferred leader.
     pub fn observed_voters(&self, directory: &Directory, leader_first: bool) -> PlanInput {
         let mut nodes: Vec<NodeId> = self.directory_voters.last().into_iter().flatten().copied().collect();
         nodes.sort_by_key(|node| leader_first && Some(*node) != self.directory_leader);

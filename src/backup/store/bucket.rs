@@ -15,16 +15,16 @@ use super::{
 };
 use crate::{BackupError, MANIFEST, Manifest, StoredBackup, TargetError, files};
 
-/// Larger files are uploaded in parts of at least this size, and one part is in memory at a time. S3 requires parts of at
-/// least 5 MiB.
+/// Larger files are uploaded in parts of at least this size, and one part is in memory at a time. S3 requires parts of
+/// at least 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
 /// The maximum number of parts that S3 allows for one object.
 const PARTS_MAX: u64 = 10_000;
 /// The largest manifest that is read into memory.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
-/// The most objects in a listing, which fits 1,000 backups of 256 shards.
+/// The maximum number of objects that a listing may return. It is enough for 1,000 backups of 256 shards each.
 const OBJECTS_MAX: usize = 1_000_000;
-/// The most characters of a service's error that a message repeats.
+/// The maximum number of characters that a message quotes from a service's error.
 const ERROR_CHARS_MAX: usize = 400;
 
 /// A bucket and a prefix in it.
@@ -65,8 +65,8 @@ impl Bucket {
         Ok(backups(folders))
     }
 
-    /// Uploads the files of a backup, the manifest last, and reads each one back. Files that already exist with the right
-    /// content are skipped.
+    /// Uploads the files of a backup, the manifest last, and reads each one back. Files that already exist with the
+    /// right content are skipped.
     pub(super) async fn store(
         &self,
         from: &Path,
@@ -169,8 +169,8 @@ impl Bucket {
         sent
     }
 
-    /// Returns the BLAKE3 hash of an object, and writes the object to a file on request. It stops reading once the object has
-    /// turned out to be longer than `bytes`.
+    /// Returns the BLAKE3 hash of an object, and writes the object to a file on request. It stops reading once the
+    /// object has turned out to be longer than `bytes`.
     async fn download(&self, key: &Key, bytes: u64, to: Option<&Path>) -> Result<String, TargetError> {
         let mut chunks = self.store.get(key).await.map_err(failed("reading", key))?.into_stream();
         let create =
@@ -225,8 +225,8 @@ fn failed(action: &str, subject: &impl ToString) -> impl FnOnce(object_store::Er
     }
 }
 
-/// Describes an error in one line. Of a service's answer it keeps only the code and the message, because the rest can repeat
-/// the request with its credentials. The same holds for the URLs in the outer causes.
+/// Describes an error in one line. Of a service's answer it keeps only the code and the message, because the rest can
+/// repeat the request with its credentials. The same holds for the URLs in the outer causes.
 pub(super) fn describe(error: &object_store::Error) -> String {
     let text = causes(error).last().map(ToString::to_string).unwrap_or_default();
     let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);

@@ -11,7 +11,7 @@ use crate::Manifest;
 const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// How many digits of the cluster's id a name contains.
 const CLUSTER_DIGITS: usize = 8;
-/// A backup that is dated later than this after the present comes from a wrong clock.
+/// A backup that is dated more than this far in the future was made with a wrong clock.
 const FUTURE_MS: u64 = 300_000;
 
 /// A backup in a target.

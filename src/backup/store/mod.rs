@@ -144,8 +144,8 @@ impl Target {
     }
 
     /// Moves a verified backup from the directory `made` into the target. For a directory target, `made` must be inside
-    /// that directory. For a bucket, `sent` is called with the size of each file, and files that an interrupted call has
-    /// already uploaded are skipped.
+    /// that directory. For a bucket, `sent` is called with the size of each file, and files that an interrupted call
+    /// has already uploaded are skipped.
     pub(crate) async fn put(
         &self,
         made: &Path,

@@ -1,5 +1,5 @@
-//! Configures the connection to Amazon S3, a compatible store or Google Cloud Storage, from flags and the services' standard
-//! environment variables. The HTTP client also obeys `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
+//! Configures the connection to Amazon S3, a compatible store or Google Cloud Storage, from flags and the services'
+//! standard environment variables. The HTTP client also obeys `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
@@ -29,11 +29,11 @@ pub struct BucketOptions {
     pub endpoint: Option<String>,
     /// The S3 region. `None` means the one in the environment, or else `us-east-1`.
     pub region: Option<String>,
-    /// Whether an S3 bucket's name is part of the host name or of the path. `None` means the host name for Amazon S3 and the
-    /// path for other services.
+    /// Whether an S3 bucket's name is part of the host name or of the path. `None` means the host name for Amazon S3
+    /// and the path for other services.
     pub bucket_in_host: Option<bool>,
-    /// A credentials file in the format of the AWS tools, or the key file of a Google service account. `None` means that the
-    /// environment decides.
+    /// A credentials file in the format of the AWS tools, or the key file of a Google service account. `None` means
+    /// that the environment decides.
     pub credentials: Option<PathBuf>,
     /// The environment variables.
     pub variables: BTreeMap<String, String>,
@@ -70,8 +70,9 @@ impl BucketOptions {
         Ok(Some(endpoint.trim_end_matches('/').to_owned()))
     }
 
-    /// The credentials file for S3, in the order of the AWS tools: the flag, keys or a workload identity in the environment,
-    /// and then the shared file. Without any of them, the library asks the machine's metadata service.
+    /// Chooses the credentials file for S3, or returns `None` if the library should find the credentials itself. As in
+    /// the AWS tools, `--credentials` comes first, then credentials in the environment, and then the shared file. The
+    /// last resort is the machine's metadata service.
     fn s3_credentials(&self) -> Result<Option<CredentialsFile>, TargetError> {
         let profile = self.variable(&["AWS_PROFILE"]);
         let file =
@@ -127,7 +128,8 @@ pub(super) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, Tar
     let region = region.or_else(|| options.variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
     // Amazon's wildcard certificates do not cover bucket names that contain dots.
     let in_host = options.bucket_in_host.unwrap_or(endpoint.is_none() && !bucket.contains('.'));
-    // Buckets with Object Lock require a checksum. Not every compatible store can remove several objects in one request.
+    // Buckets with Object Lock require a checksum. Not every compatible store can remove several objects in one
+    // request.
     let defaults = AmazonS3Builder::new()
         .with_client_options(client_options())
         .with_retry(retries())

@@ -218,8 +218,9 @@ pub fn is_final_ledger(campaign: &proto::Campaign) -> bool {
     campaign.is_valid()
 }
 
-/// Holds back the money that campaigns may have spent after their backup, which was made at `backup_ms`. As after a recovery
-/// from an old copy, that is all their free money. Returns the changed campaigns and the money that they have reserved.
+/// Holds back the money that campaigns may have spent after their backup, which was made at `backup_ms`. As after a
+/// recovery from an old copy, that is all their free money. Returns the changed campaigns and the money that they have
+/// reserved.
 ///
 /// # Errors
 /// A description of the first campaign that is invalid.

@@ -48,8 +48,8 @@ pub(in super::super) struct Args {
     /// After an upgrade, keep the data readable for the previous program until you run `andante cluster finalize`.
     #[arg(long)]
     hold_upgrade: bool,
-    /// Confirm that this node no longer runs at its former address. A node with a new address needs this only if it cannot
-    /// reach that address or most of the other nodes.
+    /// Confirm that this node no longer runs at its former address. A node with a new address needs this only if it
+    /// cannot reach that address or most of the other nodes.
     #[arg(long)]
     pub(super) moved: bool,
     /// The join token from `andante access join-token`. Other users of this machine can see command lines, so prefer

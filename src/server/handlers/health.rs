@@ -1,8 +1,8 @@
 //! The standard health service, `grpc.health.v1`.
 //!
-//! Every service of the node is SERVING from the end of its warm-up until it begins to stop. The name [`SERVING`] is also
-//! NOT_SERVING while the node is cut off. Andante's own clients get that stricter answer for the empty name. They cannot ask
-//! for it by its name, because an older node would report it as unknown and they would then avoid that node.
+//! Every service of the node is SERVING from the end of its warm-up until it begins to stop. The name [`SERVING`] is
+//! also NOT_SERVING while the node is cut off. Andante's own clients get that stricter answer for the empty name. They
+//! cannot ask for it by its name, because an older node would report it as unknown and they would then avoid that node.
 
 use std::{
     collections::HashMap,
@@ -95,7 +95,7 @@ fn answer(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }
 
-/// The service that a caller means.
+/// Returns the name of the service to report on. For Andante's own clients, the empty name means [`SERVING`].
 fn service_of(request: Request<HealthCheckRequest>) -> String {
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok());
     let is_own_client = agent.is_some_and(|agent| agent.starts_with(CLIENT_AGENT));
@@ -140,7 +140,8 @@ impl Service<http::Request<Body>> for HealthHandler {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         if request.uri().path() != LIST {
-            // The answers are not compressed, because gRPC clients that check health by themselves could not read them.
+            // The replies stay uncompressed, because the health checks that are built into gRPC clients cannot
+            // decompress them.
             let server = HealthServer::new(self.clone());
             return server.max_decoding_message_size(MESSAGE_BYTES_MAX).accept_compressed(Gzip).call(request);
         }

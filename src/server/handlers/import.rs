@@ -75,7 +75,7 @@ pub(super) async fn run(
     deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
     let answer = answer(api, credential.clone().guard(requests), true, deadline).await;
-    // If the token has ended the stream, that is the error, and not an invalid message.
+    // A revoked token ends the stream with a read error. In that case the caller is told about the token instead.
     answer.map_err(|error| credential.check().err().unwrap_or(error))
 }
 

@@ -1,4 +1,5 @@
-//! What monitoring and orchestrators ask over HTTP, besides the probes in `http`: `/metrics`, `/startedz` and `/servingz`.
+//! What monitoring and orchestrators ask over HTTP, besides the probes in `http`: `/metrics`, `/startedz` and
+//! `/servingz`.
 
 use std::sync::Arc;
 
@@ -49,7 +50,8 @@ async fn startedz(State(served): State<Served>) -> (StatusCode, &'static str) {
     }
 }
 
-/// Whether a load balancer should send calls to this node. Unlike `/readyz`, it keeps the last nodes of a cluster in service.
+/// Whether a load balancer should send calls to this node. Unlike `/readyz`, it still succeeds when the majority is
+/// down.
 async fn servingz(State(served): State<Served>) -> (StatusCode, &'static str) {
     if served.node.is_leaving() {
         (StatusCode::SERVICE_UNAVAILABLE, "the node is stopping\n")

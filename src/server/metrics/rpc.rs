@@ -15,7 +15,8 @@ use crate::rpc::Method;
 /// Status codes, 0 to 16.
 const CODES: usize = 17;
 
-/// The methods that alerts watch have a series for every code from the start. Otherwise `rate` would miss the first errors.
+/// The methods that alerts watch have a series for every code from the start. Otherwise `rate` would miss the first
+/// errors.
 const FROM_THE_START: [Method; 3] = [Method::Score, Method::Claim, Method::Report];
 
 /// Counts RPCs.
@@ -30,8 +31,8 @@ pub struct RpcMetrics {
 struct PerMethod {
     in_flight: Gauge,
     duration: DurationHistogram,
-    /// Except for [`FROM_THE_START`], these are made when a code is first seen. A series for each would be hundreds, most of
-    /// them always 0.
+    /// Except for [`FROM_THE_START`], these are made when a code is first seen. A series for each would be hundreds,
+    /// most of them always 0.
     codes: [OnceLock<Counter>; CODES],
 }
 

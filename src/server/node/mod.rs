@@ -128,7 +128,8 @@ impl Node {
         self.leaving.load(Ordering::Relaxed)
     }
 
-    /// Whether this node has no link to a majority that may be working without it. Clients should use another node then.
+    /// Whether this node has no link to a majority that may be working without it. Clients should use another node
+    /// then.
     pub fn is_cut_off(&self) -> bool {
         self.host.standing() == Standing::CutOff
     }

@@ -12,8 +12,9 @@ use andante_api::v1;
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Node {
-    /// Lets the cluster rise to this program's feature level, and waits until it has. With `dry_run`, it only checks that
-    /// every node runs this program. Otherwise the upgraded nodes would lose their way back without any gain.
+    /// Raises the cluster to this program's feature level, and waits until that has happened. Every node must run this
+    /// program, because otherwise the upgraded nodes could no longer be downgraded while the level would still not
+    /// rise. With `dry_run`, it only checks that.
     ///
     /// # Errors
     /// A node does not answer or runs an older program, or the level did not rise in time.

@@ -429,7 +429,8 @@ mod tests {
         assert_eq!(links.score(2, v1::ScoreRequest::default(), at_once).await, Err(CallError::Deadline));
     }
 
-    #[tokio::test]
+    // The paused clock advances only when all tasks wait, so the deadline cannot pass before the first call arrives.
+    #[tokio::test(start_paused = true)]
     async fn calls_to_a_node_that_does_not_answer_are_limited() {
         let (links, received_losses) = links();
         links.lost(2, LostReason::NoSlot, [(5, 3)]);

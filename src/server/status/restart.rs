@@ -5,8 +5,8 @@ use andante_cluster::NodeId;
 
 use super::is_in_step;
 
-/// Returns why `node` must not stop now, or `None` if it may. Without a node, the answer holds for any one node. Problems that
-/// a restart does not make worse, such as an overdue backup, do not count.
+/// Returns why `node` must not stop now, or `None` if it may. Without a node, the answer holds for any one node.
+/// Problems that a restart does not make worse, such as an overdue backup, do not count.
 pub fn why_not_stop(status: &GetClusterStatusResponse, node: Option<NodeId>) -> Option<String> {
     let shards = status.shards.iter().map(|shard| (format!("shard {}", shard.shard), shard));
     let mut groups = shards.chain(status.directory.iter().map(|directory| ("the directory".to_owned(), directory)));

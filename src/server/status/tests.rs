@@ -231,13 +231,15 @@ fn each_trouble_has_its_sentence_and_its_command() {
         (
             3,
             down,
-            "node 3 (n3:1) does not answer. Check its process, its disk space and its network",
+            "node 3 (n3:1) does not answer. Check its process, its disk space and its network. Only if it is \
+             permanently lost, add a new node",
             "andante cluster explain node 3",
         ),
         (
             4,
             down,
-            "node 3 (n3:1) does not answer. Check its process, its disk space and its network",
+            "node 3 (n3:1) does not answer. Check its process, its disk space and its network. Only if it is \
+             permanently lost, replace it",
             "andante cluster replace 3",
         ),
         (3, full, "the disk of node 2 (n2:1) is nearly full. ", "andante campaign list --phase finished"),

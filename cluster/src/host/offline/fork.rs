@@ -1,7 +1,8 @@
 //! Finds the client writes that one replica's log has and another one's lacks.
 //!
-//! Two replicas of a Raft group normally agree up to the end of the shorter log. Old copies that were started together can
-//! elect a leader of their own, and then the same index, even with the same term, holds different entries in the two logs.
+//! Two replicas of a Raft group normally agree up to the end of the shorter log. Old copies that were started together
+//! can elect a leader of their own, and then the same index, even with the same term, holds different entries in the
+//! two logs.
 
 use std::{collections::BTreeMap, io};
 
@@ -10,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::node::StoppedNode;
 use crate::{GroupId, NodeId};
 
-/// What the layer above knows about one of its commands.
+/// What the application knows about one command in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CommandInfo {
     /// A client asked for the command, and may have been told that it succeeded.

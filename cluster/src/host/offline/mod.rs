@@ -156,8 +156,8 @@ struct Choice {
 }
 
 impl Choice {
-    /// Returns the preferred kind of replica with the latest last entry. That log contains everything that any replica of
-    /// its kind knows to be committed. Raft elects its leaders by the same rule.
+    /// Returns the replica with the latest last entry, among either the true replicas or the old copies. That log
+    /// contains everything that the others of its kind know to be committed. Raft elects its leaders by the same rule.
     fn best<'a>(
         &self,
         nodes: &'a [StoppedNode],
@@ -248,8 +248,8 @@ impl Survivors {
         restore(&self.nodes, &self.choice, shard.group(), machine, self.limit)
     }
 
-    /// Compares a shard's best true replica with its best old copy. If the old copy has client writes that the true replica
-    /// lacks, returns what only the true replica has and what only the old copy has.
+    /// Compares a shard's best true replica with its best old copy. If the old copy has client writes that the true
+    /// replica lacks, returns what only the true replica has and what only the old copy has.
     ///
     /// # Errors
     /// See [`OfflineError`].

@@ -5,8 +5,8 @@
 //! while the node writes. The same record holds what this node knows of the others, so that a restart forgets nothing.
 //!
 //! A copy on the far side of a partition looks like its node after a move to another address. A node with a new address
-//! therefore starts *tentatively*, and takes no part in consensus until one of three things is true: most of the other nodes
-//! are linked to it, its former address is vacated, or an operator has confirmed the move.
+//! therefore starts *tentatively*, and takes no part in consensus until one of three things is true: most of the other
+//! nodes are linked to it, its former address is vacated, or an operator has confirmed the move.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -88,8 +88,8 @@ impl Fence {
         self.begin().await
     }
 
-    /// The address under which the directory lists this node, if that is not its present one. A cluster of two has a single
-    /// voter, whose copy needs nobody's consent, so there the result is always `None`.
+    /// Returns the address that the directory lists for this node, if the node now has another one. Returns `None` in a
+    /// cluster of two, because its single voter needs no other node and so nothing could stop a copy of it.
     fn former_address(&self) -> Option<String> {
         let directory = self.shared.directory.borrow();
         let listed = &directory.nodes.get(&self.shared.node_id)?.address;
@@ -101,7 +101,8 @@ impl Fence {
         BTreeSet::from_iter(known.filter(|node| *node != self.shared.node_id)).into_iter().collect()
     }
 
-    /// Whether these are most of the other nodes. The node's original can then not be linked to a majority.
+    /// Whether these nodes are most of the other nodes. If so, a second process with this node's id cannot have a
+    /// majority.
     fn are_most(&self, nodes: &[NodeId]) -> bool {
         2 * nodes.len() >= self.shared.directory.borrow().nodes.len()
     }
@@ -125,7 +126,7 @@ impl Fence {
         }
     }
 
-    /// Has this start remembered by the nodes that can be reached, and then lets it take part in consensus.
+    /// Registers this process with the nodes that it can reach, and then lets it take part in consensus.
     async fn begin(&mut self) -> Result<(), StartError> {
         self.shared.peers.set_tentative(false);
         self.mark_start().await?;

@@ -96,8 +96,8 @@ impl DataDir {
     }
 }
 
-/// Takes all rights to a directory, and to the entries directly in it, away from other users. The entries are covered too
-/// in case the directory's own mode cannot be changed.
+/// Takes all rights to a directory, and to the entries directly in it, away from other users. The entries are covered
+/// too in case the directory's own mode cannot be changed.
 fn make_private(dir: &Path) -> io::Result<()> {
     let restrict = |path: &Path| {
         let mode = fs::metadata(path)?.permissions().mode();
