@@ -44,17 +44,26 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     for _ in 0..2 * windows {
         before.push(load.measure(options.rate_per_s, &|_| {}).await?);
     }
-    let back = Instant::now();
+    if args.yielding {
+        cluster.members[AWAY].wrapper = ["chrt", "--idle", "0"].map(str::to_owned).into();
+    }
+    let (back, ticks_before) = (Instant::now(), processor_ticks()?);
     cluster.run(AWAY);
     while meanwhile.is_empty() || !(cluster.is_in_step(AWAY) && cluster.members[AWAY].ready()) {
         ensure!(back.elapsed() < IN_STEP_WITHIN, "not in step after {IN_STEP_WITHIN:?}");
         meanwhile.push(load.measure(options.rate_per_s, &|_| {}).await?);
+    }
+    let ticks = processor_ticks()?;
+    let idle_share = (ticks.idle - ticks_before.idle) as f64 / (ticks.all - ticks_before.all) as f64;
+    for (window, trial) in meanwhile.iter().enumerate().filter(|(_, trial)| !trial.errors.is_empty()) {
+        println!("{} s after the return: {:?}", window as u64 * WINDOW.as_secs(), trial.errors);
     }
     let installed = cluster.members[AWAY].metric("andante_snapshot_installed_snapshots_total");
     let sum = |count: fn(&Trial) -> u64| meanwhile.iter().map(count).sum::<u64>().to_string();
     Ok(vec![
         ("in step after", format!("{} s", back.elapsed().as_secs())),
         ("snapshots installed", installed.unwrap_or(f64::NAN).to_string()),
+        ("processors idle meanwhile", format!("{:.0} %", idle_share * 100.0)),
         ("score p99 before", p99(&before[windows..])),
         ("score p99 meanwhile", p99(&meanwhile)),
         ("requests meanwhile", sum(|trial| trial.answered + trial.failed + trial.shed)),
@@ -62,6 +71,20 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
         ("refused as overload", sum(|trial| trial.shed)),
         ("incomplete", sum(|trial| trial.incomplete)),
     ])
+}
+
+/// The time of all processors since the machine started, in the kernel's clock ticks.
+struct Ticks {
+    all: u64,
+    idle: u64,
+}
+
+fn processor_ticks() -> anyhow::Result<Ticks> {
+    let stat = std::fs::read_to_string("/proc/stat")?;
+    // The first line is `cpu`, then user, nice, system, idle, iowait, irq, softirq and steal.
+    let ticks: Vec<u64> = stat.split_whitespace().skip(1).take(8).map(str::parse).collect::<Result<_, _>>()?;
+    ensure!(ticks.len() == 8, "/proc/stat has an unknown format");
+    Ok(Ticks { all: ticks.iter().sum(), idle: ticks[3] + ticks[4] })
 }
 
 /// Of the median measurement, and of the worst.

@@ -54,6 +54,10 @@ struct Args {
     /// Length of each measurement of scores, and of the load before them, in seconds.
     #[arg(long, default_value_t = 40)]
     seconds: u64,
+    /// In the part `away`, the returning node only gets processor time that the others leave, as if it had a machine of
+    /// its own.
+    #[arg(long)]
+    yielding: bool,
     /// Cargo says this to benchmarks.
     #[arg(long, hide = true)]
     bench: bool,
