@@ -157,6 +157,12 @@ fn a_third_node_at_the_address_of_a_lost_second_one_takes_its_place() {
     until("the second node to have a copy of everything", || {
         status(&cluster, 0).filter(|status| are_spread(status, 1, 1))
     });
+    // A move to a node that has died is given up only after minutes.
+    until("its operation to end", || {
+        let listed = cluster.json(0, &["cluster", "ops", "list"]);
+        let operations = listed.as_array().filter(|operations| !operations.is_empty())?;
+        operations.iter().all(|operation| operation["state"] == "done").then_some(())
+    });
     cluster.kill(1);
     let empty = cluster.dir().join("empty");
     cluster.members[1].data_dir = empty;

@@ -1029,6 +1029,10 @@ pub struct LeadsNotice {
     /// The sender's disk is full, so it should lead nothing.
     #[prost(bool, tag = "7")]
     pub disk_full: bool,
+    /// Zeros that make the notice larger than one network packet. An idle link then also breaks when its path drops large
+    /// packets, so the nodes find another path before a request needs one.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub padding: ::prost::bytes::Bytes,
 }
 /// A group, and the term in which the sender leads it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -142,6 +142,7 @@ impl PeerHandler for Handler {
             refused_copies: shared.peers.refused_here(),
             linked: shared.peers.directly_linked().into_iter().collect(),
             disk_full: shared.disk.is_full(),
+            ..LeadsNotice::default()
         }
     }
 

@@ -110,6 +110,8 @@ pub enum AskError {
 
 /// How often every peer is sent the list of groups that this node leads, changed or not: a notice may be lost.
 const LEADS_EVERY: Duration = Duration::from_secs(1);
+/// The size of the largest Ethernet packet. See [`LeadsNotice::padding`].
+const PADDING_BYTES: usize = 1_500;
 /// How long a shutdown waits for frames to go out, and then for calls of peers to end.
 const DRAIN_FRAMES: Duration = Duration::from_millis(500);
 const DRAIN_CALLS: Duration = Duration::from_secs(3);
@@ -240,7 +242,7 @@ impl Inner {
                 () = self.stop.cancelled() => return,
                 () = self.connector.closed.cancelled() => return,
             }
-            let notice = handler.leads();
+            let notice = LeadsNotice { padding: Bytes::from_static(&[0; PADDING_BYTES]), ..handler.leads() };
             for link in self.links.read().values() {
                 link.send(None, Frame { group: 0, call: 0, body: Some(Body::Leads(notice.clone())) });
             }
@@ -504,6 +506,10 @@ impl Peers {
     /// Records that the link to a peer was opened or has broken, and tells the other peers.
     pub(crate) fn link_changed(&self, node: NodeId, is_up: bool) {
         self.inner.connector.paths.set_linked(node, is_up);
+        if !is_up {
+            // The connection for unary calls takes the same path, so new calls must not wait for it to break too.
+            self.inner.channels.lock().remove(&node);
+        }
         self.notify_leads();
     }
 

@@ -81,7 +81,7 @@ impl Outbox {
 fn size(frame: &Frame) -> usize {
     let entries = match &frame.body {
         Some(Body::Append(append)) => append.entries.iter().map(|entry| entry.len() + 8).sum(),
-        Some(Body::Leads(leads)) => leads.groups.len() * 16,
+        Some(Body::Leads(leads)) => leads.groups.len() * 16 + leads.padding.len(),
         Some(Body::Failed(why)) => why.len(),
         Some(Body::Question(bytes) | Body::Reply(bytes)) => bytes.len(),
         _ => 0,
