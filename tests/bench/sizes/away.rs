@@ -44,9 +44,6 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     for _ in 0..2 * windows {
         before.push(load.measure(options.rate_per_s, &|_| {}).await?);
     }
-    if args.yielding {
-        cluster.members[AWAY].wrapper = ["chrt", "--idle", "0"].map(str::to_owned).into();
-    }
     let (back, ticks_before) = (Instant::now(), processor_ticks()?);
     cluster.run(AWAY);
     while meanwhile.is_empty() || !(cluster.is_in_step(AWAY) && cluster.members[AWAY].ready()) {
