@@ -52,6 +52,8 @@ pub const ALL: &[(&str, &str)] = &[
     ),
     ("finished-play-not-billed", "a long stream was reported for a play that had ended short, and did not bill"),
     ("finished-play-counted-for-cap", "a claim was refused because a play that had not billed counted for the cap"),
+    ("daily-cap-reached", "a campaign billed all that its daily cap allows"),
+    ("daily-cap-renewed", "a campaign with a daily cap billed on two days"),
     ("budget-cut-refused", "a budget below what is billed and reserved was refused"),
     ("shard-missing-told", "a score reply named a shard that did not answer"),
     ("full-queue-told", "a score reply named an overloaded shard"),

@@ -76,8 +76,10 @@ reasons! {
     UNAUTHENTICATED: Unauthenticated;
     /// The access token lacks the role that the metadata `role` names. Use a token that has this role.
     ROLE_NEEDED: PermissionDenied;
-    /// The cluster has reached its limit of access tokens or token keys. Revoke unused tokens, or wait until old keys
-    /// have expired.
+    /// The access token is bound to owners, and the call concerns the whole cluster. Use a token that is not bound.
+    TOKEN_BOUND: PermissionDenied;
+    /// The cluster has reached its limit of access tokens, token keys or blocked tracks, or a report would have too
+    /// many rows. The message says what helps.
     TOO_MANY: FailedPrecondition;
     /// This is the last valid token with the operator role. Create another one before you revoke it.
     LAST_OPERATOR: FailedPrecondition;

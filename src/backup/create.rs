@@ -21,7 +21,7 @@ use crate::{
 use andante_api::v1;
 use andante_client::Client;
 use andante_cluster::host::offline::COPIES;
-use andante_server::feature::RESTORED_LEDGERS;
+use andante_server::feature::{LABEL_ACCESS, RESTORED_LEDGERS};
 
 /// The number of shards that are backed up at once, so that one is written while another one arrives.
 const CONCURRENT_SHARDS: usize = 2;
@@ -53,6 +53,10 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
     // The feature level is read after the campaigns, so that it is high enough for all of them.
     let v1::DescribeClusterResponse { cluster_id, incarnation, feature_level, settings, .. } =
         client.describe_cluster().await?;
+    let blocked = match feature_level {
+        LABEL_ACCESS.. => client.list_blocked_tracks(v1::ListBlockedTracksRequest {}).await?.tracks,
+        _ => Vec::new(),
+    };
     let manifest = Manifest {
         format: FORMAT,
         cluster_id,
@@ -60,6 +64,7 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
         feature_level,
         begun_ms: begun.now_ms,
         settings: BackupSettings::new(settings.unwrap_or_default(), feature_level),
+        blocked_tracks: blocked.into_iter().map(Into::into).collect(),
         campaigns: 0,
         digest: String::new(),
         shards,
@@ -95,8 +100,7 @@ pub(crate) fn prepare(dir: &Path) -> Result<(), BackupError> {
     leftovers.iter().try_for_each(|path| fs::remove_file(path).map_err(BackupError::io(path)))
 }
 
-/// Backs up one shard's campaigns, with retries. Also returns its final ledgers, of which a shard keeps a limited
-/// number.
+/// Backs up one shard's campaigns, with retries. Also returns the entries of its removed campaigns.
 async fn back_up(
     client: &Client,
     dir: &Path,

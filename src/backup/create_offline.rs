@@ -11,13 +11,12 @@ use crate::{
     manifest::{FORMAT, cluster_id_text},
     stopped_book::StoppedBook,
 };
-use andante_campaign::book::ShardBackup;
 use andante_cluster::{
     ShardId,
     env::Env,
     host::offline::{OfflineError, ReplayLimit, Survivors},
 };
-use andante_server::{feature::RESTORED_LEDGERS, node::cluster_settings_of};
+use andante_server::{blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, node::cluster_settings_of};
 
 /// Describes how much of a shard could be read from a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -68,6 +67,7 @@ pub fn create_offline(
         feature_level: cluster.feature_level,
         begun_ms: env.clock.now_ms(),
         settings: BackupSettings::new(settings.into(), cluster.feature_level),
+        blocked_tracks: blocked_tracks_of(directory).into_iter().map(Into::into).collect(),
         campaigns: 0,
         digest: String::new(),
         shards: Vec::new(),
@@ -106,12 +106,13 @@ fn write(
     let path = dir.join(files::shard_file(shard.0));
     let io = || BackupError::io(&path);
     let mut writer = ShardWriter::create(path.clone()).map_err(io())?;
-    let ShardBackup { campaigns, final_ledgers, next_incarnation, .. } = book.back_up();
-    for campaign in campaigns {
-        writer.write(&campaign.state().to_backup().encode_to_vec()).map_err(io())?;
+    let backup = book.back_up();
+    for campaign in backup.campaigns() {
+        writer.write(&campaign.encode_to_vec()).map_err(io())?;
     }
     let content = writer.content();
     writer.publish().map_err(io())?;
-    let ledgers = final_ledgers.iter().filter(|_| level >= RESTORED_LEDGERS).map(|ledger| ledger.encode_to_vec());
-    ShardEntry::new(shard.0, content, applied, next_incarnation).with_final_ledgers(dir, &ledgers.collect::<Vec<_>>())
+    let ledgers = backup.removed().filter(|_| level >= RESTORED_LEDGERS).map(|ledger| ledger.encode_to_vec());
+    ShardEntry::new(shard.0, content, applied, backup.next_incarnation)
+        .with_final_ledgers(dir, &ledgers.collect::<Vec<_>>())
 }

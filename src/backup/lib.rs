@@ -44,7 +44,7 @@ mod verify;
 pub use create::create;
 pub use create_offline::{ReadShard, create_offline};
 pub use error::BackupError;
-pub use manifest::{BackupSettings, LedgersEntry, MANIFEST, Manifest, ShardEntry};
+pub use manifest::{BackupBlock, BackupSettings, LedgersEntry, MANIFEST, Manifest, ShardEntry};
 pub use restore::{LaterSpend, Restored, restore};
 pub use schedule::{Schedule, ScheduleEvent, Scheduler, end_schedule};
 pub use stall::create_and_report_stalls;

@@ -11,7 +11,7 @@ use crate::{
 };
 use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;
-use andante_server::feature::GUARDRAILS;
+use andante_server::{feature::GUARDRAILS, settings::Currency};
 
 /// Name of the manifest's file.
 pub const MANIFEST: &str = "manifest.json";
@@ -34,6 +34,9 @@ pub struct Manifest {
     pub begun_ms: u64,
     /// The cluster's settings.
     pub settings: BackupSettings,
+    /// The tracks that no campaign may promote.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked_tracks: Vec<BackupBlock>,
     /// Number of campaigns.
     pub campaigns: u64,
     /// The digest of the ledgers of all campaigns. It does not depend on the number of shards.
@@ -58,6 +61,8 @@ pub struct BackupSettings {
     promoted_share: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     skip_margin: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    currency: Option<Currency>,
 }
 
 impl BackupSettings {
@@ -65,7 +70,8 @@ impl BackupSettings {
         let v1::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
         let [promoted_share, skip_margin] =
             [settings.promoted_share, settings.skip_margin].map(|value| value.filter(|_| feature_level >= GUARDRAILS));
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
+        let currency = Currency::try_from(settings.currency).ok().filter(|currency| *currency != Currency::UNNAMED);
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
     }
 }
 
@@ -78,8 +84,32 @@ impl From<BackupSettings> for v1::ClusterSettings {
             heal_after_ms,
             promoted_share,
             skip_margin,
+            currency,
         } = settings;
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
+        let currency = currency.unwrap_or_default().into();
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
+    }
+}
+
+/// A blocked track in a manifest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupBlock {
+    track_id: String,
+    reason: String,
+    author: String,
+    blocked_ms: u64,
+}
+
+impl From<v1::BlockedTrack> for BackupBlock {
+    fn from(v1::BlockedTrack { track_id, reason, author, blocked_ms }: v1::BlockedTrack) -> Self {
+        Self { track_id, reason, author, blocked_ms }
+    }
+}
+
+impl From<BackupBlock> for v1::BlockedTrack {
+    fn from(BackupBlock { track_id, reason, author, blocked_ms }: BackupBlock) -> Self {
+        Self { track_id, reason, author, blocked_ms }
     }
 }
 

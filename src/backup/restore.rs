@@ -83,6 +83,7 @@ pub async fn restore(
         next_incarnation: manifest.shards.iter().map(|shard| shard.next_incarnation).max().unwrap_or(1),
         campaigns: manifest.campaigns,
         dry_run,
+        blocked_tracks: manifest.blocked_tracks.iter().cloned().map(Into::into).collect(),
     };
     let BeginRestoreResponse { incarnation, shards, finished } = client.begin_restore(&begin).await?;
     let restored = Restored { manifest, incarnation, shards, repeated: finished, held_back_micros: 0, paused: 0 };

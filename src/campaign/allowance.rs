@@ -5,7 +5,7 @@
 use super::{
     bitmap::Bitmap,
     limits::*,
-    proto::{self, Counters, Holder},
+    proto::{self, Counters, Day, Holder},
 };
 
 /// The longest life that only saves grants. A deleted campaign stays until its allowances close.
@@ -30,6 +30,8 @@ pub struct Allowance {
     pub granted_ms: u64,
     /// Tokens may be handed out until this moment.
     pub issue_until_ms: u64,
+    /// The day that its grant named. See [`Allowance::first_day`].
+    day: Option<Day>,
     /// Shard time of its closing; 0 while it is open.
     pub closed_ms: u64,
     /// Tokens settled.
@@ -93,6 +95,7 @@ impl Allowance {
             holder,
             granted_ms: times.granted_ms,
             issue_until_ms: times.issue_until_ms,
+            day: times.day,
             closed_ms: 0,
             settled_count: 0,
             released_count: 0,
@@ -107,6 +110,23 @@ impl Allowance {
     /// Whether its tokens may still settle.
     pub fn is_open(&self) -> bool {
         self.closed_ms == 0
+    }
+
+    /// The day on which it begins, in the campaign's time zone.
+    pub fn first_day(&self) -> Day {
+        self.day.unwrap_or_else(|| Day::in_utc(self.granted_ms))
+    }
+
+    /// The day of a token that was issued at this time. The allowance of a campaign without a daily cap may last beyond
+    /// midnight, and its later tokens then belong to the next day.
+    pub fn day_of(&self, issued_ms: u64) -> u32 {
+        let Day { number, ends_ms } = self.first_day();
+        number + u32::from(issued_ms.min(self.issue_until_ms) >= ends_ms)
+    }
+
+    /// Whether a token of this allowance may belong to this day.
+    pub fn touches(&self, day: u32) -> bool {
+        (self.day_of(0)..=self.day_of(u64::MAX)).contains(&day)
     }
 
     /// Tokens neither settled nor released.
@@ -227,6 +247,7 @@ impl Allowance {
             saves: note(Note::Save),
             min_stream_ms: self.min_stream_ms,
             finished: self.finished.as_bytes().to_vec(),
+            day: self.day,
         }
     }
 
@@ -246,6 +267,7 @@ impl Allowance {
             holder: record.holder.ok_or("an allowance has no holder")?,
             granted_ms: record.granted_ms,
             issue_until_ms: record.issue_until_ms,
+            day: record.day,
             closed_ms: record.closed_ms,
             settled_count: settled.count(),
             released_count: released.count(),
@@ -280,6 +302,7 @@ impl Allowance {
             (self.price_micros >= 1 && self.price_micros <= MICROS_MAX, "a price"),
             (self.price_micros.saturating_mul(u64::from(self.n)) <= MICROS_MAX, "not worth more than any budget"),
             (self.closed_ms <= TIME_MAX_MS, "a sane time of closing"),
+            (self.day.is_none_or(Day::is_valid), "a day that ends near its date"),
             (self.issue_until_ms <= TIME_MAX_MS && self.hold_ms <= HOLD_MAX_MS, "sane times"),
         ] {
             if !holds {
@@ -304,6 +327,7 @@ pub(super) struct Terms {
 pub(super) struct Times {
     pub(super) granted_ms: u64,
     pub(super) issue_until_ms: u64,
+    pub(super) day: Option<Day>,
 }
 
 /// How many tokens to request: at most half of what is free (a lost process strands no more), except for the last one;
@@ -329,7 +353,7 @@ mod tests {
 
     fn allowance(n: u32) -> Allowance {
         let terms = Terms { price_micros: 10, hold_ms: 60_000, min_stream_ms: Some(30_000) };
-        Allowance::new(1, n, terms, Holder::default(), Times { granted_ms: 0, issue_until_ms: 5_000 })
+        Allowance::new(1, n, terms, Holder::default(), Times { granted_ms: 0, issue_until_ms: 5_000, day: None })
     }
 
     #[test]

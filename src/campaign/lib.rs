@@ -7,7 +7,7 @@
 //! - Money: [`ledger`] and [`allowance`] (with its [`bitmap`]) per campaign, all campaigns of a shard in the [`book`].
 //!   [`spec`] checks settings against [`limits`]; a [`quote`] proves an offer, and a [`token`] proves a placement; a
 //!   repeated [`request`] is recognised, and a change can expect a [`version`]; digests compare the campaigns of a
-//!   [`backup`].
+//!   [`backup`]. An allowance belongs to a [`day`], and the [`history`] tells when and where money was spent.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
@@ -18,8 +18,10 @@ pub mod backup;
 pub mod bitmap;
 pub mod book;
 pub mod controller;
+pub mod day;
 pub mod explain;
 pub mod guardrails;
+pub mod history;
 pub mod key_hash;
 pub mod ledger;
 pub mod limits;

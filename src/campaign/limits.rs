@@ -7,6 +7,8 @@
 pub const NAME_BYTES_MAX: usize = 63;
 /// Bytes of an owner. *proposer*
 pub const OWNER_BYTES_MAX: usize = 63;
+/// Bytes of a display name: a long title of 100 letters in a script with three bytes each. *proposer*
+pub const DISPLAY_NAME_BYTES_MAX: usize = 300;
 /// Labels of a campaign. *proposer*
 pub const LABELS_MAX: usize = 16;
 /// Bytes of a label's key and of its value. *proposer*
@@ -97,6 +99,15 @@ pub const CAMPAIGNS_PER_SHARD_MAX: usize = 100_000;
 pub const OUTCOMES_PER_COMMAND_MAX: usize = 4_096;
 /// Tracks of a campaign whose plays are remembered. That leaves room for tracks that were replaced.
 pub const TRACKS_REMEMBERED: usize = 1_024;
+/// Surfaces, and arms of experiments, that have a row of their own in a campaign's history.
+pub const HISTORY_SURFACES_MAX: usize = 64;
+/// Hours of a campaign's history that are kept before its latest one.
+pub const HISTORY_HOURS: u64 = 48;
+/// How much longer than the purge age the history of a removed campaign with billings is kept. The statements of a
+/// whole year can then still be printed.
+pub const HISTORY_KEPT_MS: u64 = 400 * 24 * 3_600_000;
+/// Bytes of a campaign's change log, which is some 700 changes of a budget. Beyond that the oldest changes are dropped.
+pub const CHANGE_LOG_BYTES_MAX: usize = 64 << 10;
 /// Bytes of a campaign's encoded traffic estimates.
 pub const ESTIMATES_BYTES_MAX: usize = 65_536;
 /// Allowances closed, and allowances forgotten, by one command; the rest by the next. Keeps a command after a long

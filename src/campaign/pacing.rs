@@ -11,6 +11,8 @@
 //!   wins count: who wins every second one bids for twice as many. So does the share of offers that callers claim
 //!   ([`claims`]).
 //!
+//! A campaign with a daily cap has a second plan, which spreads the cap over the day. The slower plan decides.
+//!
 //! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho`
 //! and in the size of allowances.
 
@@ -19,6 +21,7 @@ use std::sync::Arc;
 use super::{
     allowance::allowance_life_ms,
     book::CampaignState,
+    day::DAY_MS,
     explain::{Diagnosis, Funnel, Money, NO_TRAFFIC_MS},
     proto::{Control, Counters, Spec},
     score::Weights,
@@ -35,7 +38,7 @@ mod ratios;
 
 use billable::BillableShare;
 use claims::ClaimedShare;
-pub use input::{Holds, StepInput};
+pub use input::{DaySpend, Holds, StepInput};
 use previews::Previews;
 use ratios::Ratios;
 
@@ -77,6 +80,8 @@ pub struct Settings {
     pub end_ms: u64,
     /// Budget in micros.
     pub budget_micros: u64,
+    /// The daily cap in micros, or 0.
+    pub daily_cap_micros: u64,
     /// Price of a delivery in micros.
     pub price_micros: u64,
     /// Hold time of a token.
@@ -99,6 +104,7 @@ impl From<&Spec> for Settings {
             start_ms: spec.start_ms,
             end_ms: spec.end_ms,
             budget_micros: spec.budget_micros,
+            daily_cap_micros: spec.daily_cap_micros,
             price_micros: spec.price_micros,
             hold_ms: spec.hold_ms,
             relevance_floor: spec.relevance_floor,
@@ -118,6 +124,35 @@ impl From<&CampaignState> for Settings {
 }
 
 impl Settings {
+    /// The time from which the plan runs.
+    pub fn plan_starts_ms(&self) -> u64 {
+        self.plan_from_ms.max(self.start_ms).min(self.end_ms)
+    }
+
+    /// The money that the plan spends from then on. It is the rest of the budget, unless the daily cap allows less.
+    pub fn plan_micros(&self) -> u64 {
+        let rest_micros = self.budget_micros.saturating_sub(self.plan_from_micros);
+        let days = (self.end_ms - self.plan_starts_ms()).div_ceil(DAY_MS);
+        if self.daily_cap_micros == 0 {
+            rest_micros
+        } else {
+            rest_micros.min(self.daily_cap_micros.saturating_mul(days))
+        }
+    }
+
+    /// What should be billed by `now_ms`: what was spent at the latest change, and the money of the plan, spread over
+    /// the rest of the flight as its traffic is.
+    pub fn planned_micros(&self, shape: &Shape, now_ms: u64) -> u64 {
+        let from_ms = self.plan_starts_ms();
+        let whole = shape.mass(from_ms, self.end_ms);
+        let planned_micros = match self.plan_micros() {
+            all_micros if now_ms >= self.end_ms => all_micros,
+            all_micros if whole > 0.0 => (all_micros as f64 * (shape.mass(from_ms, now_ms) / whole).min(1.0)) as u64,
+            _ => 0,
+        };
+        self.plan_from_micros.saturating_add(planned_micros)
+    }
+
     fn flight_ms(&self) -> u64 {
         self.end_ms.saturating_sub(self.start_ms).max(1)
     }
@@ -203,6 +238,7 @@ struct LastStep {
     settled_micros: u64,
     open_micros: u64,
     holds: Holds,
+    day: Option<DaySpend>,
 }
 
 impl Pacer {
@@ -271,10 +307,10 @@ impl Pacer {
             let keep = (-elapsed_ms / self.settings.escrow_ms(self.life_ms()).max(1) as f64).exp();
             self.flow.add(keep, input.taken_micros as f64, elapsed_ms);
         }
-        let StepInput { now_ms, settled_micros, open_micros, holds, .. } = *input;
+        let StepInput { now_ms, settled_micros, open_micros, holds, day, .. } = *input;
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
         self.claims.observe(input.wins(), input.takes, elapsed_ms, self.settings.flight_ms());
-        self.last = LastStep { now_ms, settled_micros, open_micros, holds };
+        self.last = LastStep { now_ms, settled_micros, open_micros, holds, day };
         if input.opportunities > 0 {
             self.learn(input);
             if let Some(rho_micros) = self.rho_micros(input.now_ms) {
@@ -282,7 +318,7 @@ impl Pacer {
             }
         } else if input.previews > 0 && (self.last_seen_ms == 0 || now_ms >= self.last_seen_ms + NO_TRAFFIC_MS) {
             let micros_per_ms =
-                self.left_micros() / self.share.mean() / self.settings.flight_left_ms(now_ms).max(1) as f64;
+                self.flight().left_micros() / self.share.mean() / self.settings.flight_left_ms(now_ms).max(1) as f64;
             self.previews.get_or_insert_default().step(input, self.settings.price_micros, micros_per_ms);
         }
         self.funnel.observe(input, self.needed_plays_per_ms());
@@ -362,12 +398,6 @@ impl Pacer {
         micros / self.settings.price_micros.max(1) as f64
     }
 
-    /// Budget that is neither billed nor expected to be billed by open holds, micros.
-    fn left_micros(&self) -> f64 {
-        let expected = self.last.holds.expected_micros(self.share.mean());
-        (self.settings.budget_micros as f64 - self.last.settled_micros as f64 - expected).max(0.0)
-    }
-
     fn mean_price_micros(&self) -> f64 {
         positive(self.means.price_sum_micros / self.means.count)
     }
@@ -394,22 +424,13 @@ impl Pacer {
 
     /// Tokens that the plan hands out within `life_ms`, at the present price.
     pub fn pace_share_tokens(&self, life_ms: u64) -> u64 {
-        let now_ms = self.last.now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
-        let shape = self.traffic.shape();
-        let rest = shape.mass(now_ms, self.horizon_ms(now_ms));
-        let life = shape.mass(now_ms, now_ms.saturating_add(life_ms).min(self.settings.end_ms));
-        let part = if rest > 0.0 { (life / rest).min(1.0) } else { 1.0 };
-        let token_micros = self.settings.price_micros.max(1) as f64 * self.share.mean();
-        (self.left_micros() * part / token_micros).ceil() as u64
+        self.plans().map(|plan| plan.tokens_within(life_ms)).fold(u64::MAX, u64::min)
     }
 
     /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities
     /// that it wins.
     pub fn mean_ms_between_takes(&self) -> f64 {
-        let remaining_ms = self.settings.flight_left_ms(self.last.now_ms) as f64;
-        let token_micros = self.settings.price_micros.max(1) as f64 * self.share.mean();
-        let takes = self.left_micros() / token_micros;
-        let planned_ms = if takes > 0.0 { (remaining_ms / takes).min(remaining_ms) } else { remaining_ms };
+        let planned_ms = self.plans().map(|plan| plan.ms_between_takes()).fold(0.0, f64::max);
         planned_ms.max(self.usual_ms_between_opportunities().unwrap_or(0.0) / self.placed_share())
     }
 

@@ -4,7 +4,7 @@ use andante_machine::mutant;
 
 use super::{
     limits::ASKED_TIMES_APART_MS,
-    proto::{Content, Operation, Request},
+    proto::{Caller, Content, Operation, Request},
 };
 
 /// A write request, as its caller names it.
@@ -14,17 +14,26 @@ pub struct Asked<'a> {
     pub id: &'a str,
     /// What it asks for; `None`: not known, so that only the operation tells requests with the same id apart.
     pub content: Option<Content>,
+    /// Who asks. Without a caller, the request may change any campaign and is not entered in the change log.
+    pub caller: Option<&'a Caller>,
+}
+
+impl Caller {
+    /// Whether the caller may see and change the campaigns of this owner.
+    pub fn covers(&self, owner: &str) -> bool {
+        self.owners.is_empty() || self.owners.iter().any(|own| own == owner)
+    }
 }
 
 impl<'a> From<&'a str> for Asked<'a> {
     fn from(id: &'a str) -> Self {
-        Self { id, content: None }
+        Self { id, content: None, caller: None }
     }
 }
 
 impl<'a> From<&'a String> for Asked<'a> {
     fn from(id: &'a String) -> Self {
-        Self { id, content: None }
+        Self { id, content: None, caller: None }
     }
 }
 
@@ -40,6 +49,11 @@ pub(super) enum Known<'r> {
 }
 
 impl Asked<'_> {
+    /// Whether the request may concern a campaign of this owner.
+    pub(super) fn covers(self, owner: &str) -> bool {
+        self.caller.is_none_or(|caller| caller.covers(owner))
+    }
+
     /// Looks for this request among those that were applied. `is_same`: whether an operation is the one it asks for.
     pub(super) fn among<'r>(
         self,
@@ -120,7 +134,8 @@ mod tests {
     fn a_request_is_recognised_by_id_operation_and_content() {
         let update = Operation::Update;
         let before = [applied("r", update, content(7, 0, 1))];
-        let known = |id, operation, content| Asked { id, content }.among(&before, |kept| kept == operation);
+        let known =
+            |id, operation, content| Asked { id, content, caller: None }.among(&before, |kept| kept == operation);
         for (id, operation, content, expected) in [
             ("r", update, content(7, 0, 99), Known::Applied),
             ("r", update, content(8, 0, 1), Known::Other(&before[0])),
@@ -137,7 +152,9 @@ mod tests {
     #[test]
     fn what_an_older_program_applied_is_told_apart_by_its_operation_alone() {
         let before = [applied("r", Operation::Update, None)];
-        let known = |operation| Asked { id: "r", content: content(7, 0, 1) }.among(&before, |kept| kept == operation);
+        let known = |operation| {
+            Asked { id: "r", content: content(7, 0, 1), caller: None }.among(&before, |kept| kept == operation)
+        };
         assert_eq!(known(Operation::Update), Known::Applied);
         assert_eq!(known(Operation::Pause), Known::New);
     }

@@ -55,6 +55,9 @@ pub fn validate_update(old: &Spec, new: &Spec, now_ms: u64) -> Result<(), Vec<Fi
         let stays = if old.billable() == Kind::Impression { "IMPRESSION" } else { "STREAM" };
         format!("can't be changed after the campaign is created, so it must stay {stays}")
     });
+    errors.check("goal_plays", new.counts_plays == old.counts_plays, || {
+        "a campaign can't change between a budget of money and a goal in plays. Create another campaign".into()
+    });
     if validate_flight(new, now_ms, &mut errors) {
         errors.check("end_ms", new.end_ms == old.end_ms || new.end_ms > now_ms, || "must be in the future".into());
     }
@@ -82,6 +85,8 @@ pub fn check_safe(spec: &Spec) -> Result<(), &'static str> {
         (is_name(&spec.name), "name"),
         (spec.budget_micros <= MICROS_MAX, "budget_micros"),
         ((1..=spec.budget_micros).contains(&spec.price_micros), "price_micros"),
+        (!spec.counts_plays || spec.price_micros == 1, "price_micros"),
+        (spec.daily_cap_micros <= MICROS_MAX, "daily_cap_micros"),
         (spec.start_ms < spec.end_ms && spec.end_ms <= TIME_MAX_MS, "end_ms"),
         ((HOLD_MIN_MS..=HOLD_MAX_MS).contains(&spec.hold_ms), "hold_ms"),
         (is_billable(spec.billable), "billable"),
@@ -128,8 +133,8 @@ fn is_billable(kind: i32) -> bool {
     kind == Kind::Impression as i32 || kind == Kind::Stream as i32
 }
 
-/// Text of 1 to `max` bytes without control characters.
-fn is_text(text: &str, max: usize) -> bool {
+/// Whether a text has 1 to `max` bytes and no control characters.
+pub fn is_text(text: &str, max: usize) -> bool {
     (1..=max).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
@@ -172,7 +177,7 @@ fn shown(entry: &str) -> String {
 
 /// What is wrong with a track. Spaces around it, also invisible ones, come from lists that people or programs joined:
 /// such a track would never be among the candidates.
-fn wrong_track(track: &str) -> Option<String> {
+pub fn wrong_track(track: &str) -> Option<String> {
     let is_space = |c: char| c.is_whitespace() || matches!(c, '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}');
     let bare = track.trim_matches(is_space);
     if bare != track && is_text(bare, TRACK_BYTES_MAX) {
@@ -240,6 +245,10 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
         1..=OWNER_BYTES_MAX => "must not contain control characters, such as tabs or line breaks".into(),
         bytes => format!("must be at most {OWNER_BYTES_MAX} bytes long, but is {bytes} bytes long"),
     });
+    let title = &spec.display_name;
+    errors.check("display_name", title.is_empty() || is_text(title, DISPLAY_NAME_BYTES_MAX), || {
+        format!("must be at most {DISPLAY_NAME_BYTES_MAX} bytes long and have no control characters")
+    });
     errors.check("labels", spec.labels.len() <= LABELS_MAX, || format!("must have at most {LABELS_MAX} entries"));
     let is_label = |(key, value): (&String, &String)| {
         is_text(key, LABEL_BYTES_MAX) && !key.contains('=') && (value.is_empty() || is_text(value, LABEL_BYTES_MAX))
@@ -262,6 +271,11 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     errors.check("budget_micros", spec.budget_micros >= spec.price_micros.max(1), || match spec.budget_micros {
         0 => "is required and must be at least as high as the price".into(),
         _ => format!("must be at least as high as the price, which is {} micros", spec.price_micros),
+    });
+    let cap_micros = spec.daily_cap_micros;
+    errors.check("daily_cap_micros", cap_micros <= MICROS_MAX, || format!("must be at most {MICROS_MAX} micros"));
+    errors.check("daily_cap_micros", cap_micros == 0 || cap_micros >= spec.price_micros, || {
+        format!("must be at least as high as the price, which is {} micros. Use 0 for no cap", spec.price_micros)
     });
     errors.check("billable", is_billable(spec.billable), || "must be IMPRESSION or STREAM".into());
     range(errors, "min_stream_ms", spec.min_stream_ms, MIN_STREAM_MIN_MS, MIN_STREAM_MAX_MS);
@@ -361,6 +375,10 @@ mod tests {
             ("budget_micros", |s| s.budget_micros = MICROS_MAX + 1),
             ("budget_micros", |s| s.budget_micros = s.price_micros - 1),
             ("price_micros", |s| s.price_micros = 0),
+            ("daily_cap_micros", |s| s.daily_cap_micros = s.price_micros - 1),
+            ("daily_cap_micros", |s| s.daily_cap_micros = MICROS_MAX + 1),
+            ("display_name", |s| s.display_name = "a\nb".into()),
+            ("display_name", |s| s.display_name = "a".repeat(301)),
             ("billable", |s| s.billable = Kind::Save as i32),
             ("billable", |s| s.billable = 99),
             ("min_stream_ms", |s| s.min_stream_ms = 0),

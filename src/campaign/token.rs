@@ -64,6 +64,12 @@ pub fn listener_hash(listener_id: &str) -> u64 {
     xxh3_64(listener_id.as_bytes())
 }
 
+/// The hash of a track's id. Fixed for ever.
+#[inline]
+pub fn track_key(track_id: impl AsRef<[u8]>) -> u64 {
+    xxh3_64(track_id.as_ref())
+}
+
 /// The hash of a surface. Fixed for ever.
 pub fn surface_hash(surface: &str) -> u64 {
     xxh3_64(surface.as_bytes())

@@ -93,6 +93,10 @@ struct Create {
     /// How long the token is valid, such as 12h or 90d. The minimum is 1m. By default it is valid until you revoke it.
     #[arg(long, value_name = "TIME", value_parser = time::life)]
     ttl: Option<u64>,
+    /// Limit the token to the campaigns of this owner. Repeat the option for several owners. The roles can then only be
+    /// campaign and reader. By default the token covers all owners.
+    #[arg(long = "owner", value_name = "OWNER", value_parser = super::typed::filter)]
+    owners: Vec<String>,
     #[command(flatten)]
     common: Common,
 }
@@ -174,9 +178,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.json());
     let common = args.common().clone();
     match args.command {
-        Command::Token(Tokens { command: TokenCommand::Create(Create { name, roles, ttl, .. }) }) => {
+        Command::Token(Tokens { command: TokenCommand::Create(Create { name, roles, ttl, owners, .. }) }) => {
             let roles = roles.into_iter().map(Role::into).collect();
-            let request = v1::CreateTokenRequest { name, roles, ttl_ms: ttl.unwrap_or(0) };
+            let request = v1::CreateTokenRequest { name, roles, ttl_ms: ttl.unwrap_or(0), owners };
             let created = common.client()?.create_token(request).await?;
             // The secret alone, so that a script can store it.
             output.result(&created, |created| created.token.clone())?;
@@ -266,11 +270,13 @@ async fn authority(common: &Common, expected: Option<&str>, output: Output) -> a
 }
 
 fn table(listed: &v1::ListTokensResponse) -> String {
-    let mut table = look::table(["id", "name", "roles", "created", "expires"]);
+    let mut table = look::table(["id", "name", "roles", "owners", "created", "expires"]);
     for token in &listed.access_tokens {
         let expires = if token.expires_ms == 0 { "never".to_owned() } else { time::show(token.expires_ms) };
         let roles = token.roles().map(json::name).collect::<Vec<_>>().join(", ");
-        table.add_row([token.id.clone(), token.name.clone(), roles, time::show(token.created_ms), expires]);
+        let owners =
+            if token.owners.is_empty() { "all".into() } else { look::in_line(&token.owners.join(", ")).into_owned() };
+        table.add_row([token.id.clone(), token.name.clone(), roles, owners, time::show(token.created_ms), expires]);
     }
     table.to_string()
 }
@@ -316,6 +322,7 @@ mod tests {
             roles: vec![Role::Score.into(), Role::Outcome.into()],
             created_ms: 0,
             expires_ms: 0,
+            owners: Vec::new(),
         };
         let text = table(&v1::ListTokensResponse { access_tokens: vec![token] });
         assert!(

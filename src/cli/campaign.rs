@@ -7,7 +7,7 @@ mod export;
 pub(super) mod file;
 mod import;
 mod list;
-mod sheet;
+pub(super) mod sheet;
 mod state;
 mod update;
 mod watch;
@@ -65,14 +65,21 @@ enum Command {
   andante campaign get spring-ep
   andante campaign get spring-ep --json > spring-ep.json")]
     Get(Get),
-    /// List campaigns, sorted by name.
+    /// List campaigns with their spend and their plan.
     ///
-    /// `settled` is the money that has been billed, `reserved` is the money held for placements, and `billed` is the
-    /// number of billed streams or impressions.
+    /// `settled` is the money that has been billed, and `planned` is what should have been billed by now. `reserved` is
+    /// the money held for placements, and `billed` is the number of billed streams or impressions.
     #[command(after_help = "Examples:
   andante campaign list
-  andante campaign list --owner northlight --state running")]
+  andante campaign list --owner northlight --sort behind
+  andante campaign list --track nl-01 --state running")]
     List(list::Args),
+    /// Show who changed a campaign, when, and from what to what.
+    ///
+    /// The log names the access token of each change. It also covers deleted campaigns of this name.
+    #[command(after_help = "Examples:
+  andante campaign changes spring-ep")]
+    Changes(changes::Args),
     /// Change the settings of one or more campaigns.
     ///
     /// Settings that you do not give stay as they are. --track, --market, --surface and --label replace a whole list.
@@ -95,7 +102,7 @@ enum Command {
     #[command(after_help = "Examples:
   andante campaign end spring-ep
   andante campaign end --for-file names.txt --dry-run")]
-    End(state::Args),
+    End(state::End),
     /// Delete campaigns.
     ///
     /// A campaign stops at once, and is removed when none of its placements can be billed any more. Afterwards,
@@ -104,11 +111,13 @@ enum Command {
   andante campaign delete spring-ep
   andante campaign delete --for-label test --yes")]
     Delete(state::Delete),
-    /// Create or update many campaigns from a CSV or JSON file.
+    /// Create or update many campaigns from an Excel, CSV or JSON file.
     ///
-    /// It is safe to import the same file again. An import never pauses, resumes or restarts a campaign.
+    /// It is safe to import the same file again. An import never pauses, resumes or restarts a campaign. It says what
+    /// it skipped or interpreted in the file. If some campaigns fail, it exits with code 8 if it has changed others,
+    /// and otherwise with code 4.
     #[command(after_help = "Examples:
-  andante campaign import plan.csv --dry-run
+  andante campaign import plan.xlsx --time-zone Europe/Stockholm --dry-run
   andante campaign import plan.csv --update")]
     Import(import::Args),
     /// Export campaigns as CSV or JSON. `import` reads both formats.
@@ -170,7 +179,9 @@ impl Args {
             Command::Get(args) => &args.common,
             Command::List(args) => &args.common,
             Command::Update(args) => &args.common,
-            Command::Pause(args) | Command::Resume(args) | Command::End(args) => &args.common,
+            Command::Pause(args) | Command::Resume(args) => &args.common,
+            Command::End(args) => &args.change.common,
+            Command::Changes(args) => &args.common,
             Command::Delete(args) => &args.change.common,
             Command::Import(args) => &args.common,
             Command::Export(args) => &args.common,
@@ -188,10 +199,11 @@ pub(super) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
         Command::Create(args) => create(args, wording, output).await?,
         Command::Get(args) => get(args, output).await?,
         Command::List(args) => list::run(args, output).await?,
+        Command::Changes(args) => changes::run(args, output).await?,
         Command::Update(args) => return update::run(args, wording, output).await,
         Command::Pause(args) => return state::run(Verb::Pause, args, false, &wording, output).await,
         Command::Resume(args) => return state::run(Verb::Resume, args, false, &wording, output).await,
-        Command::End(args) => return state::run(Verb::End, args, false, &wording, output).await,
+        Command::End(args) => return state::run(Verb::End, args.change, args.yes, &wording, output).await,
         Command::Delete(args) => return state::delete(args, &wording, output).await,
         Command::Import(args) => return import::run(args, wording, output).await,
         Command::Export(args) => export::run(args, output).await?,
@@ -202,7 +214,8 @@ pub(super) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
 }
 
 async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Result<()> {
-    let Settings { mut spec, state, file_names, .. } = args.spec.read()?;
+    let settings = args.spec.read()?;
+    let Settings { mut spec, state, file_names, has_spent, .. } = settings.clone();
     let wording = wording.with_file(&file_names);
     match (args.name, state) {
         (Some(name), _) => spec.name = name,
@@ -223,8 +236,12 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
     let request_id = args.request_id.unwrap_or_else(super::connect::new_request_id);
     output.note(format_args!("request id {request_id}"));
     let request = v1::CreateCampaignRequest { request_id, spec: Some(spec) };
-    let created = args.common.client()?.create_campaign(request).await;
-    let created = created.map_err(|error| Failure::from(error).worded(&wording))?;
+    let client = args.common.client()?;
+    say_notes(&client, &settings, output).await?;
+    let mut created = client.create_campaign(request).await.map_err(|error| Failure::from(error).worded(&wording))?;
+    created.warnings.extend(
+        has_spent.then(|| "the file shows spend, but the new campaign begins with its whole budget".to_owned()),
+    );
     warn(output, &wording, &created.warnings);
     output.result(&created, |created| created.campaign.as_ref().map_or_else(String::new, describe))
 }
@@ -237,6 +254,15 @@ async fn get(Get { name, deleted, common }: Get, output: Output) -> anyhow::Resu
         return Err(Failure::new(REFUSED, why).into());
     }
     show(output, Some(campaign))
+}
+
+/// Says what was skipped or interpreted in the file of these settings.
+async fn say_notes(client: &andante_client::Client, settings: &Settings, output: Output) -> anyhow::Result<()> {
+    file::notes(client, &settings.findings)
+        .await?
+        .iter()
+        .for_each(|note| output.note(format_args!("note: {}", in_line(note))));
+    Ok(())
 }
 
 fn warn(output: Output, wording: &Wording, warnings: &[String]) {
@@ -310,6 +336,25 @@ fn describe(campaign: &Campaign) -> String {
         ("frequency cap", cap),
         ("etag", format!("{} (the campaign's version, for --etag)", campaign.etag)),
     ];
+    let zone = if spec.time_zone.is_empty() { "UTC" } else { &spec.time_zone };
+    let daily_cap = match (spec.daily_cap_micros, spec.daily_cap_plays) {
+        (0, 0) => None,
+        (0, plays) => Some(counted(plays, "play")),
+        (micros, _) => Some(money(micros)),
+    };
+    let after_budget = rows.iter().position(|(key, _)| *key == "budget").map_or(0, |at| at + 1);
+    match daily_cap {
+        Some(cap) => rows.insert(after_budget, ("daily cap", format!("{cap} per day in {zone}"))),
+        None if zone != "UTC" => rows.insert(after_budget, ("time zone", zone.to_owned())),
+        None => {}
+    }
+    if spec.goal_plays > 0 {
+        rows[after_budget - 1] = ("goal", counted(spec.goal_plays, billed));
+        rows.retain(|(key, _)| !["settled", "reserved", "price"].contains(key));
+    }
+    if !spec.display_name.is_empty() {
+        rows.insert(1, ("display name", spec.display_name.clone()));
+    }
     if ledger.held_out > 0 {
         let (placements, streams) = (counted(ledger.held_out, "placement"), ledger.held_out_streams);
         rows.push(("held out", format!("{placements}, {streams} streamed without the promotion")));

@@ -7,14 +7,14 @@ use serde::Serialize;
 use super::{connect::Common, failure::Failure, look, output::Output, typed};
 use andante_api::v1;
 use andante_files::value::decimal;
-use andante_server::settings::ClusterSettings;
+use andante_server::settings::{ClusterSettings, Currency};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Change a setting on all nodes, such as `skew_margin_ms=8000` or `promoted_share=0.2`. Repeat the option to change
+    /// Change a setting on all nodes, such as `skew_margin_ms=8000` or `currency=EUR`. Repeat the option to change
     /// several settings at once. If one value is invalid, none is changed.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
-    set: Vec<(&'static str, f64)>,
+    set: Vec<(&'static str, Value)>,
     /// Show the settings that would result, without changing anything.
     #[arg(long, requires = "set")]
     dry_run: bool,
@@ -26,17 +26,38 @@ pub(super) struct Args {
     pub(super) common: Common,
 }
 
-/// A known key with a length of time or a share. The server checks its limits.
-fn pair(text: &str) -> Result<(&'static str, f64), String> {
+/// The new value of a setting.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Value {
+    /// A length of time or a share. The server checks its limits.
+    Number(f64),
+    Currency(Currency),
+}
+
+impl Value {
+    fn apply(self, key: &str, settings: &mut ClusterSettings) {
+        match self {
+            Self::Number(number) => _ = settings.set(key, number),
+            Self::Currency(currency) => settings.currency = currency,
+        }
+    }
+}
+
+/// A known key with its value.
+fn pair(text: &str) -> Result<(&'static str, Value), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as skew_margin_ms=8000")?;
     // A node's configuration has them in a section.
     let key = key.trim();
     let key = key.strip_prefix("settings.").unwrap_or(key);
-    let keys = ClusterSettings::default().fields().map(|(key, _)| key);
-    let key = keys.into_iter().find(|known| *known == key);
+    let keys: Vec<&str> = ClusterSettings::MEANINGS.iter().map(|(key, _)| *key).collect();
+    let key = keys.iter().copied().find(|known| *known == key);
     let key = key.ok_or_else(|| format!("unknown key. The cluster settings are {}", keys.join(", ")))?;
     let value = value.trim();
-    let value = if key.ends_with("_ms") { typed::milliseconds(value).map(|ms| ms as f64) } else { decimal(value) };
+    let value = match key {
+        "currency" => Currency::try_from(value.to_owned()).map(Value::Currency).map_err(str::to_owned),
+        _ if key.ends_with("_ms") => typed::milliseconds(value).map(|ms| Value::Number(ms as f64)),
+        _ => decimal(value).map(Value::Number),
+    };
     Ok((key, value.map_err(|why| format!("{key}: {why}"))?))
 }
 
@@ -55,10 +76,10 @@ impl Shown {
     }
 
     /// With the settings after a change.
-    fn with(self, set: &[(&'static str, f64)]) -> anyhow::Result<Self> {
+    fn with(self, set: &[(&'static str, Value)]) -> anyhow::Result<Self> {
         let mut then = self.settings;
         for (key, value) in set {
-            then.set(key, *value);
+            value.apply(key, &mut then);
         }
         let problems = then.problems();
         if !problems.is_empty() {
@@ -90,7 +111,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// The change that the flags ask for; `None`: none.
-fn change(set: &[(&'static str, f64)], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
+fn change(set: &[(&'static str, Value)], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
     if set.is_empty() {
         return Ok(None);
     }
@@ -101,7 +122,7 @@ fn change(set: &[(&'static str, f64)], etag: String) -> anyhow::Result<Option<v1
             return Err(Failure::usage(format!("--set: {key} is given twice")).into());
         }
         paths.push((*key).to_owned());
-        new.set(key, *value);
+        value.apply(key, &mut new);
     }
     Ok(Some(v1::UpdateClusterSettingsRequest {
         settings: Some(new.into()),
@@ -112,10 +133,18 @@ fn change(set: &[(&'static str, f64)], etag: String) -> anyhow::Result<Option<v1
 
 fn describe(shown: &Shown) -> String {
     let mut table = look::table(["setting", "value", "meaning"]);
-    let then = shown.would_be.unwrap_or(shown.settings).fields();
-    let fields = shown.settings.fields().into_iter().zip(then).zip(ClusterSettings::MEANINGS);
-    for (((key, value), (_, then)), (_, meaning)) in fields {
-        let value = if value == then { value.to_string() } else { format!("{value}, would be {then}") };
+    let texts = |settings: ClusterSettings| {
+        let currency = Some(String::from(settings.currency)).filter(|code| !code.is_empty());
+        settings
+            .fields()
+            .map(|(_, value)| value.to_string())
+            .into_iter()
+            .chain([currency.unwrap_or_else(|| "not named".into())])
+    };
+    let fields =
+        texts(shown.settings).zip(texts(shown.would_be.unwrap_or(shown.settings))).zip(ClusterSettings::MEANINGS);
+    for ((value, then), &(key, meaning)) in fields {
+        let value = if value == then { value } else { format!("{value}, would be {then}") };
         table.add_row([key, &value, meaning]);
     }
     table.to_string()
@@ -139,9 +168,9 @@ mod tests {
     #[test]
     fn a_setting_is_known_by_its_key_in_the_configuration_too() {
         for text in ["heal_after_ms=9000", "heal_after_ms = 9000", "settings.heal_after_ms=9000", "heal_after_ms=9s"] {
-            assert_eq!(pair(text), Ok(("heal_after_ms", 9_000.0)), "{text}");
+            assert_eq!(pair(text), Ok(("heal_after_ms", Value::Number(9_000.0))), "{text}");
         }
-        assert_eq!(pair("promoted_share=0,2"), Ok(("promoted_share", 0.2)));
+        assert_eq!(pair("promoted_share=0,2"), Ok(("promoted_share", Value::Number(0.2))));
     }
 
     #[test]
@@ -151,14 +180,16 @@ mod tests {
             ("tick_ms=5", "The cluster settings are skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms"),
             ("settings.tick_ms=5", "unknown key"),
             ("skew_margin_ms=soon", "skew_margin_ms: \"soon\" is not a whole number"),
+            ("currency=€", "currency: must be a code of three letters"),
             ("skew_margin_ms=-1", "skew_margin_ms: "),
         ] {
             let error = pair(text).expect_err("is wrong");
             assert!(error.contains(why), "{text}: {error}");
         }
-        let twice = change(&[("close_grace_ms", 1.0), ("close_grace_ms", 2.0)], String::new())
-            .expect_err("is wrong")
-            .to_string();
+        let twice =
+            change(&[("close_grace_ms", Value::Number(1.0)), ("close_grace_ms", Value::Number(2.0))], String::new())
+                .expect_err("is wrong")
+                .to_string();
         assert_eq!(twice, "--set: close_grace_ms is given twice");
     }
 
@@ -166,12 +197,16 @@ mod tests {
     fn a_dry_run_shows_the_new_settings_or_why_they_are_refused() {
         let shown =
             || Shown::new(Some(v1::ClusterSettings { skew_margin_ms: 5_000, ..Default::default() }), "7".into());
-        let refused = shown().with(&[("skew_margin_ms", 1.0)]).expect_err("retry_window_ms is 0").to_string();
+        let refused =
+            shown().with(&[("skew_margin_ms", Value::Number(1.0))]).expect_err("retry_window_ms is 0").to_string();
         let expected = "the request is invalid\n  settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is \
                         1 ms\n  settings.retry_window_ms: must be from 1000 ms to 86400000 ms, but is 0 ms";
         assert_eq!(refused, expected);
-        let text =
-            describe(&shown().with(&[("skew_margin_ms", 8_000.0), ("retry_window_ms", 1_000.0)]).expect("is right"));
+        let text = describe(
+            &shown()
+                .with(&[("skew_margin_ms", Value::Number(8_000.0)), ("retry_window_ms", Value::Number(1_000.0))])
+                .expect("is right"),
+        );
         assert!(text.contains("5000, would be 8000") && text.contains("0, would be 1000"), "{text}");
     }
 
@@ -184,6 +219,7 @@ mod tests {
             heal_after_ms: 0,
             promoted_share: Some(0.25),
             skip_margin: None,
+            currency: "EUR".into(),
         };
         let shown = Shown::new(Some(settings), "7".into());
         let text = describe(&shown);
@@ -191,7 +227,7 @@ mod tests {
         let json = serde_json::to_value(&shown).expect("serializes");
         let expected = serde_json::json!({
             "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
-            "promoted_share": 0.25, "skip_margin": 0.3, "etag": "7"
+            "promoted_share": 0.25, "skip_margin": 0.3, "currency": "EUR", "etag": "7"
         });
         assert_eq!(json, expected);
     }

@@ -24,6 +24,7 @@ exit_codes! {
     UNAVAILABLE = 5, "The cluster was unreachable, overloaded or too slow. Nothing was changed.";
     UNKNOWN_FATE = 6, "The change may or may not have been made. Repeat the command with the same --request-id.";
     STANDING_BY = 7, "`backup run --once` made no backup, because another scheduler is active for the target.";
+    PARTLY_DONE = 8, "`campaign import` changed some campaigns, but not all. It is safe to import the file again.";
     DEGRADED = 10, "`cluster status` found the cluster degraded, or `cluster can-stop` found that no node may stop.";
     SHARDS_UNAVAILABLE = 11, "`cluster status` found that a shard or the directory does not answer.";
     CANCELLED = 12, "The operation was cancelled.";

@@ -27,7 +27,7 @@ const MISTAKES_MAX: usize = 10;
 const AROUND: [&str; 3] = ["campaigns", "campaign", "spec"];
 
 /// A campaign of a file.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Given {
     pub(crate) spec: CampaignSpec,
     /// Names of the fields that the file gives, as in the `.proto` file, sorted; null counts as not given.
@@ -38,6 +38,22 @@ pub(crate) struct Given {
     pub(crate) state: Option<CampaignState>,
     /// It is the last one that `list --limit` has left of more.
     pub(crate) is_cut: bool,
+    /// The version of the campaign that the file was exported from.
+    pub(crate) base: Option<v1::BaseVersion>,
+    /// The money that the file shows as billed.
+    pub(crate) settled_micros: u64,
+    /// The deliveries that the file shows as billed.
+    pub(crate) billed: u64,
+}
+
+impl Given {
+    /// What the file shows as spent, with the budget and the price. All three are plays in a campaign with a goal.
+    pub(crate) fn spent(&self) -> [u64; 3] {
+        match self.spec.goal_plays {
+            0 => [self.settled_micros, self.spec.budget_micros, self.spec.price_micros],
+            goal_plays => [self.billed, goal_plays, 1],
+        }
+    }
 }
 
 /// The name of an enum's value, as it stands in JSON.
@@ -82,7 +98,7 @@ pub(super) fn each<T>(
     for record in read {
         match record {
             Ok(record) => take(record),
-            Err(why) => mistakes.push(why),
+            Err(why) => mistakes.push(super::look::shortened(&why).into_owned()),
         }
         if mistakes.len() == MISTAKES_MAX {
             mistakes.push(format!("checking stopped after {MISTAKES_MAX} errors"));
@@ -104,31 +120,26 @@ pub(super) fn campaigns<'a>(
     document: &'a Document<'a>,
 ) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
     let mut found = Vec::new();
-    document.values()?.into_iter().try_for_each(|node| add(node, &AROUND, None, &mut found))?;
-    Ok(found.into_iter().map(|Found { node, state, is_cut }| {
+    document.values()?.into_iter().try_for_each(|node| add(node, &AROUND, &mut found))?;
+    Ok(found.into_iter().map(|Found { node, around }| {
         let line = node.line();
-        record("CampaignSpec", node).map(|(spec, fields)| Given { spec, fields, line, state, is_cut })
+        record("CampaignSpec", node).map(|(spec, fields)| Given { spec, fields, line, ..around })
     }))
 }
 
 /// A [`Given`] whose settings are not read yet.
 struct Found<'a> {
     node: Node<'a>,
-    state: Option<CampaignState>,
-    is_cut: bool,
+    /// What stands around the settings.
+    around: Given,
 }
 
-fn add<'a>(
-    node: Node<'a>,
-    around: &[&str],
-    state: Option<CampaignState>,
-    found: &mut Vec<Found<'a>>,
-) -> Result<(), String> {
+fn add<'a>(node: Node<'a>, around: &[&str], found: &mut Vec<Found<'a>>) -> Result<(), String> {
     let members = node.members()?;
     let member = |name: &str| members.iter().find(|(key, _)| key == name).map(|(_, member)| *member);
     let wrapped = around.iter().enumerate().find_map(|(depth, name)| Some((depth, member(name)?)));
     let Some((depth, inner)) = wrapped else {
-        found.push(Found { node, state, is_cut: false });
+        found.push(Found { node, around: Given::default() });
         return Ok(());
     };
     let (name, deeper) = (around[depth], &around[depth + 1..]);
@@ -138,14 +149,28 @@ fn add<'a>(
     }
     match name {
         "campaigns" => {
-            inner.items()?.into_iter().try_for_each(|campaign| add(campaign, deeper, None, found))?;
+            inner.items()?.into_iter().try_for_each(|campaign| add(campaign, deeper, found))?;
             if let Some(last) = found.last_mut() {
-                last.is_cut = member("more").is_some_and(Node::is_true);
+                last.around.is_cut = member("more").is_some_and(Node::is_true);
             }
             Ok(())
         }
-        "spec" => add(inner, deeper, member("state").map(read_state).transpose()?, found),
-        _ => add(inner, deeper, None, found),
+        "spec" => {
+            let ledger = member("ledger").and_then(|ledger| ledger.members().ok()).unwrap_or_default();
+            let count = |name: &str| ledger.iter().find(|(key, _)| key == name).and_then(|(_, count)| count.whole());
+            let version =
+                member("etag").and_then(|etag| etag.text().ok()).zip(member("created_ms").and_then(Node::whole));
+            let around = Given {
+                state: member("state").map(read_state).transpose()?,
+                base: version.map(|(etag, created_ms)| v1::BaseVersion { etag, created_ms, overrides: Vec::new() }),
+                settled_micros: count("settled_micros").unwrap_or(0),
+                billed: count("billed").unwrap_or(0),
+                ..Given::default()
+            };
+            found.push(Found { node: inner, around });
+            Ok(())
+        }
+        _ => add(inner, deeper, found),
     }
 }
 

@@ -28,11 +28,13 @@ mod output;
 mod progress;
 mod recover;
 mod replay;
+mod report;
 mod score;
 mod server;
 mod spec_args;
 mod status;
 mod time;
+mod track;
 mod typed;
 mod upgrade;
 mod wording;
@@ -71,6 +73,13 @@ enum Command {
     Node(node::Args),
     /// Create, change and watch campaigns.
     Campaign(campaign::Args),
+    /// Report spend, plan and outcomes, or print a statement.
+    ///
+    /// A play counts for the day on which its track was placed, in the campaign's time zone. Money counts for the owner
+    /// who was billed. Deleted campaigns are included.
+    Report(report::Args),
+    /// Block a track in all campaigns, or lift a block.
+    Track(track::Args),
     /// Request promotion scores for a listener's candidate tracks.
     ///
     /// With --offers, campaigns bid for the candidates, and you take the offers that you use to `andante claim`. With
@@ -183,6 +192,8 @@ impl Command {
         match self {
             Command::Node(args) => Box::pin(node::run(args)).await,
             Command::Campaign(args) => Box::pin(campaign::run(args, wording.clone())).await,
+            Command::Report(args) => Box::pin(report::run(args)).await,
+            Command::Track(args) => Box::pin(track::run(args)).await,
             Command::Score(args) => Box::pin(score::run(args, wording.clone())).await,
             Command::Claim(args) => Box::pin(claim::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
@@ -206,6 +217,8 @@ impl Command {
         match self {
             Command::Node(args) => args.json,
             Command::Campaign(args) => args.json(),
+            Command::Report(args) => args.json(),
+            Command::Track(args) => args.common().json,
             Command::Score(args) => args.common.json,
             Command::Claim(args) => args.common.json,
             Command::Outcome(args) => args.common.json,

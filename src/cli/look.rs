@@ -6,7 +6,7 @@ use std::{
     io::{IsTerminal as _, stderr},
 };
 
-use comfy_table::{ContentArrangement, Row, Table, presets};
+use comfy_table::{CellAlignment, ContentArrangement, Row, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 /// Micros in units of the currency, with at least two decimals.
@@ -14,6 +14,8 @@ pub(super) use andante_files::value::money_text as money;
 
 /// In a narrower terminal whole lines are easier to read than columns of single letters.
 const WIDTH_MIN: u16 = 20;
+/// The bytes that are kept at each end of a message that is too long.
+const KEPT_BYTES: usize = 350;
 
 /// A table without rows. On a terminal it is as wide as the terminal at most.
 pub(super) fn table(header: impl Into<Row>) -> Table {
@@ -50,6 +52,30 @@ pub(super) fn money_in_column(micros: u64, decimals: usize) -> String {
 /// A number with its noun: `1 stream`, `2 streams`.
 pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A message without the middle of any overlong value that it quotes.
+pub(super) fn shortened(message: &str) -> Cow<'_, str> {
+    if message.len() <= 2 * KEPT_BYTES {
+        return message.into();
+    }
+    let (head, tail) =
+        (message.floor_char_boundary(KEPT_BYTES), message.ceil_char_boundary(message.len() - KEPT_BYTES));
+    format!("{} … {}", &message[..head], &message[tail..]).into()
+}
+
+/// Aligns these columns of a table to the right, as numbers are.
+pub(super) fn align_right(table: &mut Table, columns: impl IntoIterator<Item = usize>) {
+    for position in columns {
+        if let Some(column) = table.column_mut(position) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+}
+
+/// How much of a plan has been delivered, such as `97 %`. It is empty while nothing is planned.
+pub(super) fn of_plan(delivered: u64, planned: u64) -> String {
+    if planned == 0 { String::new() } else { format!("{:.0} %", 100.0 * delivered as f64 / planned as f64) }
 }
 
 /// Bytes in megabytes.

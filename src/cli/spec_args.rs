@@ -4,8 +4,16 @@ use std::path::{Path, PathBuf};
 
 use andante_files::{FileError, text, value};
 
-use super::{campaign::file, failure::Failure, time, typed, wording::FileNames};
-use andante_api::v1::{BillableKind, CampaignSpec, CampaignState};
+use super::{
+    campaign::{
+        file,
+        sheet::{Findings, Reading},
+    },
+    failure::Failure,
+    time, typed,
+    wording::FileNames,
+};
+use andante_api::v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState};
 
 /// Largest file of one campaign's settings: 500 tracks need some 40 KB.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -13,10 +21,13 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Settings. Without a flag, the file's value counts, then the default (create) or the current value (update).
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct SpecArgs {
-    /// Read the settings from a JSON or CSV file, as written by `campaign get --json` or `campaign export`. Use `-` for
-    /// standard input.
+    /// Read the settings from a JSON, CSV or Excel file, as written by `campaign get --json` or `campaign export`. Use
+    /// `-` for standard input.
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// A name for people, such as "Spring Single". Reports show it beside the name. Default for a new campaign: none.
+    #[arg(long, value_name = "TEXT", value_parser = typed::text)]
+    display_name: Option<String>,
     /// Who pays for the campaign, such as a record label. Required for a new campaign.
     #[arg(long, value_parser = typed::text)]
     owner: Option<String>,
@@ -39,18 +50,33 @@ pub(super) struct SpecArgs {
     /// When the campaign stops, in the same format as --start and at most 366 days later. Required for a new campaign.
     #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
     end: Option<u64>,
-    /// The total budget, such as 500.00. Required for a new campaign.
+    /// The total budget, such as 500.00. Required for a new campaign, unless it has --goal-plays.
     #[arg(long, value_name = "AMOUNT", value_parser = typed::money, conflicts_with = "budget_micros")]
     budget: Option<u64>,
     /// The budget in millionths of the currency, instead of --budget. For example, 5000000 means 5.00.
     #[arg(long, value_name = "MICROS", value_parser = typed::budget_micros)]
     budget_micros: Option<u64>,
-    /// The price of one billed stream or impression, such as 0.02. Required for a new campaign.
+    /// The price of one billed stream or impression, such as 0.02. Required for a new campaign, unless it has
+    /// --goal-plays.
     #[arg(long, value_name = "AMOUNT", value_parser = typed::money, conflicts_with = "price_micros")]
     price: Option<u64>,
     /// The price in millionths of the currency, instead of --price. For example, 20000 means 0.02.
     #[arg(long, value_name = "MICROS", value_parser = typed::price_micros)]
     price_micros: Option<u64>,
+    /// The most that the placements of one day may cost, such as 50.00, or `none`. Default for a new campaign: none.
+    #[arg(long, value_name = "AMOUNT", value_parser = typed::daily_cap)]
+    daily_cap: Option<u64>,
+    /// The time zone of the campaign's days, for its daily cap and for reports, such as Europe/Stockholm. Default for a
+    /// new campaign: UTC.
+    #[arg(long, value_name = "ZONE", value_parser = typed::time_zone)]
+    time_zone: Option<String>,
+    /// The number of plays to deliver, instead of a budget and a price. Such a campaign bills no money. Default for a
+    /// new campaign: none.
+    #[arg(long, value_name = "N", value_parser = value::whole)]
+    goal_plays: Option<u64>,
+    /// The most plays on one day, for a campaign with --goal-plays. Default for a new campaign: 0, which means no cap.
+    #[arg(long, value_name = "N", value_parser = value::whole)]
+    daily_cap_plays: Option<u64>,
     /// What the owner pays for. This cannot be changed later. Default for a new campaign: stream.
     #[arg(long, value_enum, ignore_case = true)]
     billable: Option<BillableKind>,
@@ -96,13 +122,19 @@ pub(super) struct Settings {
     pub(super) state: Option<CampaignState>,
     /// What the file calls the settings that it gives.
     pub(super) file_names: FileNames,
+    /// The version that the file was exported from.
+    pub(super) base: Option<BaseVersion>,
+    /// Whether the file shows that the campaign has spent something.
+    pub(super) has_spent: bool,
+    /// What was skipped or interpreted in the file.
+    pub(super) findings: Findings,
 }
 
 impl SpecArgs {
     /// The settings.
     pub(super) fn read(self) -> anyhow::Result<Settings> {
-        let Settings { mut spec, mut fields, state, file_names } = match &self.file {
-            Some(path) => read_file(path)?,
+        let Settings { mut spec, mut fields, state, file_names, mut base, has_spent, findings } = match &self.file {
+            Some(path) => read_file(path, &Reading { time_zone: self.time_zone.clone(), ..Reading::default() })?,
             None => Settings::default(),
         };
         macro_rules! flags {
@@ -110,11 +142,17 @@ impl SpecArgs {
                 $(if let Some(value) = $value {
                     spec.$field = value;
                     fields.push(stringify!($field).to_owned());
+                    base.iter_mut().for_each(|base| base.overrides.push(stringify!($field).to_owned()));
                 })*
             };
         }
         flags! {
             owner = self.owner;
+            display_name = self.display_name;
+            daily_cap_micros = self.daily_cap;
+            time_zone = self.time_zone;
+            goal_plays = self.goal_plays;
+            daily_cap_plays = self.daily_cap_plays;
             labels = typed::labels("--label", &self.labels)?;
             track_ids = typed::list("--track", &self.tracks)?;
             surfaces = typed::list("--surface", &self.surfaces)?;
@@ -137,7 +175,7 @@ impl SpecArgs {
         fields.retain(|field| field != "name");
         fields.sort();
         fields.dedup();
-        Ok(Settings { spec, fields, state, file_names })
+        Ok(Settings { spec, fields, state, file_names, base, has_spent, findings })
     }
 }
 
@@ -162,13 +200,24 @@ pub(super) fn tidy(spec: &mut CampaignSpec) -> Result<(), String> {
     Ok(())
 }
 
-fn read_file(path: &Path) -> anyhow::Result<Settings> {
-    let (mut campaigns, mut file_names) = file::read(path, FILE_BYTES_MAX)?;
+fn read_file(path: &Path, reading: &Reading) -> anyhow::Result<Settings> {
+    let mut campaigns = Vec::new();
+    let findings = file::each(path, FILE_BYTES_MAX, reading, |campaign| campaigns.push(campaign))?;
+    let mut file_names = findings.file_names.clone();
     let count = campaigns.len();
     match campaigns.pop().filter(|_| count == 1) {
         Some(given) => {
             file_names.retain(|(field, _)| given.fields.contains(field));
-            Ok(Settings { spec: given.spec, fields: given.fields, state: given.state, file_names })
+            let has_spent = given.spent()[0] > 0;
+            Ok(Settings {
+                spec: given.spec,
+                fields: given.fields,
+                state: given.state,
+                file_names,
+                base: given.base,
+                has_spent,
+                findings,
+            })
         }
         None => Err(Failure::usage(format!(
             "{} has {count} campaigns, but --file needs exactly one. Use `andante campaign import` for several",
@@ -180,11 +229,16 @@ fn read_file(path: &Path) -> anyhow::Result<Settings> {
 
 /// The text of a file, or of standard input for `-`, up to a limit.
 pub(super) fn read_bounded(path: &Path, bytes_max: u64) -> anyhow::Result<String> {
-    text::read(path, bytes_max).map_err(|error| match error {
+    text::read(path, bytes_max).map_err(unread)
+}
+
+/// The failure of a command whose file gives no text.
+pub(super) fn unread(error: FileError) -> anyhow::Error {
+    match error {
         FileError::Unreadable { .. } => error.into(),
         // It is there, but not what it should be.
         _ => Failure::usage(error.to_string()).into(),
-    })
+    }
 }
 
 #[cfg(test)]

@@ -1,15 +1,39 @@
 //! Values of options as people type them.
 
-use std::{collections::BTreeMap, convert::Infallible, path::PathBuf, str::FromStr};
+use std::{
+    collections::{BTreeMap, HashSet},
+    convert::Infallible,
+    path::PathBuf,
+    str::FromStr,
+};
 
 use andante_files::value;
 use clap::builder::{OsStringValueParser, PathBufValueParser, TypedValueParser};
 
 use super::{failure::Failure, time};
 
+const EMPTY_FILTER: &str = "must not be empty, because that would select every campaign";
+
 /// Text without spaces around it, in the form in which equal text has equal bytes.
 pub(super) fn text(typed: &str) -> Result<String, Infallible> {
     Ok(value::clean(typed))
+}
+
+/// The value of a filter. An empty one, such as a variable that was not set, would select everything.
+pub(super) fn filter(typed: &str) -> Result<String, &'static str> {
+    Some(value::clean(typed)).filter(|text| !text.is_empty()).ok_or(EMPTY_FILTER)
+}
+
+/// The IANA name of a time zone, in its usual spelling.
+pub(super) fn time_zone(typed: &str) -> Result<String, String> {
+    let name =
+        Some(value::clean(typed)).filter(|name| !name.is_empty()).ok_or("write a name like Europe/Stockholm or UTC")?;
+    Ok(andante_server::calendar::zone(&name)?.iana_name().unwrap_or(&name).to_owned())
+}
+
+/// A daily cap in micros. `none` removes it.
+pub(super) fn daily_cap(typed: &str) -> Result<u64, String> {
+    if typed.trim().eq_ignore_ascii_case("none") { Ok(0) } else { money(typed) }
 }
 
 /// An amount of money, in micros.
@@ -96,12 +120,9 @@ pub(super) fn list(option: &str, typed: &[String]) -> Result<Option<Vec<String>>
     if typed.is_empty() {
         return Ok(None);
     }
-    let mut entries: Vec<String> = Vec::new();
-    for entry in typed.iter().flat_map(|text| value::list(text)) {
-        if !entries.contains(&entry) {
-            entries.push(entry);
-        }
-    }
+    let mut seen = HashSet::new();
+    let entries: Vec<String> =
+        typed.iter().flat_map(|text| value::list(text)).filter(|entry| seen.insert(entry.clone())).collect();
     if entries.is_empty() {
         return Err(Failure::usage(format!("{option} is empty. Give one or more values, like a,b")));
     }
@@ -154,10 +175,10 @@ pub(super) fn label(typed: &str) -> Result<(String, String), String> {
     }
 }
 
-/// A label to filter by: `key` or `key=value`, without spaces around either; nothing for all.
+/// A label to filter by: `key` or `key=value`, without spaces around either.
 ///
 /// # Errors
-/// There are several: no campaign would have them as one.
+/// It is empty, or there are several: no campaign would have them as one.
 pub(super) fn label_filter(typed: &str) -> Result<String, String> {
     // A value may hold a comma.
     if let Some((first, others)) = typed.split_once([',', ';'])
@@ -166,7 +187,7 @@ pub(super) fn label_filter(typed: &str) -> Result<String, String> {
         return Err(format!("{typed:?} contains several labels. Give only one, like {}", value::clean(first)));
     }
     if typed.trim().is_empty() {
-        return Ok(String::new());
+        return Err(EMPTY_FILTER.into());
     }
     let (key, value) = label(typed)?;
     Ok(if typed.contains('=') { format!("{key}={value}") } else { key })
@@ -243,7 +264,7 @@ mod tests {
         }
         assert_eq!(label_filter(" genre = folk "), Ok("genre=folk".to_owned()));
         assert_eq!(label_filter("genre"), Ok("genre".to_owned()));
-        assert_eq!(label_filter(""), Ok(String::new()));
+        assert_eq!(label_filter(" "), Err(EMPTY_FILTER.to_owned()));
         assert_eq!(label_filter("note=this, that"), Ok("note=this, that".to_owned()));
         for typed in ["genre=folk,lang=sv", "genre; lang"] {
             let error = label_filter(typed).unwrap_err();

@@ -11,9 +11,12 @@ use clap::{ArgMatches, Command, parser::ValueSource};
 use super::{look::money, time};
 
 /// Options whose id differs from the name of the field that they set.
-const FIELDS: [(&str, &str); 14] = [
+const FIELDS: [(&str, &str); 17] = [
     ("budget", "budget_micros"),
     ("price", "price_micros"),
+    ("daily_cap", "daily_cap_micros"),
+    ("by", "group_by"),
+    ("track", "track_id"),
     ("tracks", "track_ids"),
     ("start", "start_ms"),
     ("end", "end_ms"),

@@ -1,7 +1,7 @@
 //! Calls about campaigns, the server, the cluster and access tokens.
 
 use async_recursion::async_recursion as boxed;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Status, Streaming};
@@ -31,6 +31,9 @@ macro_rules! writes {
         }
     )*};
 }
+
+/// The shortest deadline of a report, which may read a million campaigns.
+const REPORT_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Longest answer: the list of all operations with their steps.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -76,6 +79,32 @@ impl Client {
         check_import(Read, CheckImportRequest) -> CheckImportResponse;
         /// Checks every condition for a campaign's delivery. The cluster must use feature level 4 or later.
         explain_campaign(Read, ExplainCampaignRequest) -> ExplainCampaignResponse;
+        /// Who changed a campaign, when, and how. The cluster must use feature level 4 or later.
+        list_campaign_changes(Read, ListCampaignChangesRequest) -> ListCampaignChangesResponse;
+        /// Stops the promotion of a track in all campaigns. The cluster must use feature level 4 or later.
+        block_track(Write, BlockTrackRequest) -> BlockTrackResponse;
+        /// Lets campaigns promote a blocked track again.
+        unblock_track(Write, UnblockTrackRequest) -> UnblockTrackResponse;
+        /// The tracks that no campaign may promote.
+        list_blocked_tracks(Read, ListBlockedTracksRequest) -> ListBlockedTracksResponse;
+    }
+
+    /// A report of spend, plan and outcomes, with all its rows. The cluster must use feature level 4 or later.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn get_report(&self, request: v1::GetReportRequest) -> Result<v1::GetReportResponse, CallError> {
+        let send = |service, request| async move {
+            let mut parts = Campaigns::new(service).get_report(request).await?.into_inner();
+            let mut report = v1::GetReportResponse::default();
+            while let Some(part) = parts.message().await? {
+                report.summary = report.summary.or(part.summary);
+                report.rows.extend(part.rows);
+            }
+            Ok(tonic::Response::new(report))
+        };
+        self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await
     }
 
     /// One campaign with its ledger.

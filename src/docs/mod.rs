@@ -12,6 +12,12 @@ pub mod ranker {}
 #[doc = include_str!("campaigns.md")]
 pub mod campaigns {}
 
+#[doc = include_str!("spreadsheets.md")]
+pub mod spreadsheets {}
+
+#[doc = include_str!("reports.md")]
+pub mod reports {}
+
 #[doc = include_str!("clients.md")]
 pub mod clients {}
 

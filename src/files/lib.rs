@@ -2,12 +2,14 @@
 //! and money in any notation that is unambiguous. What may mean two things is refused, with what to write instead.
 //!
 //! - [`text`] turns bytes into text. Everything else reads text.
+//! - [`sheet`] also accepts what spreadsheets save, which is a workbook or text in Windows-1252.
 //! - [`json`] reads records by the messages of `.proto` files, [`table`] rows with a header.
 //! - [`value`] reads single values, whether they stand in a file or on the command line.
 
 pub mod json;
 mod name;
 mod number;
+pub mod sheet;
 pub mod table;
 pub mod text;
 pub mod value;

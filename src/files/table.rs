@@ -1,9 +1,12 @@
 //! Tables with a header, as spreadsheets and programs save them: separated by commas, semicolons or tabs.
 
-use std::io::{self, BufRead};
+use std::{
+    collections::HashSet,
+    io::{self, BufRead},
+};
 
 use super::{
-    name::is_same,
+    name::{is_same, letters},
     text::{LINE_BYTES_MAX, next_line},
     value::clean,
 };
@@ -76,9 +79,10 @@ impl Table {
         table.separator = separator(&first);
         let names = table.row(&first)?.fields;
         table.header = names.iter().map(|name| name.to_lowercase().replace([' ', '-'], "_")).collect();
-        for (i, name) in table.header.iter().enumerate() {
+        let mut seen = HashSet::new();
+        for name in &table.header {
             // Numbers are no names: this may be a file without a header.
-            if name.contains(char::is_alphabetic) && table.header[..i].iter().any(|other| is_same(name, other)) {
+            if name.contains(char::is_alphabetic) && !seen.insert(letters(name).collect::<String>()) {
                 return Err(table.error(format!("the header names `{name}` twice")));
             }
         }

@@ -14,7 +14,7 @@ pub const LINE_BYTES_MAX: usize = 1 << 20;
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
 /// Workbooks of Excel and other programs are ZIP archives.
-const ZIP: [u8; 4] = *b"PK\x03\x04";
+pub(crate) const ZIP: [u8; 4] = *b"PK\x03\x04";
 /// Compressions that are not read, by the first bytes of their files.
 const COMPRESSED: [(&[u8], &str); 3] = [(b"BZh", "bzip2"), (b"\xfd7zX", "xz"), (b"\x28\xb5\x2f\xfd", "Zstandard")];
 const NO_TEXT: &str = "the text is neither UTF-8 nor UTF-16. Save the file as \"UTF-8\"";
@@ -55,15 +55,31 @@ pub enum FileError {
 /// See [`FileError`].
 pub fn read(path: &Path, bytes_max: u64) -> Result<String, FileError> {
     let unreadable = |cause| FileError::Unreadable { path: path.to_owned(), cause };
-    let input: Input<'_> =
-        if path.as_os_str() == "-" { Box::new(io::stdin()) } else { Box::new(File::open(path).map_err(unreadable)?) };
     let mut bytes = Vec::new();
-    let mut input = utf8(input).map_err(unreadable)?.take(bytes_max.saturating_add(1));
-    input.read_to_end(&mut bytes).map_err(unreadable)?;
+    let (_, input) = open(path, bytes_max)?;
+    utf8(input).map_err(unreadable)?.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes).map_err(unreadable)?;
     if bytes.len() as u64 > bytes_max {
         return Err(FileError::TooLarge { path: path.to_owned(), bytes_max });
     }
     text(bytes).map_err(|detail| FileError::NoText { path: path.to_owned(), detail })
+}
+
+/// Opens a file, or standard input for `-`, and returns its first bytes with all of it. A file that is too large by its
+/// size is refused before it is read.
+pub(crate) fn open(path: &Path, bytes_max: u64) -> Result<(Vec<u8>, Input<'static>), FileError> {
+    let unreadable = |cause| FileError::Unreadable { path: path.to_owned(), cause };
+    if path.as_os_str() == "-" {
+        return peek(Box::new(io::stdin())).map_err(unreadable);
+    }
+    let file = File::open(path).map_err(unreadable)?;
+    let size_bytes = file.metadata().map_err(unreadable)?.len();
+    let (head, input) = peek(Box::new(file)).map_err(unreadable)?;
+    // Text in UTF-16 takes up to twice as many bytes.
+    let is_wide = head.starts_with(&[0xff, 0xfe]) || head.starts_with(&[0xfe, 0xff]) || head.contains(&0);
+    if size_bytes > bytes_max.saturating_mul(if is_wide { 2 } else { 1 }) {
+        return Err(FileError::TooLarge { path: path.to_owned(), bytes_max });
+    }
+    Ok((head, input))
 }
 
 /// Text from bytes: UTF-8 and UTF-16, with or without a byte-order mark; line ends are `\n`.
@@ -103,14 +119,14 @@ pub fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
     String::from_utf8(line).map(Some).map_err(|_| no_text(NO_TEXT))
 }
 
-type Input<'a> = Box<dyn Read + Send + 'a>;
+pub(crate) type Input<'a> = Box<dyn Read + Send + 'a>;
 
 fn no_text(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
 
 /// The input as UTF-8 with `\n` at the ends of its lines. What is no text at all may still pass.
-fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
+pub(crate) fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
     let (head, mut input) = peek(input)?;
     if head.starts_with(&ZIP) {
         return Err(no_text("it is a workbook or an archive, not a text file. Save the sheet as \"CSV UTF-8\""));
@@ -139,7 +155,7 @@ fn peek(mut input: Input<'_>) -> io::Result<(Vec<u8>, Input<'_>)> {
     Ok((head.clone(), Box::new(Cursor::new(head).chain(input))))
 }
 
-fn text(bytes: Vec<u8>) -> Result<String, String> {
+pub(crate) fn text(bytes: Vec<u8>) -> Result<String, String> {
     let line = |before: &[u8]| 1 + before.iter().filter(|byte| **byte == b'\n').count();
     let text = String::from_utf8(bytes)
         .map_err(|error| format!("line {}: {NO_TEXT}", line(&error.as_bytes()[..error.utf8_error().valid_up_to()])))?;

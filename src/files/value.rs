@@ -1,6 +1,6 @@
 //! Single values as people type them and programs save them. Errors are parts of a sentence and say what to write.
 
-use unicode_normalization::UnicodeNormalization as _;
+use unicode_normalization::{UnicodeNormalization as _, char::is_combining_mark};
 
 use super::number::{Misfit, Number};
 
@@ -85,6 +85,45 @@ pub fn money(text: &str) -> Result<u64, String> {
         return Err(format!("{text:?} could mean {small} or {large}: write {large} or {}", money_text(micros)));
     }
     Ok(micros)
+}
+
+/// The decimal mark that a number shows its writer to use. `12,500.00`, `0.02` and `1,250,000` all show a point.
+pub fn decimal_mark(text: &str) -> Option<char> {
+    let last = text.chars().rfind(|c| matches!(c, '.' | ','))?;
+    Number::read(text).filter(|number| number.doubt.is_none())?;
+    Some(match (last, text.matches(last).count()) {
+        (mark, 1) => mark,
+        ('.', _) => ',',
+        _ => '.',
+    })
+}
+
+/// The mark in a number such as `5,000`, which could be a decimal mark or a separator of thousands.
+pub fn doubtful_mark(text: &str) -> Option<char> {
+    Number::read(text)?.doubt
+}
+
+/// A name for programs that resembles a text, such as `ete-2027` for `Été 2027`. It has only lowercase ASCII letters,
+/// digits and hyphens. The second result says whether letters or digits of the text are missing from it.
+pub fn slug(text: &str) -> (String, bool) {
+    let (mut slug, mut is_lossy) = (String::new(), false);
+    for c in text.to_lowercase().nfkd().filter(|c| !is_combining_mark(*c) && !matches!(c, '\'' | '’')) {
+        match c {
+            'a'..='z' | '0'..='9' => slug.push(c),
+            'ß' => slug += "ss",
+            'æ' => slug += "ae",
+            'œ' => slug += "oe",
+            'ø' => slug.push('o'),
+            'ł' => slug.push('l'),
+            'đ' | 'ð' => slug.push('d'),
+            'ı' => slug.push('i'),
+            _ => {
+                is_lossy |= c.is_alphanumeric();
+                slug.extend((!slug.is_empty() && !slug.ends_with('-')).then_some('-'));
+            }
+        }
+    }
+    (slug.trim_end_matches('-').to_owned(), is_lossy)
 }
 
 /// Money as text: `5.00`. [`money`] reads the same amount from it.

@@ -37,10 +37,13 @@
 //!   - Overflow ([`OVERFLOW`]): a frequency cap counts more than a million listeners.
 //!   - Relative floors in a campaign's settings, and the cluster's settings for listeners ([`GUARDRAILS`]).
 //!   - Final ledgers in a restore ([`RESTORED_LEDGERS`]).
+//!   - The archive, with each campaign's history and change log ([`HISTORY`]).
+//!   - Daily caps, time zones, goals in plays and display names ([`CAMPAIGN_TERMS`]).
 //!   - Hold-outs and the plays of each track. They need no check of their own, because only a token of version 2 has
 //!     the flag and the track.
 //!
-//!   The directory checks for itself that maintenance, a replication factor of five and transfers of its leadership wait for
+//!   The directory also holds the currency, the blocked tracks, and access tokens that are bound to owners or can only read
+//!   ([`LABEL_ACCESS`]). It checks for itself that maintenance, a replication factor of five and transfers of its leadership wait for
 //!   this level.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
@@ -48,11 +51,13 @@
 //! that is upgraded marks its data directory before it proposes the first of them; programs of level 1 refuse to open
 //! it afterwards.
 
+use std::collections::BTreeMap;
+
 use andante_campaign::{
     pacing::Pacer,
     proto::{
-        Checkpoint, Content, Delete, Kind as OutcomeKind, Outcome, OwnerCommand, SetState, Settle, State, Update,
-        command::Kind, owner_command::Command,
+        Caller, Checkpoint, Content, Delete, Kind as OutcomeKind, Outcome, OwnerCommand, SetState, Settle, Spec, State,
+        Update, command::Kind, owner_command::Command,
     },
 };
 use andante_cluster::directory::Directory;
@@ -119,12 +124,33 @@ pub const GUARDRAILS: u32 = 4;
 /// From this level on a restore also brings back the final ledgers of deleted campaigns.
 pub const RESTORED_LEDGERS: u32 = 4;
 
+/// From this level on the book keeps the history and the change log of each campaign, and every leader can read them.
+pub const HISTORY: u32 = 4;
+
+/// From this level on a campaign may have a daily cap, a time zone, a goal in plays and a display name.
+pub const CAMPAIGN_TERMS: u32 = 4;
+
+/// From this level on every node obeys blocked tracks, the role `reader` and the owners of an access token.
+pub const LABEL_ACCESS: u32 = 4;
+
 /// From this level on every leader can explain a campaign with a checklist.
 pub const CHECKLISTS: u32 = 4;
 
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
+}
+
+/// The first of a campaign's settings that earlier levels lack, with the level that it needs.
+pub fn needed_by(spec: &Spec) -> Option<(&'static str, u32)> {
+    let settings = [
+        ("relative_floor", GUARDRAILS, spec.relative_floor != 0.0),
+        ("goal_plays", CAMPAIGN_TERMS, spec.counts_plays),
+        ("daily_cap_micros", CAMPAIGN_TERMS, spec.daily_cap_micros > 0),
+        ("time_zone", CAMPAIGN_TERMS, !spec.time_zone.is_empty()),
+        ("display_name", CAMPAIGN_TERMS, !spec.display_name.is_empty()),
+    ];
+    settings.into_iter().find(|(.., is_set)| *is_set).map(|(field, level, _)| (field, level))
 }
 
 /// An outcome as the leaders in a cluster of this level understand it.
@@ -138,14 +164,21 @@ pub fn outcome(level: u32, mut outcome: Outcome) -> Outcome {
     outcome
 }
 
-/// The command for outcomes in a cluster of this level.
-pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64) -> Kind {
+/// The command for outcomes in a cluster of this level. `surfaces` has the names of the surfaces, from number 1 on.
+pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &[String]) -> Kind {
     let counts_listeners = level >= LISTENERS;
     if !counts_listeners {
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
     }
     let now_ms = if counts_listeners { now_ms } else { 0 };
-    Kind::Settle(Settle { outcomes, one_play: level >= ONE_PLAY, now_ms, overflows: level >= OVERFLOW })
+    let (archives, mut used) = (level >= HISTORY, BTreeMap::new());
+    for outcome in outcomes.iter().filter(|_| archives) {
+        if let Some(name) = (outcome.surface as usize).checked_sub(1).and_then(|at| surfaces.get(at)) {
+            used.entry(outcome.surface).or_insert_with(|| name.clone());
+        }
+    }
+    let (one_play, overflows) = (level >= ONE_PLAY, level >= OVERFLOW);
+    Kind::Settle(Settle { outcomes, one_play, now_ms, overflows, archives, surfaces: used })
 }
 
 /// The command for a change of settings in a cluster of this level.
@@ -176,8 +209,13 @@ pub fn checkpoints(level: u32, checkpoints: impl Iterator<Item = Checkpoint>) ->
     checkpoints.map(as_known).collect()
 }
 
+/// The caller of a change, if a cluster of this level knows callers. No token is bound to owners before that.
+pub fn caller(level: u32, caller: Option<&Caller>) -> Option<Caller> {
+    caller.filter(|caller| level >= HISTORY || !caller.owners.is_empty()).cloned()
+}
+
 /// A command of an owner in a cluster of this level, with what the owner asked for.
-pub fn owner_command(level: u32, content: Option<Content>, command: Kind) -> Kind {
+pub fn owner_command(level: u32, content: Option<Content>, caller: Option<&Caller>, command: Kind) -> Kind {
     if level < OWNER_COMMANDS {
         return command;
     }
@@ -188,7 +226,7 @@ pub fn owner_command(level: u32, content: Option<Content>, command: Kind) -> Kin
         Kind::Delete(delete) => Command::Delete(delete),
         other => return other,
     };
-    Kind::Owner(OwnerCommand { content, command: Some(command) })
+    Kind::Owner(OwnerCommand { content, command: Some(command), caller: self::caller(level, caller) })
 }
 
 #[cfg(test)]
@@ -239,10 +277,12 @@ mod tests {
     fn only_clusters_that_know_it_are_told_what_an_owner_asked_for() {
         let update = Update { request_id: "r".into(), ..Update::default() };
         let content = Some(Content { hash: 7, ..Content::default() });
-        let command = |level| owner_command(level, content, Kind::Update(update.clone()));
+        let caller = Caller::default();
+        let command = |level| owner_command(level, content, Some(&caller), Kind::Update(update.clone()));
         assert_eq!(command(2), Kind::Update(update.clone()));
-        let told = OwnerCommand { content, command: Some(Command::Update(update.clone())) };
-        assert_eq!(command(3), Kind::Owner(told));
+        let told = OwnerCommand { content, command: Some(Command::Update(update.clone())), caller: None };
+        assert_eq!(command(3), Kind::Owner(told.clone()));
+        assert_eq!(command(4), Kind::Owner(OwnerCommand { caller: Some(caller.clone()), ..told }));
     }
 
     #[test]
@@ -262,11 +302,13 @@ mod tests {
 
     #[test]
     fn only_clusters_that_know_it_count_one_play_and_its_listener() {
-        let outcome = Outcome { number: 1, listener: 7, ..Outcome::default() };
+        let outcome = Outcome { number: 1, listener: 7, surface: 2, ..Outcome::default() };
+        let command = |level| outcomes(level, vec![outcome], 5, &["mix".into(), "radio".into()]);
         let older = Settle { outcomes: vec![Outcome { listener: 0, ..outcome }], ..Settle::default() };
-        assert_eq!(outcomes(2, vec![outcome], 5), Kind::Settle(older));
-        let newest = Settle { outcomes: vec![outcome], one_play: true, now_ms: 5, overflows: false };
-        assert_eq!(outcomes(3, vec![outcome], 5), Kind::Settle(newest.clone()));
-        assert_eq!(outcomes(4, vec![outcome], 5), Kind::Settle(Settle { overflows: true, ..newest }));
+        assert_eq!(command(2), Kind::Settle(older));
+        let newest = Settle { outcomes: vec![outcome], one_play: true, now_ms: 5, ..Settle::default() };
+        assert_eq!(command(3), Kind::Settle(newest.clone()));
+        let surfaces = [(2, "radio".into())].into();
+        assert_eq!(command(4), Kind::Settle(Settle { overflows: true, archives: true, surfaces, ..newest }));
     }
 }

@@ -7,7 +7,8 @@
 //! |---|---|
 //! | [`feature`], [`settings`], [`config`] | The commands that a cluster may use, and what operators configure. |
 //! | [`access`], [`rpc`], [`metrics`], [`telemetry`] | Access tokens, the table of RPCs, counters, logs and traces. |
-//! | [`weeks`], [`clock`] | The learned weekly traffic of each market, and the node's time. |
+//! | [`weeks`], [`clock`], [`calendar`] | The learned weekly traffic of each market, the node's time, and days. |
+//! | [`blocked`], `surface_list` | The directory's lists of blocked tracks and of surfaces. |
 //! | [`cell`] | What the score path reads about one campaign. |
 //! | [`shard`] | The book and the cells of one shard, and the state machine that updates them. |
 //! | [`actor`] | One supervised actor for each active campaign. |
@@ -20,6 +21,8 @@
 
 pub mod access;
 pub mod actor;
+pub mod blocked;
+pub mod calendar;
 pub mod campaigns;
 pub mod cell;
 pub mod clock;
@@ -39,6 +42,7 @@ pub mod rpc;
 pub mod settings;
 pub mod shard;
 pub mod status;
+mod surface_list;
 pub mod telemetry;
 mod topology;
 pub mod weeks;

@@ -59,6 +59,32 @@ macro_rules! rpcs {
     };
 }
 
+impl Method {
+    /// Whether a token that is bound to owners may make the call. Its handler must then hide the campaigns of all other
+    /// owners. A new RPC is closed to such tokens until it is listed here.
+    pub fn admits_bound(self) -> bool {
+        use Method::*;
+        matches!(
+            self,
+            CreateCampaign
+                | GetCampaign
+                | ListCampaigns
+                | UpdateCampaign
+                | PauseCampaign
+                | ResumeCampaign
+                | EndCampaign
+                | DeleteCampaign
+                | ImportCampaigns
+                | CheckImport
+                | ExplainCampaign
+                | WatchPacing
+                | ListCampaignChanges
+                | GetReport
+                | GetServerInfo
+        )
+    }
+}
+
 rpcs! {
     ScoreService {
         Score: Some(Role::Score), READS;
@@ -69,8 +95,8 @@ rpcs! {
     }
     CampaignService {
         CreateCampaign: Some(Role::Campaign), WRITES;
-        GetCampaign: Some(Role::Campaign), READS;
-        ListCampaigns: Some(Role::Campaign), READS;
+        GetCampaign: Some(Role::Reader), READS;
+        ListCampaigns: Some(Role::Reader), READS;
         UpdateCampaign: Some(Role::Campaign), WRITES;
         PauseCampaign: Some(Role::Campaign), WRITES;
         ResumeCampaign: Some(Role::Campaign), WRITES;
@@ -78,8 +104,13 @@ rpcs! {
         DeleteCampaign: Some(Role::Campaign), WRITES;
         ImportCampaigns: Some(Role::Campaign), WRITES;
         CheckImport: Some(Role::Campaign), READS;
-        ExplainCampaign: Some(Role::Campaign), READS;
-        WatchPacing: Some(Role::Campaign), READS;
+        ExplainCampaign: Some(Role::Reader), READS;
+        WatchPacing: Some(Role::Reader), READS;
+        ListCampaignChanges: Some(Role::Reader), READS;
+        GetReport: Some(Role::Reader), READS;
+        BlockTrack: Some(Role::Campaign), WRITES;
+        UnblockTrack: Some(Role::Campaign), WRITES;
+        ListBlockedTracks: Some(Role::Reader), READS;
     }
     ServerService {
         GetServerInfo: ANY, READS;

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::documented::documented;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_LIFE_MIN_MS};
 
-pub use cluster::{CLOSE_GRACE_MAX_MS, ClusterSettings, SKEW_MARGIN_MAX_MS, SettingsInForce, VersionedSettings};
+pub use cluster::{
+    CLOSE_GRACE_MAX_MS, ClusterSettings, Currency, SKEW_MARGIN_MAX_MS, SettingsInForce, VersionedSettings,
+};
 
 /// Time between publishing a key for delivery tokens and minting with it: every node that can be reached has the key
 /// long before.
@@ -128,7 +130,15 @@ impl Settings {
             skip_margin,
             ..
         } = *self;
-        ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
+        ClusterSettings {
+            skew_margin_ms,
+            close_grace_ms,
+            retry_window_ms,
+            heal_after_ms,
+            promoted_share,
+            skip_margin,
+            currency: Currency::UNNAMED,
+        }
     }
 
     /// Checks each field's limits and the relations between them.

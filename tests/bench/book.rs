@@ -46,6 +46,7 @@ impl Bench {
                 n: ALLOWANCE_TOKENS_MAX,
                 holder: Some(Holder::default()),
                 issue_until_ms: 1_000_000,
+                day: None,
             };
             let tick = Tick { now_ms: 1, grants: vec![grant], ..Tick::default() };
             let reply = self.book.apply(&Command { kind: Some(command::Kind::Tick(tick)) });
@@ -72,7 +73,14 @@ impl Bench {
                 ..Outcome::default()
             }
         });
-        let settle = Settle { outcomes: outcomes.collect(), one_play: true, now_ms: 1, overflows: true };
+        let settle = Settle {
+            outcomes: outcomes.collect(),
+            one_play: true,
+            now_ms: 1,
+            overflows: true,
+            archives: true,
+            surfaces: Default::default(),
+        };
         let command = Command { kind: Some(command::Kind::Settle(settle)) };
         self.sequence += rounds;
         command

@@ -84,6 +84,7 @@ fn grant(book: &mut Book, campaign: u64) -> Block {
         n: ALLOWANCE_TOKENS_MAX,
         holder: Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 }),
         issue_until_ms: 3_600_000,
+        day: None,
     };
     let tick = Tick { now_ms: 1, grants: vec![grant], ..Tick::default() };
     book.apply(&Command { kind: Some(command::Kind::Tick(tick)) });

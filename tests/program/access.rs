@@ -82,7 +82,7 @@ fn with<T>(token: &str, message: T) -> Request<T> {
 
 async fn make(served: &Served, name: &str, roles: &[Role], ttl_ms: u64) -> v1::CreateTokenResponse {
     let roles = roles.iter().map(|role| role.number()).collect();
-    let request = v1::CreateTokenRequest { name: name.into(), roles, ttl_ms };
+    let request = v1::CreateTokenRequest { name: name.into(), roles, ttl_ms, owners: Vec::new() };
     let mut client = AccessServiceClient::new(served.channel.clone());
     client.create_token(with(&operator(served.dir.path()), request)).await.expect("makes a token").into_inner()
 }
@@ -103,6 +103,16 @@ async fn call(channel: &Channel, path: &str, token: Option<&str>) -> Result<(), 
 fn expected_roles(method: Method) -> Vec<Role> {
     match (method.path().split('/').nth(1), method) {
         (_, Method::GetServerInfo | Method::GetClusterStatus) => Role::ALL.into(),
+        (
+            _,
+            Method::GetCampaign
+            | Method::ListCampaigns
+            | Method::ExplainCampaign
+            | Method::WatchPacing
+            | Method::ListCampaignChanges
+            | Method::GetReport
+            | Method::ListBlockedTracks,
+        ) => vec![Role::Campaign, Role::Reader],
         (Some("andante.v1.ScoreService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],
         (Some("andante.v1.CampaignService"), _) => vec![Role::Campaign],
@@ -501,7 +511,7 @@ async fn what_is_asked_of_access_tokens_is_checked_by_field() {
         served::fields(client.create_token(with(&operator, request)).await)
     };
     let score = v1::Role::Score as i32;
-    let ok = v1::CreateTokenRequest { name: "a".into(), roles: vec![score], ttl_ms: 0 };
+    let ok = v1::CreateTokenRequest { name: "a".into(), roles: vec![score], ttl_ms: 0, owners: Vec::new() };
     assert_eq!(create(v1::CreateTokenRequest { name: "A B".into(), ..ok.clone() }).await, ["name"]);
     assert_eq!(create(v1::CreateTokenRequest { roles: vec![], ..ok.clone() }).await, ["roles"]);
     assert_eq!(create(v1::CreateTokenRequest { roles: vec![score, 0], ..ok.clone() }).await, ["roles[1]"]);
@@ -520,7 +530,8 @@ async fn tokens_made_at_the_same_time_are_all_kept() {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     let access = served.node.access();
     let made = (0..12).map(|i| {
-        let new = NewToken { name: format!("t{i}"), roles: Roles::from_iter([Role::Score]), ttl_ms: 0 };
+        let new =
+            NewToken { name: format!("t{i}"), roles: Roles::from_iter([Role::Score]), ttl_ms: 0, owners: Vec::new() };
         access.create(new, served.node.now_ms(), deadline)
     });
     for made in futures::future::join_all(made).await {

@@ -17,10 +17,11 @@ use prost_types::{
 const CONTENTS: &str = "## Contents";
 
 /// The chapters in reading order, each with its `.proto` file.
-const CHAPTERS: [(&str, &str); 8] = [
+const CHAPTERS: [(&str, &str); 9] = [
     ("Scores and claims", "score"),
     ("Outcomes", "outcome"),
     ("Campaigns", "campaign"),
+    ("Reports", "report"),
     ("Node information", "server"),
     ("Cluster status and settings", "cluster"),
     ("Cluster operations", "operation"),

@@ -145,7 +145,7 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
     )
     .expect("writes");
     let (code, imported, _) = node.andante(&["campaign", "import", "import.jsonl", "--json"]);
-    assert_eq!((code, &imported["created"], &imported["failed"]), (4, &Value::from(1), &Value::from(1)));
+    assert_eq!((code, &imported["created"], &imported["failed"]), (8, &Value::from(1), &Value::from(1)));
 
     let (code, listed, _) = node.andante(&["campaign", "list", "--json"]);
     let names: Vec<&str> =
@@ -458,10 +458,10 @@ fn a_file_that_takes_several_calls_is_told_as_one() {
     rows[298] = "wrong,o,t,+2h,5.00,6.00".to_owned();
     rows[299] = rows[0].clone();
     node.write("large.csv", format!("name,owner,tracks,end,budget,price\n{}\n", rows.join("\n")));
-    for (flags, before) in [(&["--dry-run"][..], "dry run: "), (&[], "")] {
+    for (flags, before, exit) in [(&["--dry-run"][..], "dry run: ", 4), (&[], "", 8)] {
         let (code, text) = node.shown(&[&["campaign", "import", "large.csv"][..], flags].concat());
         assert!(text.starts_with(&format!("{before}298 created, 1 unchanged, 1 failed")), "{text}");
-        assert!(code == 4 && text.contains("line 300, wrong: "), "{code}: {text}");
+        assert!(code == exit && text.contains("line 300, wrong: "), "{code}: {text}");
     }
 }
 

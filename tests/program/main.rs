@@ -21,6 +21,7 @@ mod files;
 mod formats;
 #[cfg(target_os = "linux")]
 mod java;
+mod labels;
 #[cfg(target_os = "linux")]
 mod maintenance;
 mod manual;

@@ -233,7 +233,7 @@ fn the_examples_come_true() {
     let _alone = alone();
     let states: BTreeSet<&str> = examples().iter().map(|example| example.state).collect();
     let of_one = ["damaged-log", "disk-nearly-full", "forming", "new-cluster", "three-nodes"];
-    let of_a_campaign = ["one-node", "placed"];
+    let of_a_campaign = ["one-node", "placed", "billed"];
     let of_some = ["", "node-3-is-down", "no-majority", "four-nodes", "node-4-hangs", "node-3-is-gone"];
     let known: BTreeSet<&str> = of_one.into_iter().chain(of_a_campaign).chain(of_some).collect();
     assert_eq!(states, known, "each state needs a test that sets it up");
@@ -308,12 +308,16 @@ fn the_examples_of_a_first_campaign_come_true() {
     let mut place = Place::at(&dir, &cluster.members[0]);
     place.run("one-node", || ());
     let json = |args: &[&str]| serde_json::from_slice::<Value>(&cluster.command(0, args).stdout).expect("JSON");
-    let score =
-        json(&["score", "--listener", "anna", "--market", "SE", "--candidate", "nl-01:0.9", "--offers", "--json"]);
-    let claim = json(&["claim", score["offers"][0]["quote"].as_str().expect("an offer"), "--json"]);
-    let token = claim["results"][0]["placement"]["token"].as_str().expect("a placement");
-    place.environment.push(("TOKEN", token.to_owned()));
+    let token = || {
+        let score =
+            json(&["score", "--listener", "anna", "--market", "SE", "--candidate", "nl-01:0.9", "--offers", "--json"]);
+        let claim = json(&["claim", score["offers"][0]["quote"].as_str()?, "--json"]);
+        Some(claim["results"][0]["placement"]["token"].as_str()?.to_owned())
+    };
+    place.environment.push(("TOKEN", token().expect("a placement")));
     place.run("placed", || ());
+    cluster.command(0, &["outcome", "--kind", "stream", "--stream-ms", "60000", "--", &until("a placement", token)]);
+    place.run("billed", || ());
 
     assert!(cluster.terminate(0).success());
     Place::at(&dir, &cluster.members[0]).instead_of(&cluster.members[0]).run("three-nodes", || ());

@@ -271,6 +271,15 @@ impl Ranker {
             (6, 6 * price_micros, 3),
             "{ledger:?}"
         );
+        // The token from before the upgrade names no track.
+        let (group_by, campaign) = (vec![v1::ReportDimension::Track.into()], Self::spec().name);
+        let report = self.clients[1].get_report(v1::GetReportRequest { group_by, campaign, ..Default::default() });
+        let rows = self.runtime.block_on(report).expect("reports").rows;
+        let rows: Vec<_> = rows.iter().map(|row| (row.kind(), row.figures.expect("figures").billed)).collect();
+        assert_eq!(
+            rows,
+            [(v1::ReportRowKind::Named, 1), (v1::ReportRowKind::Opening, 4), (v1::ReportRowKind::Unknown, 1)]
+        );
     }
 }
 

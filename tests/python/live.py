@@ -91,6 +91,9 @@ class Live(Blocking):
             "frequency_cap": 3,
             "frequency_window": timedelta(hours=6),
             "expected_billable_share": 0.75,
+            "display_name": "Vår EP",
+            "daily_cap": Decimal("2.00"),
+            "time_zone": "Europe/Stockholm",
         }
         created = self.andante.create_campaign(self.name, **settings, **PATIENT)
         self.assertEqual({name: getattr(created, name) for name in settings}, settings)
@@ -148,6 +151,8 @@ class Documents(unittest.TestCase):
         self.assertGreater(sum(billed.values()), 0)
         with Client(ADDRESSES, **ACCESS) as client:
             self.assertEqual({name: client.get_campaign(name, **PATIENT).ledger.settled for name in billed}, billed)
+            spent = {row.campaign: row.figures.spent_micros for row in client.get_report(by=["campaign"]).rows}
+            self.assertEqual({name: andante.from_micros(spent[name]) for name in billed}, billed)
 
     def test_the_programs_in_the_readme_run(self):
         programs = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(encoding="utf-8"), re.DOTALL)

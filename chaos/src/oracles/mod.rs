@@ -3,10 +3,12 @@
 mod backups;
 mod caps;
 mod claims;
+mod days;
 mod deadlines;
 mod digests;
 mod endings;
 mod grace;
+mod histories;
 mod holders;
 mod identities;
 mod linearizable;
@@ -332,6 +334,7 @@ pub trait Oracle: Send {
 pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
     vec![
         Box::new(overspend::Overspend),
+        Box::new(days::Days::new(markers.clone())),
         Box::new(claims::Claims::new(plan, markers.clone())),
         Box::new(plays::Plays::new(markers.clone())),
         Box::new(promises::Promises::new(markers.clone())),
@@ -346,6 +349,7 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(backups::Backups::new(markers.clone())),
         Box::new(restores::Restores::new(plan, markers.clone())),
         Box::new(digests::Digests::default()),
+        Box::new(histories::Histories),
         Box::new(endings::Endings),
         Box::new(identities::Identities::default()),
         Box::new(grace::Grace::new(plan)),

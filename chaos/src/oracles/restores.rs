@@ -82,7 +82,8 @@ impl Oracle for Restores {
                 self.finished.insert(shard);
             }
             Some(Step::Begin(_) | Step::Campaigns(_)) if !self.finished.contains(&shard) => {
-                let digests = book.campaigns().map(|campaign| LedgersDigest::of(&campaign.to_backup().encode_to_vec()));
+                let digests =
+                    book.campaigns().map(|campaign| LedgersDigest::of(&book.backup_of(campaign).encode_to_vec()));
                 self.held.insert(shard, (book.len() as u64, digests.sum()));
                 let open = book.campaigns().flat_map(|campaign| {
                     campaign.open.keys().map(|number| (campaign.key, campaign.incarnation, *number))

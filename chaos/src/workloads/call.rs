@@ -216,6 +216,7 @@ async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Stat
                 }),
                 update_mask: Some(FieldMask { paths: paths.collect() }),
                 etag,
+                base: None,
             };
             let answer = client.call(DEADLINE, request, async |request| service.update_campaign(request).await).await;
             answer?.campaign

@@ -21,6 +21,10 @@ pub const CAP: u32 = 1;
 pub const CAP_WINDOW_MS: u64 = 60_000;
 /// One permanent campaign in so many has a cap.
 const CAPPED_ONE_IN: u32 = 4;
+/// The daily cap of as many other permanent campaigns. They reach it before midnight.
+const DAILY_CAP_MICROS: u64 = 12 * PRICE_MICROS;
+/// The time zone of the campaigns with a daily cap. It is this far behind UTC during a run.
+pub const TIME_ZONE: (&str, u64) = ("America/Los_Angeles", 8 * 3_600_000);
 const DEADLINE: Duration = Duration::from_secs(3);
 const RETRY_MS: u64 = 500;
 
@@ -48,8 +52,11 @@ pub fn is_permanent(name: &str) -> bool {
 
 /// Whether a campaign has a frequency cap.
 pub fn is_capped(name: &str) -> bool {
-    let number = name.strip_prefix(PREFIX).and_then(|number| number.parse::<u32>().ok());
-    number.is_some_and(|number| number % CAPPED_ONE_IN == 1)
+    number(name).is_some_and(|number| number % CAPPED_ONE_IN == 1)
+}
+
+fn number(name: &str) -> Option<u32> {
+    name.strip_prefix(PREFIX)?.parse().ok()
 }
 
 /// The shard of a campaign: neighbouring buckets go to one.
@@ -59,8 +66,10 @@ pub fn shard_of(campaign: &str, shards: u32) -> u32 {
 
 /// The settings of a campaign.
 pub fn spec(client: &Client, name: &str, deliveries: u64) -> v1::CampaignSpec {
-    let capped = is_capped(name);
+    let (capped, has_daily_cap) = (is_capped(name), number(name).is_some_and(|number| number % CAPPED_ONE_IN == 2));
     v1::CampaignSpec {
+        daily_cap_micros: if has_daily_cap { DAILY_CAP_MICROS } else { 0 },
+        time_zone: if has_daily_cap { TIME_ZONE.0.to_owned() } else { String::new() },
         frequency_cap: if capped { CAP } else { 0 },
         frequency_window_ms: if capped { CAP_WINDOW_MS } else { 0 },
         name: name.to_owned(),

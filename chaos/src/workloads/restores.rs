@@ -7,6 +7,7 @@ use andante_api::v1::{self, backup_service_client::BackupServiceClient};
 use andante_campaign::{
     backup::LedgersDigest,
     book::Book,
+    day::DAY_MS,
     proto::{self, command::Kind},
     token::campaign_key,
 };
@@ -36,6 +37,9 @@ const BACKUP_ID: [u8; 16] = [7; 16];
 const LAST_INCARNATION: u32 = 40;
 /// Deliveries for which money was set aside when the backup was made.
 const SET_ASIDE: u64 = 30;
+/// The earlier days on which a campaign has billed one play each. Its history then has a past part, and the first
+/// outcome of the run moves more rows into it.
+const EARLIER_DAYS: u64 = 5;
 
 /// Returns when the cluster has restored the backup that it begins with, if any.
 pub(super) async fn restored(client: &Client) {
@@ -114,11 +118,11 @@ async fn step<Q: Clone, R>(
 /// A campaign that has delivered before, and has set money aside: encoded, as a backup has it.
 fn campaign(client: &Client, number: u32) -> Vec<u8> {
     let (dice, now_ms) = (&client.dice, EPOCH_MS + client.true_ms());
-    let deliveries = campaigns::deliveries(client) + SET_ASIDE;
+    let deliveries = campaigns::deliveries(client) + SET_ASIDE + EARLIER_DAYS;
     let v1::CampaignSpec { name, owner, track_ids: tracks, end_ms, budget_micros, price_micros, hold_ms, .. } =
         campaigns::spec(client, &campaigns::name(number), deliveries);
     let capped = campaigns::is_capped(&name);
-    let (campaign, issue_until_ms) = (campaign_key(&name), now_ms + hold_ms);
+    let campaign = campaign_key(&name);
     let spec = proto::Spec {
         name,
         owner,
@@ -136,20 +140,22 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
         ..Default::default()
     };
     let mut book = Book::new();
-    let mut apply = |kind| {
-        book.apply(&proto::Command { kind: Some(kind) });
-        let state = book.campaigns().next().expect("was created");
-        (state.incarnation, state.next_allowance, state.to_backup())
-    };
-    let create = proto::Create { request_id: "create".to_owned(), spec: Some(spec), now_ms };
-    let (incarnation, number, _) = apply(Kind::Create(create));
+    let mut apply = |kind| book.apply(&proto::Command { kind: Some(kind) });
+    let create =
+        proto::Create { request_id: "create".to_owned(), spec: Some(spec), now_ms: now_ms - EARLIER_DAYS * DAY_MS };
+    let incarnation = apply(Kind::Create(create)).campaign.expect("was created").incarnation;
     let holder = Some(proto::Holder { node_id: 1, boot_id: 1, cell_epoch: 1 });
-    let grant = proto::Grant { campaign, incarnation, number, n: SET_ASIDE as u32, holder, issue_until_ms };
-    apply(Kind::Tick(proto::Tick { now_ms, grants: vec![grant], ..Default::default() }));
-    let kind = proto::Kind::Stream.into();
-    let stream = proto::Outcome { campaign, incarnation, number, kind, stream_ms: 60_000, ..Default::default() };
-    let outcome = |sequence| proto::Outcome { sequence, ..stream };
-    let outcomes = (0..dice.within(1..=SET_ASIDE - 1) as u32).map(outcome).collect();
-    let (.., backup) = apply(Kind::Settle(proto::Settle { outcomes, ..Default::default() }));
-    backup.encode_to_vec()
+    for (number, days_ago) in (1..).zip((0..=EARLIER_DAYS).rev()) {
+        let (n, billed) =
+            if days_ago == 0 { (SET_ASIDE as u32, dice.within(1..=SET_ASIDE - 1) as u32) } else { (1, 1) };
+        let now_ms = now_ms - days_ago * DAY_MS;
+        let grant =
+            proto::Grant { campaign, incarnation, number, n, holder, issue_until_ms: now_ms + hold_ms, day: None };
+        apply(Kind::Tick(proto::Tick { now_ms, grants: vec![grant], ..Default::default() }));
+        let kind = proto::Kind::Stream.into();
+        let stream = proto::Outcome { campaign, incarnation, number, kind, stream_ms: 60_000, ..Default::default() };
+        let outcomes = (0..billed).map(|sequence| proto::Outcome { sequence, ..stream }).collect();
+        apply(Kind::Settle(proto::Settle { outcomes, archives: true, ..Default::default() }));
+    }
+    book.back_up().campaigns().next().expect("was created").encode_to_vec()
 }

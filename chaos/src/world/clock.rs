@@ -8,8 +8,9 @@ use std::sync::{
 use andante_cluster::env::Clock;
 use tokio::time::{Duration, Instant};
 
-/// The simulation's first moment on a correct clock, UTC milliseconds.
-pub const EPOCH_MS: u64 = 1_800_000_000_000;
+/// The simulation's first moment on a correct clock, UTC milliseconds. It is 30 seconds before midnight in Los Angeles,
+/// so that a day and an hour end while faults come.
+pub const EPOCH_MS: u64 = 1_799_999_970_000;
 
 /// How a host's clock differs from the truth; restarts of the host do not change it. Faults do.
 #[derive(Debug, Default)]

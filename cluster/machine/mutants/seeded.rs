@@ -77,6 +77,8 @@ mutants! {
     ReportedAddressIgnored: "a node ignores the addresses that its peers report for nodes that have moved",
     NoRelay: "two nodes whose link is cut do not connect through a third one",
     PurgeTrustsClock: "a node purges campaigns by a clock that jumped while it was down",
+    PastHistoryOverwritten: "the hours and days that leave a campaign's recent history replace the earlier ones",
+    CapForgetsBillings: "a daily cap counts only reserved money, and not the day's billings",
     QuoteNotChecked: "a quote is accepted without verifying its signature",
     QuoteNeverExpires: "a quote can be claimed after it has expired",
     EditIgnoredByClaim: "a quote can be claimed after its campaign was edited",

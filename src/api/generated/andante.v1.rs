@@ -22,6 +22,9 @@ pub struct AccessToken {
     /// When the token expires, in UTC milliseconds. 0 means never.
     #[prost(uint64, tag = "5")]
     pub expires_ms: u64,
+    /// The owners that the token is bound to. Empty means all owners.
+    #[prost(string, repeated, tag = "6")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of CreateToken.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -36,6 +39,10 @@ pub struct CreateTokenRequest {
     /// How long the token is valid, in milliseconds. The minimum is one minute. 0 means until it is revoked.
     #[prost(uint64, tag = "3")]
     pub ttl_ms: u64,
+    /// Binds the token to the campaigns of up to 200 owners. Such a token can only have the roles `campaign` and `reader`,
+    /// and it cannot see the cluster's status. This needs feature level 4.
+    #[prost(string, repeated, tag = "4")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The response of CreateToken.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -148,6 +155,10 @@ pub enum Role {
     Campaign = 3,
     /// Allows every call.
     Operator = 4,
+    /// Allows reading and watching campaigns, their changes and their reports.
+    ///
+    /// The role `campaign` includes it. It needs feature level 4.
+    Reader = 5,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -161,6 +172,7 @@ impl Role {
             Self::Outcome => "ROLE_OUTCOME",
             Self::Campaign => "ROLE_CAMPAIGN",
             Self::Operator => "ROLE_OPERATOR",
+            Self::Reader => "ROLE_READER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -171,6 +183,7 @@ impl Role {
             "ROLE_OUTCOME" => Some(Self::Outcome),
             "ROLE_CAMPAIGN" => Some(Self::Campaign),
             "ROLE_OPERATOR" => Some(Self::Operator),
+            "ROLE_READER" => Some(Self::Reader),
             _ => None,
         }
     }
@@ -895,6 +908,3052 @@ pub mod access_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The request of GetReport.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetReportRequest {
+    /// What to group by: OWNER, CAMPAIGN or both, and at most one other dimension. An empty list gives only the total.
+    #[prost(enumeration = "ReportDimension", repeated, tag = "1")]
+    pub group_by: ::prost::alloc::vec::Vec<i32>,
+    /// The days to include: `today`, `yesterday`, `this-month`, `last-month`, a day such as `2027-03-14`, a month such as
+    /// `2027-03`, a year, or a range such as `2027-03-01..2027-03-15` with both ends included. Each campaign counts the
+    /// days in its own time zone. Empty means all time. A period cannot be combined with HOUR, TRACK, SURFACE, MARKET or
+    /// ARM.
+    #[prost(string, tag = "2")]
+    pub period: ::prost::alloc::string::String,
+    /// The IANA time zone that decides which date a word such as `yesterday` means. Empty means UTC.
+    #[prost(string, tag = "3")]
+    pub time_zone: ::prost::alloc::string::String,
+    /// If set, only the spend of this owner is included.
+    #[prost(string, tag = "4")]
+    pub owner: ::prost::alloc::string::String,
+    /// If set, only the campaigns that have or had this name are included.
+    #[prost(string, tag = "5")]
+    pub campaign: ::prost::alloc::string::String,
+}
+/// A part of a report.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetReportResponse {
+    /// What applies to the whole report. Only the first message has it.
+    #[prost(message, optional, tag = "1")]
+    pub summary: ::core::option::Option<ReportSummary>,
+    /// The next rows, sorted by owner and campaign. Days and hours follow in their order, and the other dimensions with
+    /// the most deliveries first. A report has at most 1,000,000 rows.
+    #[prost(message, repeated, tag = "2")]
+    pub rows: ::prost::alloc::vec::Vec<ReportRow>,
+}
+/// What applies to a whole report.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportSummary {
+    /// The cluster's currency, such as `EUR`. It is empty if the operator has not named one.
+    #[prost(string, tag = "1")]
+    pub currency: ::prost::alloc::string::String,
+    /// The first day of the period, such as `2027-03-01`. It is empty if the report covers all time.
+    #[prost(string, tag = "2")]
+    pub first_day: ::prost::alloc::string::String,
+    /// The last day of the period.
+    #[prost(string, tag = "3")]
+    pub last_day: ::prost::alloc::string::String,
+    /// The sum of all rows.
+    #[prost(message, optional, tag = "4")]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
+    pub total: ::core::option::Option<ReportFigures>,
+    /// Whether the money of the period can no longer change.
+    #[prost(bool, tag = "5")]
+    pub is_final: bool,
+    /// From when on the money of the period is expected to be final, in UTC milliseconds. An outage can delay that.
+    #[prost(uint64, tag = "6")]
+    pub final_from_ms: u64,
+    /// Money that was billed before feature level 4 by campaigns that ran in the period, in micros. Its days are not
+    /// known, so no row contains it. A report without a period has it in OPENING rows instead.
+    #[prost(uint64, tag = "7")]
+    pub undated_micros: u64,
+}
+/// One group of a report. The fields that the report is not grouped by are empty.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportRow {
+    /// The owner. For totals over the whole flight, this is the campaign's latest owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The name of the campaign. Campaigns that had the same name at different times share their rows.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The campaign's display name.
+    #[prost(string, tag = "3")]
+    pub display_name: ::prost::alloc::string::String,
+    /// Whether the campaign has been deleted.
+    #[prost(bool, tag = "4")]
+    pub deleted: bool,
+    /// What `key` means.
+    #[prost(enumeration = "ReportRowKind", tag = "5")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<ReportRowKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<ReportRowKind, _>"
+        )
+    )]
+    pub kind: i32,
+    /// The day (`2027-03-14`), the hour in UTC (`2027-03-14T08:00:00Z`), the track, the surface, the market or the arm.
+    #[prost(string, tag = "6")]
+    pub key: ::prost::alloc::string::String,
+    /// The money and the outcomes.
+    #[prost(message, optional, tag = "7")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(flatten, serialize_with = "crate::json::message")
+    )]
+    pub figures: ::core::option::Option<ReportFigures>,
+}
+/// Money and outcomes. Each outcome counts for the time at which its placement was made.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportFigures {
+    /// The money that was billed, in micros.
+    #[prost(uint64, tag = "1")]
+    pub spent_micros: u64,
+    /// The money that should have been billed so far, in micros. It is 0 by track, surface, market and arm.
+    #[prost(uint64, tag = "2")]
+    pub planned_micros: u64,
+    /// The number of streams or impressions that were billed.
+    #[prost(uint64, tag = "3")]
+    pub billed: u64,
+    /// The deliveries of campaigns with a goal in plays. They cost no money and are not part of `billed`.
+    #[prost(uint64, tag = "4")]
+    pub goal_plays: u64,
+    /// The deliveries that those campaigns should have made so far.
+    #[prost(uint64, tag = "5")]
+    pub planned_plays: u64,
+    /// The number of reported impressions.
+    #[prost(uint64, tag = "6")]
+    pub impressions: u64,
+    /// The number of plays that reached the minimum stream length.
+    #[prost(uint64, tag = "7")]
+    pub streams: u64,
+    /// The number of shorter plays.
+    #[prost(uint64, tag = "8")]
+    pub short_streams: u64,
+    /// The number of skips, except those of plays that count as a stream.
+    #[prost(uint64, tag = "9")]
+    pub skips: u64,
+    /// The number of saves.
+    #[prost(uint64, tag = "10")]
+    pub saves: u64,
+    /// The number of hold-outs. Their outcomes are not part of the counts above.
+    #[prost(uint64, tag = "11")]
+    pub held_out: u64,
+    /// The number of hold-outs whose track was streamed without the promotion.
+    #[prost(uint64, tag = "12")]
+    pub held_out_streams: u64,
+}
+/// What the rows of a report are grouped by. The comments are also the help of `andante report --by`.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "snake_case")
+)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReportDimension {
+    /// Not set. This value is invalid in a request.
+    #[cfg_attr(feature = "clap", value(skip))]
+    Unspecified = 0,
+    /// The owner who was billed.
+    Owner = 1,
+    /// The campaign.
+    Campaign = 2,
+    /// The day of the placement, in the campaign's time zone.
+    Day = 3,
+    /// The hour of the placement, for the last 48 hours.
+    Hour = 4,
+    /// The promoted track, over the whole flight.
+    Track = 5,
+    /// The surface of the request, over the whole flight.
+    Surface = 6,
+    /// The market of the request, over the whole flight.
+    Market = 7,
+    /// The arm of the ranker's experiment, over the whole flight.
+    Arm = 8,
+}
+impl ReportDimension {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REPORT_DIMENSION_UNSPECIFIED",
+            Self::Owner => "REPORT_DIMENSION_OWNER",
+            Self::Campaign => "REPORT_DIMENSION_CAMPAIGN",
+            Self::Day => "REPORT_DIMENSION_DAY",
+            Self::Hour => "REPORT_DIMENSION_HOUR",
+            Self::Track => "REPORT_DIMENSION_TRACK",
+            Self::Surface => "REPORT_DIMENSION_SURFACE",
+            Self::Market => "REPORT_DIMENSION_MARKET",
+            Self::Arm => "REPORT_DIMENSION_ARM",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REPORT_DIMENSION_UNSPECIFIED" => Some(Self::Unspecified),
+            "REPORT_DIMENSION_OWNER" => Some(Self::Owner),
+            "REPORT_DIMENSION_CAMPAIGN" => Some(Self::Campaign),
+            "REPORT_DIMENSION_DAY" => Some(Self::Day),
+            "REPORT_DIMENSION_HOUR" => Some(Self::Hour),
+            "REPORT_DIMENSION_TRACK" => Some(Self::Track),
+            "REPORT_DIMENSION_SURFACE" => Some(Self::Surface),
+            "REPORT_DIMENSION_MARKET" => Some(Self::Market),
+            "REPORT_DIMENSION_ARM" => Some(Self::Arm),
+            _ => None,
+        }
+    }
+}
+/// What a row of a report stands for.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReportRowKind {
+    /// Not set.
+    Unspecified = 0,
+    /// Everything from before feature level 4, for which no details are known.
+    Opening = 1,
+    /// The group that the row's fields name.
+    Named = 2,
+    /// Everything beyond a campaign's limit of 1,024 tracks, 64 surfaces, 250 markets or 64 arms.
+    Other = 3,
+    /// Placements whose track, surface or market is not known, such as those from before feature level 4.
+    Unknown = 4,
+}
+impl ReportRowKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REPORT_ROW_KIND_UNSPECIFIED",
+            Self::Opening => "REPORT_ROW_KIND_OPENING",
+            Self::Named => "REPORT_ROW_KIND_NAMED",
+            Self::Other => "REPORT_ROW_KIND_OTHER",
+            Self::Unknown => "REPORT_ROW_KIND_UNKNOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REPORT_ROW_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "REPORT_ROW_KIND_OPENING" => Some(Self::Opening),
+            "REPORT_ROW_KIND_NAMED" => Some(Self::Named),
+            "REPORT_ROW_KIND_OTHER" => Some(Self::Other),
+            "REPORT_ROW_KIND_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// The settings of a campaign. The time from its start to its end is called the flight.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CampaignSpec {
+    /// Required. A unique name of 1 to 63 lowercase letters, digits, dots, underscores or hyphens. It must start and end
+    /// with a letter or digit, and cannot be changed.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Required. Who pays for the campaign, such as a record label. 1 to 63 bytes.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// Up to 16 labels for finding and grouping campaigns. Each key and each value may have at most 63 bytes.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Required. The 1 to 500 tracks to promote, without duplicates. Each id has 1 to 64 bytes and no surrounding spaces.
+    #[prost(string, repeated, tag = "4")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Up to 32 surfaces to promote on, such as `radio`. An empty list means all surfaces.
+    #[prost(string, repeated, tag = "5")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The countries to promote in, as ISO 3166-1 alpha-2 codes or `XK` for Kosovo. An empty list means all countries.
+    #[prost(string, repeated, tag = "6")]
+    pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the campaign starts, in UTC milliseconds. 0 means now.
+    #[prost(uint64, tag = "7")]
+    pub start_ms: u64,
+    /// Required. When the campaign stops, in UTC milliseconds. This moment is not part of the flight. A flight lasts at
+    /// most 366 days.
+    #[prost(uint64, tag = "8")]
+    pub end_ms: u64,
+    /// The total budget in micros. It must be at least the price and at most 2^53 - 1. Required unless `goal_plays` is
+    /// set.
+    #[prost(uint64, tag = "9")]
+    pub budget_micros: u64,
+    /// The price of one billed stream or impression, in micros. It must be at least 1. Required unless `goal_plays` is
+    /// set.
+    #[prost(uint64, tag = "10")]
+    pub price_micros: u64,
+    /// What the owner pays for. The default is STREAM. It cannot be changed later.
+    #[prost(enumeration = "BillableKind", tag = "11")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<BillableKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<BillableKind, _>"
+        )
+    )]
+    pub billable: i32,
+    /// How long a play must last to count as a stream, in milliseconds, up to 3,600,000. 0 means 30,000.
+    #[prost(uint64, tag = "12")]
+    pub min_stream_ms: u64,
+    /// How long a token can be billed after it is issued, in milliseconds, from 10,000 to 3,600,000. 0 means 2,700,000 (45
+    /// minutes). That is enough for a track that is queued half an hour ahead and reported when it ends.
+    #[prost(uint64, tag = "13")]
+    pub hold_ms: u64,
+    /// The campaign does not promote a candidate whose relevance is below this number. The default is 0.
+    #[prost(double, tag = "14")]
+    pub relevance_floor: f64,
+    /// The highest promotion score that the campaign may give a track, at most 10. 0 means 1.
+    #[prost(double, tag = "15")]
+    pub boost_cap: f64,
+    /// The most placements that one listener gets within the frequency window, up to 1,000. 0 means no limit.
+    #[prost(uint32, tag = "16")]
+    pub frequency_cap: u32,
+    /// The period that the frequency cap applies to, in milliseconds, from 60,000 to 604,800,000 (a week). If there is a
+    /// cap, 0 means 86,400,000 (a day).
+    #[prost(uint64, tag = "17")]
+    pub frequency_window_ms: u64,
+    /// The share of placements that you expect to be billed, at most 1. Pacing uses it until it has measured the real
+    /// share. 0 means 0.5.
+    #[prost(double, tag = "18")]
+    pub expected_billable_share: f64,
+    /// A relevance floor that fits every scale, from 0 to 100. The campaign does not promote a candidate whose relevance is
+    /// below this multiple of the typical relevance of the request's surface and model. At 1, about the better half of all
+    /// candidates passes. A candidate must pass both floors. A value above 0 needs feature level 4.
+    #[prost(double, tag = "19")]
+    pub relative_floor: f64,
+    /// The most money that the placements of one day may cost, in micros. 0 means no cap. Pacing spreads the cap over the
+    /// day. If you lower it below the day's spend, delivery stops until the next day. A cap needs feature level 4.
+    #[prost(uint64, tag = "20")]
+    pub daily_cap_micros: u64,
+    /// The time zone of the campaign's days, for its daily cap and for reports. It is an IANA name such as
+    /// `Europe/Stockholm`. Empty means UTC. A change leaves past days as they are. A time zone needs feature level 4.
+    #[prost(string, tag = "21")]
+    pub time_zone: ::prost::alloc::string::String,
+    /// The number of plays to deliver, instead of a budget and a price. Such a campaign bills no money, so all its amounts
+    /// in micros are 0, and it loses a track to any campaign that pays more than 1 micro. A campaign cannot change between
+    /// money and plays. A goal needs feature level 4.
+    #[prost(uint64, tag = "22")]
+    pub goal_plays: u64,
+    /// The daily cap of a campaign with `goal_plays`. 0 means no cap.
+    #[prost(uint64, tag = "23")]
+    pub daily_cap_plays: u64,
+    /// A name for people, such as `Spring Single`, of up to 300 bytes. It needs feature level 4.
+    #[prost(string, tag = "24")]
+    pub display_name: ::prost::alloc::string::String,
+}
+/// A campaign with its settings, state and ledger.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Campaign {
+    /// The campaign's settings, with defaults filled in.
+    #[prost(message, optional, tag = "1")]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
+    pub spec: ::core::option::Option<CampaignSpec>,
+    /// An opaque version that changes whenever the settings or the state change. A later campaign of the same name never
+    /// has the same etag.
+    #[prost(string, tag = "2")]
+    pub etag: ::prost::alloc::string::String,
+    /// The campaign's stored state.
+    #[prost(enumeration = "CampaignState", tag = "3")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<CampaignState, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<CampaignState, _>"
+        )
+    )]
+    pub state: i32,
+    /// A number that distinguishes this campaign from earlier and later campaigns of the same name.
+    #[prost(uint32, tag = "4")]
+    pub incarnation: u32,
+    /// When the campaign was created, in UTC milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub created_ms: u64,
+    /// When the settings or the state last changed, in UTC milliseconds.
+    #[prost(uint64, tag = "6")]
+    pub updated_ms: u64,
+    /// The campaign's money and outcome counts.
+    #[prost(message, optional, tag = "7")]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
+    pub ledger: ::core::option::Option<Ledger>,
+    /// Why the campaign is not delivering as planned, as text for people. Empty if it is on plan.
+    #[prost(string, tag = "8")]
+    pub explanation: ::prost::alloc::string::String,
+    /// What the campaign is doing now.
+    #[prost(enumeration = "CampaignPhase", tag = "9")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<CampaignPhase, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<CampaignPhase, _>"
+        )
+    )]
+    pub phase: i32,
+    /// When the campaign was removed, in UTC milliseconds. 0 means that it still exists.
+    #[prost(uint64, tag = "10")]
+    pub deleted_ms: u64,
+    /// The money that should have been billed by now, in micros. Nodes before feature level 4 leave it unset.
+    #[prost(uint64, optional, tag = "11")]
+    pub planned_micros: ::core::option::Option<u64>,
+    /// The plays that a campaign with `goal_plays` should have delivered by now. `ledger.billed` counts the delivered
+    /// ones.
+    #[prost(uint64, tag = "12")]
+    pub planned_plays: u64,
+}
+/// A campaign's money and outcome counts since its creation. `settled_micros` plus `open_micros` never exceeds the
+/// budget.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ledger {
+    /// The money that has been billed, in micros.
+    #[prost(uint64, tag = "1")]
+    pub settled_micros: u64,
+    /// The money that is reserved in open allowances, in micros. It covers unbilled placements and tokens that have not
+    /// been issued yet.
+    #[prost(uint64, tag = "2")]
+    pub open_micros: u64,
+    /// The number of billed outcomes.
+    #[prost(uint64, tag = "3")]
+    pub billed: u64,
+    /// The number of reported impressions.
+    #[prost(uint64, tag = "4")]
+    pub impressions: u64,
+    /// The number of reported plays that reached the minimum stream length.
+    #[prost(uint64, tag = "5")]
+    pub streams: u64,
+    /// The number of reported plays that were shorter than the minimum stream length.
+    #[prost(uint64, tag = "6")]
+    pub short_streams: u64,
+    /// The number of reported skips, except those of plays that count as a stream.
+    #[prost(uint64, tag = "7")]
+    pub skips: u64,
+    /// The number of reported saves.
+    #[prost(uint64, tag = "8")]
+    pub saves: u64,
+    /// The number of tokens that were released by NOT_USED, by a last report that did not bill, or as a hold-out.
+    #[prost(uint64, tag = "9")]
+    pub released: u64,
+    /// The number of tokens that were neither billed nor released when their allowance closed.
+    #[prost(uint64, tag = "10")]
+    pub expired: u64,
+    /// The number of outcomes that were refused because their allowance had already closed.
+    #[prost(uint64, tag = "11")]
+    pub refused_closed: u64,
+    /// The number of open allowances.
+    #[prost(uint32, tag = "12")]
+    pub open_allowances: u32,
+    /// The number of placements that were claimed as hold-outs. Their outcomes are not part of the counts above.
+    #[prost(uint64, tag = "13")]
+    pub held_out: u64,
+    /// The number of hold-outs whose track was streamed without the promotion.
+    #[prost(uint64, tag = "14")]
+    pub held_out_streams: u64,
+}
+/// The request of CreateCampaign.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateCampaignRequest {
+    /// Required. An id of 1 to 64 bytes that the caller chooses for this request. Use the same id for a retry.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    /// Required. The settings of the new campaign.
+    #[prost(message, optional, tag = "2")]
+    pub spec: ::core::option::Option<CampaignSpec>,
+}
+/// The response of CreateCampaign.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateCampaignResponse {
+    /// The new campaign.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<Campaign>,
+    /// Warnings about settings that are valid but probably a mistake, such as a hold time that is shorter than a typical
+    /// track.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of GetCampaign.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetCampaignRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If true, the call returns the most recently deleted campaign of this name, with its final ledger.
+    #[prost(bool, tag = "2")]
+    pub deleted: bool,
+}
+/// The response of GetCampaign.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetCampaignResponse {
+    /// The requested campaign.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<Campaign>,
+}
+/// The request of ListCampaigns.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCampaignsRequest {
+    /// The most campaigns to return, up to 1,000. 0 means 100. A page of large campaigns may have fewer.
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous page, or empty for the first page. The filters must stay the same.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+    /// If set, only the campaigns of this owner are listed.
+    #[prost(string, tag = "3")]
+    pub owner: ::prost::alloc::string::String,
+    /// If set, only campaigns with this label are listed. Write it as `key` or `key=value`.
+    #[prost(string, tag = "4")]
+    pub label: ::prost::alloc::string::String,
+    /// If set, only campaigns in this state are listed.
+    #[prost(enumeration = "CampaignState", tag = "5")]
+    pub state: i32,
+    /// If set, only campaigns that contain this track are listed. This filter needs feature level 4.
+    #[prost(string, tag = "6")]
+    pub track_id: ::prost::alloc::string::String,
+}
+/// The response of ListCampaigns.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListCampaignsResponse {
+    /// The campaigns of this page.
+    #[prost(message, repeated, tag = "1")]
+    pub campaigns: ::prost::alloc::vec::Vec<Campaign>,
+    /// The token for the next page. It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+/// The request of UpdateCampaign.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UpdateCampaignRequest {
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
+    #[prost(string, tag = "1")]
+    pub request_id: ::prost::alloc::string::String,
+    /// Required. The campaign's name, and the new values of the fields in the mask.
+    #[prost(message, optional, tag = "2")]
+    pub spec: ::core::option::Option<CampaignSpec>,
+    /// Required. The fields of CampaignSpec to change, such as `budget_micros`.
+    #[prost(message, optional, tag = "3")]
+    pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
+    #[prost(string, tag = "4")]
+    pub etag: ::prost::alloc::string::String,
+    /// The version of the campaign that the new values were edited from, if they come from a file.
+    #[prost(message, optional, tag = "5")]
+    pub base: ::core::option::Option<BaseVersion>,
+}
+/// The version of a campaign that a file was exported from. With it, only the edits in the file are applied. A setting
+/// that has changed in the cluster since then keeps its new value. If the file has changed that setting too, the write
+/// is refused with both values. It is also refused if that campaign has been deleted. The version is ignored if it comes
+/// from another cluster.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BaseVersion {
+    /// The campaign's etag at the time of the export.
+    #[prost(string, tag = "1")]
+    pub etag: ::prost::alloc::string::String,
+    /// The campaign's `created_ms`.
+    #[prost(uint64, tag = "2")]
+    pub created_ms: u64,
+    /// The fields that do not come from the file. They are applied in any case.
+    #[prost(string, repeated, tag = "3")]
+    pub overrides: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The response of UpdateCampaign.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UpdateCampaignResponse {
+    /// The campaign after the change.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<Campaign>,
+    /// Warnings about settings that are probably a mistake, or a note that this request had already been applied.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The settings that changed.
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+}
+/// The value of one setting before and after a change.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FieldChange {
+    /// The name of the field in CampaignSpec.
+    #[prost(string, tag = "1")]
+    pub field: ::prost::alloc::string::String,
+    /// The old value as text. For a list, these are the removed entries. At most 200 characters.
+    #[prost(string, tag = "2")]
+    pub before: ::prost::alloc::string::String,
+    /// The new value as text. For a list, these are the added entries. At most 200 characters.
+    #[prost(string, tag = "3")]
+    pub after: ::prost::alloc::string::String,
+}
+/// The request of PauseCampaign.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PauseCampaignRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
+    #[prost(string, tag = "2")]
+    pub etag: ::prost::alloc::string::String,
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+/// The response of PauseCampaign.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PauseCampaignResponse {
+    /// The campaign after the change.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<Campaign>,
+}
+/// The request of ResumeCampaign.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeCampaignRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
+    #[prost(string, tag = "2")]
+    pub etag: ::prost::alloc::string::String,
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+/// The response of ResumeCampaign.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ResumeCampaignResponse {
+    /// The campaign after the change.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<Campaign>,
+}
+/// The request of EndCampaign.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndCampaignRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
+    #[prost(string, tag = "2")]
+    pub etag: ::prost::alloc::string::String,
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+/// The response of EndCampaign.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EndCampaignResponse {
+    /// The campaign after the change.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<Campaign>,
+}
+/// The request of DeleteCampaign.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteCampaignRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
+    #[prost(string, tag = "2")]
+    pub etag: ::prost::alloc::string::String,
+    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+}
+/// The response of DeleteCampaign.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeleteCampaignResponse {
+    /// The campaign, if it still has open allowances. Not set if it has already been removed.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<Campaign>,
+}
+/// One record of an import: a campaign to create or update.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportCampaignsRequest {
+    /// The campaign's settings.
+    #[prost(message, optional, tag = "1")]
+    pub spec: ::core::option::Option<CampaignSpec>,
+    /// The fields that this record provides, such as `budget_micros`. If the campaign exists, its other fields are neither
+    /// compared nor changed. An empty mask means all fields, except the unset ones from `relative_floor` on.
+    #[prost(message, optional, tag = "2")]
+    pub given: ::core::option::Option<::prost_types::FieldMask>,
+    /// What to do if the campaign exists with different settings. If true, it is updated and keeps its state. If false,
+    /// the record fails.
+    #[prost(bool, tag = "3")]
+    pub update: bool,
+    /// The version of the campaign that the record was edited from, if that is known.
+    #[prost(message, optional, tag = "4")]
+    pub base: ::core::option::Option<BaseVersion>,
+}
+/// The response of ImportCampaigns.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportCampaignsResponse {
+    /// The number of campaigns that were created.
+    #[prost(uint64, tag = "1")]
+    pub created: u64,
+    /// The number of campaigns that already had the given settings.
+    #[prost(uint64, tag = "2")]
+    pub unchanged: u64,
+    /// The number of records that failed.
+    #[prost(uint64, tag = "3")]
+    pub failed: u64,
+    /// Up to 100 of the failed records.
+    #[prost(message, repeated, tag = "4")]
+    pub failures: ::prost::alloc::vec::Vec<ImportFailure>,
+    /// The number of existing campaigns that were updated.
+    #[prost(uint64, tag = "5")]
+    pub updated: u64,
+    /// Up to 100 of the updated campaigns.
+    #[prost(message, repeated, tag = "6")]
+    pub changes: ::prost::alloc::vec::Vec<ImportChange>,
+    /// The number of unchanged or updated campaigns that kept a setting which had changed after the record's `base`.
+    #[prost(uint64, tag = "7")]
+    pub kept_newer: u64,
+}
+/// An existing campaign that an import updated.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportChange {
+    /// The record's position in the import, counted from 0.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The campaign's name as given in the record.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The settings that changed.
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+}
+/// The request of CheckImport.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckImportRequest {
+    /// The records to check, at most 1,000.
+    #[prost(message, repeated, tag = "1")]
+    pub campaigns: ::prost::alloc::vec::Vec<ImportCampaignsRequest>,
+}
+/// The response of CheckImport.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckImportResponse {
+    /// The response that the import would return.
+    #[prost(message, optional, tag = "1")]
+    pub result: ::core::option::Option<ImportCampaignsResponse>,
+}
+/// A record that could not be imported.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportFailure {
+    /// The record's position in the import, counted from 0.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The campaign's name as given in the record.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Why the record failed, as text for people.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The request of ExplainCampaign.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExplainCampaignRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+/// What helps or blocks a campaign's delivery. The figures describe about the last minute of a busy campaign, and up to
+/// about ten minutes of a quiet one.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExplainCampaignResponse {
+    /// The first condition that blocks the delivery. It is not set if none does.
+    #[prost(enumeration = "DeliveryCondition", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<DeliveryCondition, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<DeliveryCondition, _>"
+        )
+    )]
+    pub blocked_by: i32,
+    /// Every condition, in the order of DeliveryCondition.
+    #[prost(message, repeated, tag = "2")]
+    pub checks: ::prost::alloc::vec::Vec<DeliveryCheck>,
+    /// Why the campaign is not delivering as planned, as in Campaign. Empty if it is on plan.
+    #[prost(string, tag = "3")]
+    pub explanation: ::prost::alloc::string::String,
+    /// The campaign's budget, in micros.
+    #[prost(uint64, tag = "4")]
+    pub budget_micros: u64,
+    /// The money that has been billed, in micros.
+    #[prost(uint64, tag = "5")]
+    pub settled_micros: u64,
+    /// The money that should have been billed by now, in micros.
+    #[prost(uint64, tag = "6")]
+    pub planned_micros: u64,
+    /// The money that is expected to be billed by the end of the flight if nothing changes, in micros. For a campaign
+    /// that is not running or has no traffic, it is the money that has been billed.
+    #[prost(uint64, tag = "7")]
+    pub projected_micros: u64,
+    /// The tracks that have recent plays, with the lowest quality first.
+    #[prost(message, repeated, tag = "8")]
+    pub tracks: ::prost::alloc::vec::Vec<TrackQuality>,
+    /// Whether the campaign has a goal in plays. The four amounts above are then numbers of plays.
+    #[prost(bool, tag = "9")]
+    pub counts_plays: bool,
+}
+/// The result of checking one condition for delivery.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeliveryCheck {
+    /// The condition.
+    #[prost(enumeration = "DeliveryCondition", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<DeliveryCondition, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<DeliveryCondition, _>"
+        )
+    )]
+    pub condition: i32,
+    /// Whether the condition blocks the delivery.
+    #[prost(enumeration = "CheckResult", tag = "2")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<CheckResult, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<CheckResult, _>"
+        )
+    )]
+    pub result: i32,
+    /// What was found, with figures, as text for people. It is empty if the result is UNKNOWN.
+    #[prost(string, tag = "3")]
+    pub finding: ::prost::alloc::string::String,
+    /// What to change, as text for people. It is empty unless the result is BLOCKS.
+    #[prost(string, tag = "4")]
+    pub advice: ::prost::alloc::string::String,
+}
+/// What a campaign has learned about one of its tracks. Plays lose half of their weight in two days, and only about the
+/// latest 200 count.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrackQuality {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The weight of the recent plays that were streamed or skipped.
+    #[prost(double, tag = "2")]
+    pub plays: f64,
+    /// The share of those plays that were skipped or shorter than the minimum stream length.
+    #[prost(double, tag = "3")]
+    pub skip_share: f64,
+    /// The share that was usual for other promoted tracks on the same surfaces. It is not set if too few of them were
+    /// played.
+    #[prost(double, optional, tag = "4")]
+    pub usual_skip_share: ::core::option::Option<f64>,
+    /// The factor on the track's relevance, from 0.1 to 2. At 1, listeners like the track as much as is usual.
+    #[prost(double, tag = "5")]
+    pub quality: f64,
+    /// Whether the track is held back, because its share of skips exceeds the usual one by more than the cluster's
+    /// `skip_margin`.
+    #[prost(bool, tag = "6")]
+    pub held_back: bool,
+}
+/// The request of WatchPacing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchPacingRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The time between two messages, in milliseconds, from 100 to 60,000. 0 means 1,000.
+    #[prost(uint64, tag = "2")]
+    pub interval_ms: u64,
+}
+/// A campaign's actual and planned spend at one moment.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchPacingResponse {
+    /// The time of this message, in UTC milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    /// The money that has been billed, in micros.
+    #[prost(uint64, tag = "2")]
+    pub settled_micros: u64,
+    /// The money that is reserved in open allowances, in micros. It covers unbilled placements and tokens that have not
+    /// been issued yet.
+    #[prost(uint64, tag = "3")]
+    pub open_micros: u64,
+    /// The money that should have been billed by now, in micros. After a change of settings or state, the plan starts
+    /// again from the amount that was billed at that time.
+    #[prost(uint64, tag = "4")]
+    pub planned_micros: u64,
+    /// The campaign's budget, in micros.
+    #[prost(uint64, tag = "5")]
+    pub budget_micros: u64,
+    /// The pacing threshold. At 1, the campaign promotes candidates whose value for the price is above average. At higher
+    /// values it promotes fewer candidates.
+    #[prost(double, tag = "6")]
+    pub mu: f64,
+    /// The measured probability that a placement is billed.
+    #[prost(double, tag = "7")]
+    pub billable_share: f64,
+    /// The part of the reserved money that is not expected to be billed, in micros.
+    #[prost(uint64, tag = "8")]
+    pub stranded_micros: u64,
+    /// The campaign's stored state.
+    #[prost(enumeration = "CampaignState", tag = "9")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<CampaignState, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<CampaignState, _>"
+        )
+    )]
+    pub state: i32,
+    /// Why the campaign is not delivering as planned, as text for people. Empty if it is on plan.
+    #[prost(string, tag = "10")]
+    pub explanation: ::prost::alloc::string::String,
+    /// What the campaign is doing now.
+    #[prost(enumeration = "CampaignPhase", tag = "11")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<CampaignPhase, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<CampaignPhase, _>"
+        )
+    )]
+    pub phase: i32,
+    /// The measured probability that an offer is claimed. It is 1 for a campaign that has made no offers.
+    #[prost(double, tag = "12")]
+    pub claimed_share: f64,
+    /// Whether the campaign has a goal in plays. The amounts in this message are then numbers of plays.
+    #[prost(bool, tag = "13")]
+    pub counts_plays: bool,
+}
+/// The request of ListCampaignChanges.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListCampaignChangesRequest {
+    /// Required. The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+/// The response of ListCampaignChanges.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListCampaignChangesResponse {
+    /// The creation and the latest changes, oldest first. A campaign keeps several hundred changes.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<CampaignChange>,
+    /// The number of changes that are not listed. They were made before feature level 4, or have been dropped.
+    #[prost(uint64, tag = "2")]
+    pub omitted: u64,
+}
+/// The creation of a campaign, or one change of its settings or state.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CampaignChange {
+    /// When the change was made, in UTC milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The name of the access token that made it. It is empty if authentication was off or the author is not known.
+    #[prost(string, tag = "2")]
+    pub author: ::prost::alloc::string::String,
+    /// The id of that access token.
+    #[prost(string, tag = "3")]
+    pub token_id: ::prost::alloc::string::String,
+    /// Whether the change was part of an import.
+    #[prost(bool, tag = "4")]
+    pub imported: bool,
+    /// Whether this entry is the campaign's creation.
+    #[prost(bool, tag = "5")]
+    pub created: bool,
+    /// What changed. A pause, a resumption, an end or a deletion changes the field `state`.
+    #[prost(message, repeated, tag = "6")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+}
+/// A track that no campaign may promote.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockedTrack {
+    /// The track's id.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Why it is blocked.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The name of the access token that blocked it. It is empty if authentication was off.
+    #[prost(string, tag = "3")]
+    pub author: ::prost::alloc::string::String,
+    /// When it was blocked, in UTC milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub blocked_ms: u64,
+}
+/// The request of BlockTrack.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockTrackRequest {
+    /// Required. The id of the track.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+    /// Required. Why the track is blocked, in up to 200 bytes. The owners of campaigns with this track can read it.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The response of BlockTrack.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockTrackResponse {
+    /// The blocked track.
+    #[prost(message, optional, tag = "1")]
+    pub track: ::core::option::Option<BlockedTrack>,
+}
+/// The request of UnblockTrack.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnblockTrackRequest {
+    /// Required. The id of the track.
+    #[prost(string, tag = "1")]
+    pub track_id: ::prost::alloc::string::String,
+}
+/// The response of UnblockTrack.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnblockTrackResponse {
+    /// The block that was removed.
+    #[prost(message, optional, tag = "1")]
+    pub track: ::core::option::Option<BlockedTrack>,
+}
+/// The request of ListBlockedTracks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListBlockedTracksRequest {}
+/// The response of ListBlockedTracks.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListBlockedTracksResponse {
+    /// All blocked tracks.
+    #[prost(message, repeated, tag = "1")]
+    pub tracks: ::prost::alloc::vec::Vec<BlockedTrack>,
+}
+/// What a campaign's owner pays for. The comments are also the help of `andante campaign create --billable`.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum BillableKind {
+    /// Not set, which means STREAM.
+    #[cfg_attr(
+        feature = "serde",
+        serde(rename(serialize = "STREAM"), skip_deserializing)
+    )]
+    #[cfg_attr(feature = "clap", value(skip))]
+    Unspecified = 0,
+    /// Pay for each placement that is shown or started.
+    Impression = 1,
+    /// Pay for each play that lasts at least the minimum stream length.
+    Stream = 2,
+}
+impl BillableKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "BILLABLE_KIND_UNSPECIFIED",
+            Self::Impression => "BILLABLE_KIND_IMPRESSION",
+            Self::Stream => "BILLABLE_KIND_STREAM",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "BILLABLE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "BILLABLE_KIND_IMPRESSION" => Some(Self::Impression),
+            "BILLABLE_KIND_STREAM" => Some(Self::Stream),
+            _ => None,
+        }
+    }
+}
+/// The stored state of a campaign. Only calls change it. CampaignPhase also takes the time and the budget into account.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CampaignState {
+    /// Not set.
+    #[cfg_attr(feature = "clap", value(skip))]
+    Unspecified = 0,
+    /// The campaign delivers during its flight.
+    Active = 1,
+    /// The campaign is paused.
+    Paused = 2,
+    /// The campaign was ended permanently.
+    Ended = 3,
+    /// The campaign will be removed when none of its placements can be billed any more.
+    Deleting = 4,
+}
+impl CampaignState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CAMPAIGN_STATE_UNSPECIFIED",
+            Self::Active => "CAMPAIGN_STATE_ACTIVE",
+            Self::Paused => "CAMPAIGN_STATE_PAUSED",
+            Self::Ended => "CAMPAIGN_STATE_ENDED",
+            Self::Deleting => "CAMPAIGN_STATE_DELETING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CAMPAIGN_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "CAMPAIGN_STATE_ACTIVE" => Some(Self::Active),
+            "CAMPAIGN_STATE_PAUSED" => Some(Self::Paused),
+            "CAMPAIGN_STATE_ENDED" => Some(Self::Ended),
+            "CAMPAIGN_STATE_DELETING" => Some(Self::Deleting),
+            _ => None,
+        }
+    }
+}
+/// What a campaign is doing now, derived from its state, flight and ledger. The comments are also the help of `andante
+/// campaign list --phase`.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CampaignPhase {
+    /// Not set.
+    #[cfg_attr(feature = "clap", value(skip))]
+    Unspecified = 0,
+    /// The campaign's start time has not come yet.
+    Scheduled = 1,
+    /// The campaign is between its start and end times and has budget left.
+    Running = 2,
+    /// The campaign is paused.
+    Paused = 3,
+    /// The end time has not come yet, but the rest of the budget cannot pay for another delivery.
+    Exhausted = 4,
+    /// The campaign's end time has passed.
+    Finished = 5,
+    /// The campaign was ended permanently.
+    Ended = 6,
+    /// The campaign will be removed when none of its placements can be billed any more.
+    Deleting = 7,
+}
+impl CampaignPhase {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CAMPAIGN_PHASE_UNSPECIFIED",
+            Self::Scheduled => "CAMPAIGN_PHASE_SCHEDULED",
+            Self::Running => "CAMPAIGN_PHASE_RUNNING",
+            Self::Paused => "CAMPAIGN_PHASE_PAUSED",
+            Self::Exhausted => "CAMPAIGN_PHASE_EXHAUSTED",
+            Self::Finished => "CAMPAIGN_PHASE_FINISHED",
+            Self::Ended => "CAMPAIGN_PHASE_ENDED",
+            Self::Deleting => "CAMPAIGN_PHASE_DELETING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CAMPAIGN_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
+            "CAMPAIGN_PHASE_SCHEDULED" => Some(Self::Scheduled),
+            "CAMPAIGN_PHASE_RUNNING" => Some(Self::Running),
+            "CAMPAIGN_PHASE_PAUSED" => Some(Self::Paused),
+            "CAMPAIGN_PHASE_EXHAUSTED" => Some(Self::Exhausted),
+            "CAMPAIGN_PHASE_FINISHED" => Some(Self::Finished),
+            "CAMPAIGN_PHASE_ENDED" => Some(Self::Ended),
+            "CAMPAIGN_PHASE_DELETING" => Some(Self::Deleting),
+            _ => None,
+        }
+    }
+}
+/// Whether a condition blocks a campaign's delivery.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CheckResult {
+    /// Not set.
+    Unspecified = 0,
+    /// The condition does not block. It may still cost candidates, as long as enough of them remain for the plan.
+    Passes = 1,
+    /// The condition keeps the campaign from delivering its budget.
+    Blocks = 2,
+    /// The condition cannot be checked, because no traffic gets as far as this condition.
+    Unknown = 3,
+}
+impl CheckResult {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CHECK_RESULT_UNSPECIFIED",
+            Self::Passes => "CHECK_RESULT_PASSES",
+            Self::Blocks => "CHECK_RESULT_BLOCKS",
+            Self::Unknown => "CHECK_RESULT_UNKNOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CHECK_RESULT_UNSPECIFIED" => Some(Self::Unspecified),
+            "CHECK_RESULT_PASSES" => Some(Self::Passes),
+            "CHECK_RESULT_BLOCKS" => Some(Self::Blocks),
+            "CHECK_RESULT_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// The conditions for delivery, in the order in which a candidate meets them.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DeliveryCondition {
+    /// Not set.
+    Unspecified = 0,
+    /// The campaign is not paused, ended or being deleted.
+    Active = 1,
+    /// The flight has started and is not over.
+    InFlight = 2,
+    /// The rest of the budget pays for a delivery.
+    BudgetLeft = 3,
+    /// The daily cap leaves enough for another delivery today.
+    DailyCap = 4,
+    /// At least one of the campaign's tracks is not blocked.
+    TracksAllowed = 5,
+    /// The campaign's actor works, and the disk of its leader has space.
+    ClusterWorks = 6,
+    /// Requests contain the campaign's tracks.
+    TracksRequested = 7,
+    /// Those requests come from the campaign's markets.
+    Markets = 8,
+    /// They come from the campaign's surfaces.
+    Surfaces = 9,
+    /// They ask for offers or slots, and not only for previews.
+    BillableRequests = 10,
+    /// Enough candidates pass the relevance floors.
+    RelevanceFloor = 11,
+    /// Enough candidates are of tracks that are not held back.
+    TrackQuality = 12,
+    /// Enough listeners are below the frequency cap.
+    FrequencyCap = 13,
+    /// The frequency cap can count more listeners.
+    ListenerLimit = 14,
+    /// The price is high enough against other campaigns with the same tracks.
+    Price = 15,
+    /// The scores are high enough to win slots.
+    Slots = 16,
+    /// The cluster's promoted share leaves enough room.
+    PromotedShare = 17,
+    /// Rankers claim enough offers.
+    OffersClaimed = 18,
+    /// Placements get outcomes.
+    OutcomesReported = 19,
+    /// Outcomes arrive within the hold time.
+    OutcomesInTime = 20,
+    /// Enough placements bill.
+    PlacementsBill = 21,
+    /// The rest of the budget is not tied up in placements.
+    MoneyFree = 22,
+    /// The campaign has tokens to issue.
+    Allowance = 23,
+    /// The candidates that remain are enough for the plan.
+    EnoughTraffic = 24,
+}
+impl DeliveryCondition {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DELIVERY_CONDITION_UNSPECIFIED",
+            Self::Active => "DELIVERY_CONDITION_ACTIVE",
+            Self::InFlight => "DELIVERY_CONDITION_IN_FLIGHT",
+            Self::BudgetLeft => "DELIVERY_CONDITION_BUDGET_LEFT",
+            Self::DailyCap => "DELIVERY_CONDITION_DAILY_CAP",
+            Self::TracksAllowed => "DELIVERY_CONDITION_TRACKS_ALLOWED",
+            Self::ClusterWorks => "DELIVERY_CONDITION_CLUSTER_WORKS",
+            Self::TracksRequested => "DELIVERY_CONDITION_TRACKS_REQUESTED",
+            Self::Markets => "DELIVERY_CONDITION_MARKETS",
+            Self::Surfaces => "DELIVERY_CONDITION_SURFACES",
+            Self::BillableRequests => "DELIVERY_CONDITION_BILLABLE_REQUESTS",
+            Self::RelevanceFloor => "DELIVERY_CONDITION_RELEVANCE_FLOOR",
+            Self::TrackQuality => "DELIVERY_CONDITION_TRACK_QUALITY",
+            Self::FrequencyCap => "DELIVERY_CONDITION_FREQUENCY_CAP",
+            Self::ListenerLimit => "DELIVERY_CONDITION_LISTENER_LIMIT",
+            Self::Price => "DELIVERY_CONDITION_PRICE",
+            Self::Slots => "DELIVERY_CONDITION_SLOTS",
+            Self::PromotedShare => "DELIVERY_CONDITION_PROMOTED_SHARE",
+            Self::OffersClaimed => "DELIVERY_CONDITION_OFFERS_CLAIMED",
+            Self::OutcomesReported => "DELIVERY_CONDITION_OUTCOMES_REPORTED",
+            Self::OutcomesInTime => "DELIVERY_CONDITION_OUTCOMES_IN_TIME",
+            Self::PlacementsBill => "DELIVERY_CONDITION_PLACEMENTS_BILL",
+            Self::MoneyFree => "DELIVERY_CONDITION_MONEY_FREE",
+            Self::Allowance => "DELIVERY_CONDITION_ALLOWANCE",
+            Self::EnoughTraffic => "DELIVERY_CONDITION_ENOUGH_TRAFFIC",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DELIVERY_CONDITION_UNSPECIFIED" => Some(Self::Unspecified),
+            "DELIVERY_CONDITION_ACTIVE" => Some(Self::Active),
+            "DELIVERY_CONDITION_IN_FLIGHT" => Some(Self::InFlight),
+            "DELIVERY_CONDITION_BUDGET_LEFT" => Some(Self::BudgetLeft),
+            "DELIVERY_CONDITION_DAILY_CAP" => Some(Self::DailyCap),
+            "DELIVERY_CONDITION_TRACKS_ALLOWED" => Some(Self::TracksAllowed),
+            "DELIVERY_CONDITION_CLUSTER_WORKS" => Some(Self::ClusterWorks),
+            "DELIVERY_CONDITION_TRACKS_REQUESTED" => Some(Self::TracksRequested),
+            "DELIVERY_CONDITION_MARKETS" => Some(Self::Markets),
+            "DELIVERY_CONDITION_SURFACES" => Some(Self::Surfaces),
+            "DELIVERY_CONDITION_BILLABLE_REQUESTS" => Some(Self::BillableRequests),
+            "DELIVERY_CONDITION_RELEVANCE_FLOOR" => Some(Self::RelevanceFloor),
+            "DELIVERY_CONDITION_TRACK_QUALITY" => Some(Self::TrackQuality),
+            "DELIVERY_CONDITION_FREQUENCY_CAP" => Some(Self::FrequencyCap),
+            "DELIVERY_CONDITION_LISTENER_LIMIT" => Some(Self::ListenerLimit),
+            "DELIVERY_CONDITION_PRICE" => Some(Self::Price),
+            "DELIVERY_CONDITION_SLOTS" => Some(Self::Slots),
+            "DELIVERY_CONDITION_PROMOTED_SHARE" => Some(Self::PromotedShare),
+            "DELIVERY_CONDITION_OFFERS_CLAIMED" => Some(Self::OffersClaimed),
+            "DELIVERY_CONDITION_OUTCOMES_REPORTED" => Some(Self::OutcomesReported),
+            "DELIVERY_CONDITION_OUTCOMES_IN_TIME" => Some(Self::OutcomesInTime),
+            "DELIVERY_CONDITION_PLACEMENTS_BILL" => Some(Self::PlacementsBill),
+            "DELIVERY_CONDITION_MONEY_FREE" => Some(Self::MoneyFree),
+            "DELIVERY_CONDITION_ALLOWANCE" => Some(Self::Allowance),
+            "DELIVERY_CONDITION_ENOUGH_TRAFFIC" => Some(Self::EnoughTraffic),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod campaign_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Creates, changes and reads campaigns. A write is durable once it has been answered.
+    ///
+    /// If a write fails with the reason UNKNOWN_FATE, it may or may not have been applied. Repeat it with the same
+    /// `request_id`, and it is applied at most once. A campaign remembers the ids of its latest 16 writes. Using one of
+    /// these ids for a different write to the same campaign fails with REQUEST_REUSED.
+    ///
+    /// The ids are also remembered for the cluster's retry window after a campaign is deleted. During that time, a repeated
+    /// write fails with GONE. It does not create the campaign again or change a newer campaign of the same name.
+    ///
+    /// An access token that is bound to owners sees only their campaigns. Any other campaign does not exist for it, except
+    /// that the name is taken.
+    #[derive(Debug, Clone)]
+    pub struct CampaignServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> CampaignServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CampaignServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            CampaignServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Creates a campaign.
+        ///
+        /// Safe to repeat with the same `request_id`. A repeated call returns the campaign that the first call created.
+        pub async fn create_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/CreateCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "CreateCampaign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one campaign with its ledger. The final ledger of a deleted campaign is kept for 90 days by default (the
+        /// node setting `purge_after_ms`).
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/GetCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "GetCampaign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_campaigns(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCampaignsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCampaignsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/ListCampaigns",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "ListCampaigns"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Changes the settings that the mask names. The mask may name a setting that cannot be changed, as long as the value
+        /// stays the same.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        pub async fn update_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpdateCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/UpdateCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "UpdateCampaign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops new placements until the campaign is resumed. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        pub async fn pause_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PauseCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PauseCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/PauseCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "PauseCampaign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Resumes a paused campaign.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        pub async fn resume_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/ResumeCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "ResumeCampaign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends a campaign permanently. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        pub async fn end_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EndCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/EndCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "EndCampaign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops a campaign at once, and removes it when its last allowance has closed.
+        ///
+        /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
+        /// campaign of the same name.
+        pub async fn delete_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/DeleteCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "DeleteCampaign"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates many campaigns, and optionally updates those that already exist. A paused campaign stays paused. The record
+        /// of a campaign that has been ended or is being deleted fails. If several records have the same name, the first one
+        /// is used.
+        ///
+        /// Safe to repeat. Campaigns that already have the given settings are counted as unchanged.
+        pub async fn import_campaigns(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::ImportCampaignsRequest,
+            >,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportCampaignsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/ImportCampaigns",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.CampaignService", "ImportCampaigns"),
+                );
+            self.inner.client_streaming(req, path, codec).await
+        }
+        /// Reports what an import would do, without changing anything. The request may have at most 1 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn check_import(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckImportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckImportResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/CheckImport",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "CheckImport"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
+        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
+        /// second for fresh figures. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn explain_campaign(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExplainCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainCampaignResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/ExplainCampaign",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.CampaignService", "ExplainCampaign"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn watch_pacing(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchPacingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchPacingResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/WatchPacing",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "WatchPacing"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Returns who changed a campaign, when, and how. The list covers the latest ten campaigns of this name, including
+        /// deleted ones. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_campaign_changes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCampaignChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCampaignChangesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/ListCampaignChanges",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.CampaignService", "ListCampaignChanges"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns spend, plan and outcomes, grouped as the request asks. Deleted campaigns are included. The rows come in
+        /// order, in one or more messages. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetReportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::GetReportResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/GetReport",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "GetReport"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
+        /// billed. The caller's access token must not be bound to owners. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. A repeated call replaces the reason.
+        pub async fn block_track(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BlockTrackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BlockTrackResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/BlockTrack",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "BlockTrack"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets campaigns promote a blocked track again. The caller's access token must not be bound to owners.
+        ///
+        /// Safe to repeat. A repeated call fails with NOT_FOUND.
+        pub async fn unblock_track(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UnblockTrackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UnblockTrackResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/UnblockTrack",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "UnblockTrack"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the blocked tracks, sorted by id. The caller's access token must not be bound to owners.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_blocked_tracks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListBlockedTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBlockedTracksResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/ListBlockedTracks",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.CampaignService", "ListBlockedTracks"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod campaign_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with CampaignServiceServer.
+    #[async_trait]
+    pub trait CampaignService: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates a campaign.
+        ///
+        /// Safe to repeat with the same `request_id`. A repeated call returns the campaign that the first call created.
+        async fn create_campaign(
+            &self,
+            request: tonic::Request<super::CreateCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Returns one campaign with its ledger. The final ledger of a deleted campaign is kept for 90 days by default (the
+        /// node setting `purge_after_ms`).
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_campaign(
+            &self,
+            request: tonic::Request<super::GetCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_campaigns(
+            &self,
+            request: tonic::Request<super::ListCampaignsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCampaignsResponse>,
+            tonic::Status,
+        >;
+        /// Changes the settings that the mask names. The mask may name a setting that cannot be changed, as long as the value
+        /// stays the same.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        async fn update_campaign(
+            &self,
+            request: tonic::Request<super::UpdateCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Stops new placements until the campaign is resumed. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        async fn pause_campaign(
+            &self,
+            request: tonic::Request<super::PauseCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PauseCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Resumes a paused campaign.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        async fn resume_campaign(
+            &self,
+            request: tonic::Request<super::ResumeCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Ends a campaign permanently. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat with the same `request_id`.
+        async fn end_campaign(
+            &self,
+            request: tonic::Request<super::EndCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::EndCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Stops a campaign at once, and removes it when its last allowance has closed.
+        ///
+        /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
+        /// campaign of the same name.
+        async fn delete_campaign(
+            &self,
+            request: tonic::Request<super::DeleteCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Creates many campaigns, and optionally updates those that already exist. A paused campaign stays paused. The record
+        /// of a campaign that has been ended or is being deleted fails. If several records have the same name, the first one
+        /// is used.
+        ///
+        /// Safe to repeat. Campaigns that already have the given settings are counted as unchanged.
+        async fn import_campaigns(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::ImportCampaignsRequest>>,
+        ) -> std::result::Result<
+            tonic::Response<super::ImportCampaignsResponse>,
+            tonic::Status,
+        >;
+        /// Reports what an import would do, without changing anything. The request may have at most 1 MiB.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn check_import(
+            &self,
+            request: tonic::Request<super::CheckImportRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CheckImportResponse>,
+            tonic::Status,
+        >;
+        /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
+        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
+        /// second for fresh figures. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn explain_campaign(
+            &self,
+            request: tonic::Request<super::ExplainCampaignRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExplainCampaignResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the WatchPacing method.
+        type WatchPacingStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchPacingResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn watch_pacing(
+            &self,
+            request: tonic::Request<super::WatchPacingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchPacingStream>,
+            tonic::Status,
+        >;
+        /// Returns who changed a campaign, when, and how. The list covers the latest ten campaigns of this name, including
+        /// deleted ones. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_campaign_changes(
+            &self,
+            request: tonic::Request<super::ListCampaignChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListCampaignChangesResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the GetReport method.
+        type GetReportStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::GetReportResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Returns spend, plan and outcomes, grouped as the request asks. Deleted campaigns are included. The rows come in
+        /// order, in one or more messages. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_report(
+            &self,
+            request: tonic::Request<super::GetReportRequest>,
+        ) -> std::result::Result<tonic::Response<Self::GetReportStream>, tonic::Status>;
+        /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
+        /// billed. The caller's access token must not be bound to owners. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. A repeated call replaces the reason.
+        async fn block_track(
+            &self,
+            request: tonic::Request<super::BlockTrackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BlockTrackResponse>,
+            tonic::Status,
+        >;
+        /// Lets campaigns promote a blocked track again. The caller's access token must not be bound to owners.
+        ///
+        /// Safe to repeat. A repeated call fails with NOT_FOUND.
+        async fn unblock_track(
+            &self,
+            request: tonic::Request<super::UnblockTrackRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UnblockTrackResponse>,
+            tonic::Status,
+        >;
+        /// Lists the blocked tracks, sorted by id. The caller's access token must not be bound to owners.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_blocked_tracks(
+            &self,
+            request: tonic::Request<super::ListBlockedTracksRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListBlockedTracksResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Creates, changes and reads campaigns. A write is durable once it has been answered.
+    ///
+    /// If a write fails with the reason UNKNOWN_FATE, it may or may not have been applied. Repeat it with the same
+    /// `request_id`, and it is applied at most once. A campaign remembers the ids of its latest 16 writes. Using one of
+    /// these ids for a different write to the same campaign fails with REQUEST_REUSED.
+    ///
+    /// The ids are also remembered for the cluster's retry window after a campaign is deleted. During that time, a repeated
+    /// write fails with GONE. It does not create the campaign again or change a newer campaign of the same name.
+    ///
+    /// An access token that is bound to owners sees only their campaigns. Any other campaign does not exist for it, except
+    /// that the name is taken.
+    #[derive(Debug)]
+    pub struct CampaignServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> CampaignServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for CampaignServiceServer<T>
+    where
+        T: CampaignService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.CampaignService/CreateCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::CreateCampaignRequest>
+                    for CreateCampaignSvc<T> {
+                        type Response = super::CreateCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::create_campaign(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/GetCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::GetCampaignRequest>
+                    for GetCampaignSvc<T> {
+                        type Response = super::GetCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::get_campaign(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/ListCampaigns" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListCampaignsSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::ListCampaignsRequest>
+                    for ListCampaignsSvc<T> {
+                        type Response = super::ListCampaignsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListCampaignsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::list_campaigns(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListCampaignsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/UpdateCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::UpdateCampaignRequest>
+                    for UpdateCampaignSvc<T> {
+                        type Response = super::UpdateCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpdateCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::update_campaign(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/PauseCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct PauseCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::PauseCampaignRequest>
+                    for PauseCampaignSvc<T> {
+                        type Response = super::PauseCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PauseCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::pause_campaign(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PauseCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/ResumeCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::ResumeCampaignRequest>
+                    for ResumeCampaignSvc<T> {
+                        type Response = super::ResumeCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResumeCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::resume_campaign(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/EndCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct EndCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::EndCampaignRequest>
+                    for EndCampaignSvc<T> {
+                        type Response = super::EndCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EndCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::end_campaign(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EndCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/DeleteCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::DeleteCampaignRequest>
+                    for DeleteCampaignSvc<T> {
+                        type Response = super::DeleteCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::delete_campaign(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/ImportCampaigns" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportCampaignsSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::ClientStreamingService<
+                        super::ImportCampaignsRequest,
+                    > for ImportCampaignsSvc<T> {
+                        type Response = super::ImportCampaignsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                tonic::Streaming<super::ImportCampaignsRequest>,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::import_campaigns(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportCampaignsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/CheckImport" => {
+                    #[allow(non_camel_case_types)]
+                    struct CheckImportSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::CheckImportRequest>
+                    for CheckImportSvc<T> {
+                        type Response = super::CheckImportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CheckImportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::check_import(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CheckImportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/ExplainCampaign" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExplainCampaignSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::ExplainCampaignRequest>
+                    for ExplainCampaignSvc<T> {
+                        type Response = super::ExplainCampaignResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExplainCampaignRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::explain_campaign(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExplainCampaignSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/WatchPacing" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchPacingSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::ServerStreamingService<super::WatchPacingRequest>
+                    for WatchPacingSvc<T> {
+                        type Response = super::WatchPacingResponse;
+                        type ResponseStream = T::WatchPacingStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchPacingRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::watch_pacing(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchPacingSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/ListCampaignChanges" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListCampaignChangesSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::ListCampaignChangesRequest>
+                    for ListCampaignChangesSvc<T> {
+                        type Response = super::ListCampaignChangesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListCampaignChangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::list_campaign_changes(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListCampaignChangesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/GetReport" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetReportSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::ServerStreamingService<super::GetReportRequest>
+                    for GetReportSvc<T> {
+                        type Response = super::GetReportResponse;
+                        type ResponseStream = T::GetReportStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetReportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::get_report(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/BlockTrack" => {
+                    #[allow(non_camel_case_types)]
+                    struct BlockTrackSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::BlockTrackRequest>
+                    for BlockTrackSvc<T> {
+                        type Response = super::BlockTrackResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BlockTrackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::block_track(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BlockTrackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/UnblockTrack" => {
+                    #[allow(non_camel_case_types)]
+                    struct UnblockTrackSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::UnblockTrackRequest>
+                    for UnblockTrackSvc<T> {
+                        type Response = super::UnblockTrackResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UnblockTrackRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::unblock_track(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UnblockTrackSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/ListBlockedTracks" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListBlockedTracksSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::ListBlockedTracksRequest>
+                    for ListBlockedTracksSvc<T> {
+                        type Response = super::ListBlockedTracksResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListBlockedTracksRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::list_blocked_tracks(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListBlockedTracksSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for CampaignServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.CampaignService";
+    impl<T> tonic::server::NamedService for CampaignServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 /// The goal and the limits of an operation.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OperationSpec {
@@ -1604,7 +4663,7 @@ pub struct ReplicaStatus {
 }
 /// The settings that all nodes share. The node that forms the cluster takes them from its configuration. Nodes that join
 /// later use the cluster's values instead of their own.
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterSettings {
     /// The largest expected difference between the clocks of clients and nodes, in milliseconds, from 100 to 60,000. An
     /// allowance stays open for at least this long after its last token expires, so a larger margin keeps unused money
@@ -1640,6 +4699,10 @@ pub struct ClusterSettings {
     /// most 1. At 1 no track is held back. Changing it needs feature level 4. In an update, not set means 0.3.
     #[prost(double, optional, tag = "6")]
     pub skip_margin: ::core::option::Option<f64>,
+    /// The currency of all amounts, as an ISO 4217 code such as `EUR`. It is empty until an operator names it. A change
+    /// converts no amount. It needs feature level 4.
+    #[prost(string, tag = "7")]
+    pub currency: ::prost::alloc::string::String,
 }
 /// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2898,6 +5961,9 @@ pub struct BeginRestoreRequest {
     /// If true, the call only checks whether the backup fits this cluster.
     #[prost(bool, tag = "7")]
     pub dry_run: bool,
+    /// The tracks that were blocked in the cluster that was backed up. They are blocked before any campaign delivers.
+    #[prost(message, repeated, tag = "8")]
+    pub blocked_tracks: ::prost::alloc::vec::Vec<BlockedTrack>,
 }
 /// The response of BeginRestore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3706,2196 +6772,6 @@ pub mod backup_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "andante.v1.BackupService";
     impl<T> tonic::server::NamedService for BackupServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
-/// The settings of a campaign. The time from its start to its end is called the flight.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize, serde::Deserialize),
-    serde(default, deny_unknown_fields)
-)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CampaignSpec {
-    /// Required. A unique name of 1 to 63 lowercase letters, digits, dots, underscores or hyphens. It must start and end
-    /// with a letter or digit, and cannot be changed.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Required. Who pays for the campaign, such as a record label. 1 to 63 bytes.
-    #[prost(string, tag = "2")]
-    pub owner: ::prost::alloc::string::String,
-    /// Up to 16 labels for finding and grouping campaigns. Each key and each value may have at most 63 bytes.
-    #[prost(btree_map = "string, string", tag = "3")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
-    /// Required. The 1 to 500 tracks to promote, without duplicates. Each id has 1 to 64 bytes and no surrounding spaces.
-    #[prost(string, repeated, tag = "4")]
-    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Up to 32 surfaces to promote on, such as `radio`. An empty list means all surfaces.
-    #[prost(string, repeated, tag = "5")]
-    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The countries to promote in, as ISO 3166-1 alpha-2 codes or `XK` for Kosovo. An empty list means all countries.
-    #[prost(string, repeated, tag = "6")]
-    pub markets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// When the campaign starts, in UTC milliseconds. 0 means now.
-    #[prost(uint64, tag = "7")]
-    pub start_ms: u64,
-    /// Required. When the campaign stops, in UTC milliseconds. This moment is not part of the flight. A flight lasts at
-    /// most 366 days.
-    #[prost(uint64, tag = "8")]
-    pub end_ms: u64,
-    /// Required. The total budget in micros. It must be at least the price and at most 2^53 - 1.
-    #[prost(uint64, tag = "9")]
-    pub budget_micros: u64,
-    /// Required. The price of one billed stream or impression, in micros. It must be at least 1.
-    #[prost(uint64, tag = "10")]
-    pub price_micros: u64,
-    /// What the owner pays for. The default is STREAM. It cannot be changed later.
-    #[prost(enumeration = "BillableKind", tag = "11")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<BillableKind, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<BillableKind, _>"
-        )
-    )]
-    pub billable: i32,
-    /// How long a play must last to count as a stream, in milliseconds, up to 3,600,000. 0 means 30,000.
-    #[prost(uint64, tag = "12")]
-    pub min_stream_ms: u64,
-    /// How long a token can be billed after it is issued, in milliseconds, from 10,000 to 3,600,000. 0 means 2,700,000 (45
-    /// minutes). That is enough for a track that is queued half an hour ahead and reported when it ends.
-    #[prost(uint64, tag = "13")]
-    pub hold_ms: u64,
-    /// The campaign does not promote a candidate whose relevance is below this number. The default is 0.
-    #[prost(double, tag = "14")]
-    pub relevance_floor: f64,
-    /// The highest promotion score that the campaign may give a track, at most 10. 0 means 1.
-    #[prost(double, tag = "15")]
-    pub boost_cap: f64,
-    /// The most placements that one listener gets within the frequency window, up to 1,000. 0 means no limit.
-    #[prost(uint32, tag = "16")]
-    pub frequency_cap: u32,
-    /// The period that the frequency cap applies to, in milliseconds, from 60,000 to 604,800,000 (a week). If there is a
-    /// cap, 0 means 86,400,000 (a day).
-    #[prost(uint64, tag = "17")]
-    pub frequency_window_ms: u64,
-    /// The share of placements that you expect to be billed, at most 1. Pacing uses it until it has measured the real
-    /// share. 0 means 0.5.
-    #[prost(double, tag = "18")]
-    pub expected_billable_share: f64,
-    /// A relevance floor that fits every scale, from 0 to 100. The campaign does not promote a candidate whose relevance is
-    /// below this multiple of the typical relevance of the request's surface and model. At 1, about the better half of all
-    /// candidates passes. A candidate must pass both floors. A value above 0 needs feature level 4.
-    #[prost(double, tag = "19")]
-    pub relative_floor: f64,
-}
-/// A campaign with its settings, state and ledger.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Campaign {
-    /// The campaign's settings, with defaults filled in.
-    #[prost(message, optional, tag = "1")]
-    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
-    pub spec: ::core::option::Option<CampaignSpec>,
-    /// An opaque version that changes whenever the settings or the state change. A later campaign of the same name never
-    /// has the same etag.
-    #[prost(string, tag = "2")]
-    pub etag: ::prost::alloc::string::String,
-    /// The campaign's stored state.
-    #[prost(enumeration = "CampaignState", tag = "3")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<CampaignState, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<CampaignState, _>"
-        )
-    )]
-    pub state: i32,
-    /// A number that distinguishes this campaign from earlier and later campaigns of the same name.
-    #[prost(uint32, tag = "4")]
-    pub incarnation: u32,
-    /// When the campaign was created, in UTC milliseconds.
-    #[prost(uint64, tag = "5")]
-    pub created_ms: u64,
-    /// When the settings or the state last changed, in UTC milliseconds.
-    #[prost(uint64, tag = "6")]
-    pub updated_ms: u64,
-    /// The campaign's money and outcome counts.
-    #[prost(message, optional, tag = "7")]
-    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
-    pub ledger: ::core::option::Option<Ledger>,
-    /// Why the campaign is not delivering as planned, as text for people. Empty if it is on plan.
-    #[prost(string, tag = "8")]
-    pub explanation: ::prost::alloc::string::String,
-    /// What the campaign is doing now.
-    #[prost(enumeration = "CampaignPhase", tag = "9")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<CampaignPhase, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<CampaignPhase, _>"
-        )
-    )]
-    pub phase: i32,
-    /// When the campaign was removed, in UTC milliseconds. 0 means that it still exists.
-    #[prost(uint64, tag = "10")]
-    pub deleted_ms: u64,
-}
-/// A campaign's money and outcome counts since its creation. `settled_micros` plus `open_micros` never exceeds the
-/// budget.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Ledger {
-    /// The money that has been billed, in micros.
-    #[prost(uint64, tag = "1")]
-    pub settled_micros: u64,
-    /// The money that is reserved in open allowances, in micros. It covers unbilled placements and tokens that have not
-    /// been issued yet.
-    #[prost(uint64, tag = "2")]
-    pub open_micros: u64,
-    /// The number of billed outcomes.
-    #[prost(uint64, tag = "3")]
-    pub billed: u64,
-    /// The number of reported impressions.
-    #[prost(uint64, tag = "4")]
-    pub impressions: u64,
-    /// The number of reported plays that reached the minimum stream length.
-    #[prost(uint64, tag = "5")]
-    pub streams: u64,
-    /// The number of reported plays that were shorter than the minimum stream length.
-    #[prost(uint64, tag = "6")]
-    pub short_streams: u64,
-    /// The number of reported skips, except those of plays that count as a stream.
-    #[prost(uint64, tag = "7")]
-    pub skips: u64,
-    /// The number of reported saves.
-    #[prost(uint64, tag = "8")]
-    pub saves: u64,
-    /// The number of tokens that were released by NOT_USED, by a last report that did not bill, or as a hold-out.
-    #[prost(uint64, tag = "9")]
-    pub released: u64,
-    /// The number of tokens that were neither billed nor released when their allowance closed.
-    #[prost(uint64, tag = "10")]
-    pub expired: u64,
-    /// The number of outcomes that were refused because their allowance had already closed.
-    #[prost(uint64, tag = "11")]
-    pub refused_closed: u64,
-    /// The number of open allowances.
-    #[prost(uint32, tag = "12")]
-    pub open_allowances: u32,
-    /// The number of placements that were claimed as hold-outs. Their outcomes are not part of the counts above.
-    #[prost(uint64, tag = "13")]
-    pub held_out: u64,
-    /// The number of hold-outs whose track was streamed without the promotion.
-    #[prost(uint64, tag = "14")]
-    pub held_out_streams: u64,
-}
-/// The request of CreateCampaign.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CreateCampaignRequest {
-    /// Required. An id of 1 to 64 bytes that the caller chooses for this request. Use the same id for a retry.
-    #[prost(string, tag = "1")]
-    pub request_id: ::prost::alloc::string::String,
-    /// Required. The settings of the new campaign.
-    #[prost(message, optional, tag = "2")]
-    pub spec: ::core::option::Option<CampaignSpec>,
-}
-/// The response of CreateCampaign.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CreateCampaignResponse {
-    /// The new campaign.
-    #[prost(message, optional, tag = "1")]
-    pub campaign: ::core::option::Option<Campaign>,
-    /// Warnings about settings that are valid but probably a mistake, such as a hold time that is shorter than a typical
-    /// track.
-    #[prost(string, repeated, tag = "2")]
-    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// The request of GetCampaign.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetCampaignRequest {
-    /// Required. The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// If true, the call returns the most recently deleted campaign of this name, with its final ledger.
-    #[prost(bool, tag = "2")]
-    pub deleted: bool,
-}
-/// The response of GetCampaign.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetCampaignResponse {
-    /// The requested campaign.
-    #[prost(message, optional, tag = "1")]
-    pub campaign: ::core::option::Option<Campaign>,
-}
-/// The request of ListCampaigns.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListCampaignsRequest {
-    /// The most campaigns to return, up to 1,000. 0 means 100. A page of large campaigns may have fewer.
-    #[prost(uint32, tag = "1")]
-    pub page_size: u32,
-    /// The `next_page_token` of the previous page, or empty for the first page. The filters must stay the same.
-    #[prost(string, tag = "2")]
-    pub page_token: ::prost::alloc::string::String,
-    /// If set, only the campaigns of this owner are listed.
-    #[prost(string, tag = "3")]
-    pub owner: ::prost::alloc::string::String,
-    /// If set, only campaigns with this label are listed. Write it as `key` or `key=value`.
-    #[prost(string, tag = "4")]
-    pub label: ::prost::alloc::string::String,
-    /// If set, only campaigns in this state are listed.
-    #[prost(enumeration = "CampaignState", tag = "5")]
-    pub state: i32,
-}
-/// The response of ListCampaigns.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListCampaignsResponse {
-    /// The campaigns of this page.
-    #[prost(message, repeated, tag = "1")]
-    pub campaigns: ::prost::alloc::vec::Vec<Campaign>,
-    /// The token for the next page. It is empty on the last page.
-    #[prost(string, tag = "2")]
-    pub next_page_token: ::prost::alloc::string::String,
-}
-/// The request of UpdateCampaign.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct UpdateCampaignRequest {
-    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
-    #[prost(string, tag = "1")]
-    pub request_id: ::prost::alloc::string::String,
-    /// Required. The campaign's name, and the new values of the fields in the mask.
-    #[prost(message, optional, tag = "2")]
-    pub spec: ::core::option::Option<CampaignSpec>,
-    /// Required. The fields of CampaignSpec to change, such as `budget_micros`.
-    #[prost(message, optional, tag = "3")]
-    pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
-    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
-    #[prost(string, tag = "4")]
-    pub etag: ::prost::alloc::string::String,
-}
-/// The response of UpdateCampaign.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct UpdateCampaignResponse {
-    /// The campaign after the change.
-    #[prost(message, optional, tag = "1")]
-    pub campaign: ::core::option::Option<Campaign>,
-    /// Warnings about settings that are probably a mistake, or a note that this request had already been applied.
-    #[prost(string, repeated, tag = "2")]
-    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The settings that changed.
-    #[prost(message, repeated, tag = "3")]
-    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
-}
-/// The value of one setting before and after a change.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FieldChange {
-    /// The name of the field in CampaignSpec.
-    #[prost(string, tag = "1")]
-    pub field: ::prost::alloc::string::String,
-    /// The old value as text. For a list, these are the removed entries. At most 200 characters.
-    #[prost(string, tag = "2")]
-    pub before: ::prost::alloc::string::String,
-    /// The new value as text. For a list, these are the added entries. At most 200 characters.
-    #[prost(string, tag = "3")]
-    pub after: ::prost::alloc::string::String,
-}
-/// The request of PauseCampaign.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PauseCampaignRequest {
-    /// Required. The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
-    #[prost(string, tag = "2")]
-    pub etag: ::prost::alloc::string::String,
-    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
-    #[prost(string, tag = "3")]
-    pub request_id: ::prost::alloc::string::String,
-}
-/// The response of PauseCampaign.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct PauseCampaignResponse {
-    /// The campaign after the change.
-    #[prost(message, optional, tag = "1")]
-    pub campaign: ::core::option::Option<Campaign>,
-}
-/// The request of ResumeCampaign.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ResumeCampaignRequest {
-    /// Required. The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
-    #[prost(string, tag = "2")]
-    pub etag: ::prost::alloc::string::String,
-    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
-    #[prost(string, tag = "3")]
-    pub request_id: ::prost::alloc::string::String,
-}
-/// The response of ResumeCampaign.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ResumeCampaignResponse {
-    /// The campaign after the change.
-    #[prost(message, optional, tag = "1")]
-    pub campaign: ::core::option::Option<Campaign>,
-}
-/// The request of EndCampaign.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct EndCampaignRequest {
-    /// Required. The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
-    #[prost(string, tag = "2")]
-    pub etag: ::prost::alloc::string::String,
-    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
-    #[prost(string, tag = "3")]
-    pub request_id: ::prost::alloc::string::String,
-}
-/// The response of EndCampaign.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct EndCampaignResponse {
-    /// The campaign after the change.
-    #[prost(message, optional, tag = "1")]
-    pub campaign: ::core::option::Option<Campaign>,
-}
-/// The request of DeleteCampaign.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteCampaignRequest {
-    /// Required. The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// If set, the call fails with STALE_ETAG unless the campaign still has this etag.
-    #[prost(string, tag = "2")]
-    pub etag: ::prost::alloc::string::String,
-    /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
-    #[prost(string, tag = "3")]
-    pub request_id: ::prost::alloc::string::String,
-}
-/// The response of DeleteCampaign.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct DeleteCampaignResponse {
-    /// The campaign, if it still has open allowances. Not set if it has already been removed.
-    #[prost(message, optional, tag = "1")]
-    pub campaign: ::core::option::Option<Campaign>,
-}
-/// One record of an import: a campaign to create or update.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ImportCampaignsRequest {
-    /// The campaign's settings.
-    #[prost(message, optional, tag = "1")]
-    pub spec: ::core::option::Option<CampaignSpec>,
-    /// The fields that this record provides, such as `budget_micros`. If the campaign exists, its other fields are neither
-    /// compared nor changed. An empty mask means all fields.
-    #[prost(message, optional, tag = "2")]
-    pub given: ::core::option::Option<::prost_types::FieldMask>,
-    /// What to do if the campaign exists with different settings. If true, it is updated and keeps its state. If false,
-    /// the record fails.
-    #[prost(bool, tag = "3")]
-    pub update: bool,
-}
-/// The response of ImportCampaigns.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ImportCampaignsResponse {
-    /// The number of campaigns that were created.
-    #[prost(uint64, tag = "1")]
-    pub created: u64,
-    /// The number of campaigns that already had the given settings.
-    #[prost(uint64, tag = "2")]
-    pub unchanged: u64,
-    /// The number of records that failed.
-    #[prost(uint64, tag = "3")]
-    pub failed: u64,
-    /// Up to 100 of the failed records.
-    #[prost(message, repeated, tag = "4")]
-    pub failures: ::prost::alloc::vec::Vec<ImportFailure>,
-    /// The number of existing campaigns that were updated.
-    #[prost(uint64, tag = "5")]
-    pub updated: u64,
-    /// Up to 100 of the updated campaigns.
-    #[prost(message, repeated, tag = "6")]
-    pub changes: ::prost::alloc::vec::Vec<ImportChange>,
-}
-/// An existing campaign that an import updated.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ImportChange {
-    /// The record's position in the import, counted from 0.
-    #[prost(uint64, tag = "1")]
-    pub index: u64,
-    /// The campaign's name as given in the record.
-    #[prost(string, tag = "2")]
-    pub name: ::prost::alloc::string::String,
-    /// The settings that changed.
-    #[prost(message, repeated, tag = "3")]
-    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
-}
-/// The request of CheckImport.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CheckImportRequest {
-    /// The records to check, at most 1,000.
-    #[prost(message, repeated, tag = "1")]
-    pub campaigns: ::prost::alloc::vec::Vec<ImportCampaignsRequest>,
-}
-/// The response of CheckImport.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CheckImportResponse {
-    /// The response that the import would return.
-    #[prost(message, optional, tag = "1")]
-    pub result: ::core::option::Option<ImportCampaignsResponse>,
-}
-/// A record that could not be imported.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ImportFailure {
-    /// The record's position in the import, counted from 0.
-    #[prost(uint64, tag = "1")]
-    pub index: u64,
-    /// The campaign's name as given in the record.
-    #[prost(string, tag = "2")]
-    pub name: ::prost::alloc::string::String,
-    /// Why the record failed, as text for people.
-    #[prost(string, tag = "3")]
-    pub reason: ::prost::alloc::string::String,
-}
-/// The request of ExplainCampaign.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ExplainCampaignRequest {
-    /// Required. The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-}
-/// What helps or blocks a campaign's delivery. The figures describe about the last minute of a busy campaign, and up to
-/// about ten minutes of a quiet one.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ExplainCampaignResponse {
-    /// The first condition that blocks the delivery. It is not set if none does.
-    #[prost(enumeration = "DeliveryCondition", tag = "1")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<DeliveryCondition, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<DeliveryCondition, _>"
-        )
-    )]
-    pub blocked_by: i32,
-    /// Every condition, in the order of DeliveryCondition.
-    #[prost(message, repeated, tag = "2")]
-    pub checks: ::prost::alloc::vec::Vec<DeliveryCheck>,
-    /// Why the campaign is not delivering as planned, as in Campaign. Empty if it is on plan.
-    #[prost(string, tag = "3")]
-    pub explanation: ::prost::alloc::string::String,
-    /// The campaign's budget, in micros.
-    #[prost(uint64, tag = "4")]
-    pub budget_micros: u64,
-    /// The money that has been billed, in micros.
-    #[prost(uint64, tag = "5")]
-    pub settled_micros: u64,
-    /// The money that should have been billed by now, in micros.
-    #[prost(uint64, tag = "6")]
-    pub planned_micros: u64,
-    /// The money that is expected to be billed by the end of the flight if nothing changes, in micros. For a campaign
-    /// that is not running or has no traffic, it is the money that has been billed.
-    #[prost(uint64, tag = "7")]
-    pub projected_micros: u64,
-    /// The tracks that have recent plays, with the lowest quality first.
-    #[prost(message, repeated, tag = "8")]
-    pub tracks: ::prost::alloc::vec::Vec<TrackQuality>,
-}
-/// The result of checking one condition for delivery.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeliveryCheck {
-    /// The condition.
-    #[prost(enumeration = "DeliveryCondition", tag = "1")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<DeliveryCondition, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<DeliveryCondition, _>"
-        )
-    )]
-    pub condition: i32,
-    /// Whether the condition blocks the delivery.
-    #[prost(enumeration = "CheckResult", tag = "2")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<CheckResult, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<CheckResult, _>"
-        )
-    )]
-    pub result: i32,
-    /// What was found, with figures, as text for people. It is empty if the result is UNKNOWN.
-    #[prost(string, tag = "3")]
-    pub finding: ::prost::alloc::string::String,
-    /// What to change, as text for people. It is empty unless the result is BLOCKS.
-    #[prost(string, tag = "4")]
-    pub advice: ::prost::alloc::string::String,
-}
-/// What a campaign has learned about one of its tracks. Plays lose half of their weight in two days, and only about the
-/// latest 200 count.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct TrackQuality {
-    /// The track's id.
-    #[prost(string, tag = "1")]
-    pub track_id: ::prost::alloc::string::String,
-    /// The weight of the recent plays that were streamed or skipped.
-    #[prost(double, tag = "2")]
-    pub plays: f64,
-    /// The share of those plays that were skipped or shorter than the minimum stream length.
-    #[prost(double, tag = "3")]
-    pub skip_share: f64,
-    /// The share that was usual for other promoted tracks on the same surfaces. It is not set if too few of them were
-    /// played.
-    #[prost(double, optional, tag = "4")]
-    pub usual_skip_share: ::core::option::Option<f64>,
-    /// The factor on the track's relevance, from 0.1 to 2. At 1, listeners like the track as much as is usual.
-    #[prost(double, tag = "5")]
-    pub quality: f64,
-    /// Whether the track is held back, because its share of skips exceeds the usual one by more than the cluster's
-    /// `skip_margin`.
-    #[prost(bool, tag = "6")]
-    pub held_back: bool,
-}
-/// The request of WatchPacing.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct WatchPacingRequest {
-    /// Required. The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// The time between two messages, in milliseconds, from 100 to 60,000. 0 means 1,000.
-    #[prost(uint64, tag = "2")]
-    pub interval_ms: u64,
-}
-/// A campaign's actual and planned spend at one moment.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct WatchPacingResponse {
-    /// The time of this message, in UTC milliseconds.
-    #[prost(uint64, tag = "1")]
-    pub now_ms: u64,
-    /// The money that has been billed, in micros.
-    #[prost(uint64, tag = "2")]
-    pub settled_micros: u64,
-    /// The money that is reserved in open allowances, in micros. It covers unbilled placements and tokens that have not
-    /// been issued yet.
-    #[prost(uint64, tag = "3")]
-    pub open_micros: u64,
-    /// The money that should have been billed by now, in micros. After a change of settings or state, the plan starts
-    /// again from the amount that was billed at that time.
-    #[prost(uint64, tag = "4")]
-    pub planned_micros: u64,
-    /// The campaign's budget, in micros.
-    #[prost(uint64, tag = "5")]
-    pub budget_micros: u64,
-    /// The pacing threshold. At 1, the campaign promotes candidates whose value for the price is above average. At higher
-    /// values it promotes fewer candidates.
-    #[prost(double, tag = "6")]
-    pub mu: f64,
-    /// The measured probability that a placement is billed.
-    #[prost(double, tag = "7")]
-    pub billable_share: f64,
-    /// The part of the reserved money that is not expected to be billed, in micros.
-    #[prost(uint64, tag = "8")]
-    pub stranded_micros: u64,
-    /// The campaign's stored state.
-    #[prost(enumeration = "CampaignState", tag = "9")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<CampaignState, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<CampaignState, _>"
-        )
-    )]
-    pub state: i32,
-    /// Why the campaign is not delivering as planned, as text for people. Empty if it is on plan.
-    #[prost(string, tag = "10")]
-    pub explanation: ::prost::alloc::string::String,
-    /// What the campaign is doing now.
-    #[prost(enumeration = "CampaignPhase", tag = "11")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<CampaignPhase, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<CampaignPhase, _>"
-        )
-    )]
-    pub phase: i32,
-    /// The measured probability that an offer is claimed. It is 1 for a campaign that has made no offers.
-    #[prost(double, tag = "12")]
-    pub claimed_share: f64,
-}
-/// What a campaign's owner pays for. The comments are also the help of `andante campaign create --billable`.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize, serde::Deserialize),
-    serde(rename_all = "SCREAMING_SNAKE_CASE")
-)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum BillableKind {
-    /// Not set, which means STREAM.
-    #[cfg_attr(
-        feature = "serde",
-        serde(rename(serialize = "STREAM"), skip_deserializing)
-    )]
-    #[cfg_attr(feature = "clap", value(skip))]
-    Unspecified = 0,
-    /// Pay for each placement that is shown or started.
-    Impression = 1,
-    /// Pay for each play that lasts at least the minimum stream length.
-    Stream = 2,
-}
-impl BillableKind {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "BILLABLE_KIND_UNSPECIFIED",
-            Self::Impression => "BILLABLE_KIND_IMPRESSION",
-            Self::Stream => "BILLABLE_KIND_STREAM",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "BILLABLE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "BILLABLE_KIND_IMPRESSION" => Some(Self::Impression),
-            "BILLABLE_KIND_STREAM" => Some(Self::Stream),
-            _ => None,
-        }
-    }
-}
-/// The stored state of a campaign. Only calls change it. CampaignPhase also takes the time and the budget into account.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "SCREAMING_SNAKE_CASE")
-)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum CampaignState {
-    /// Not set.
-    #[cfg_attr(feature = "clap", value(skip))]
-    Unspecified = 0,
-    /// The campaign delivers during its flight.
-    Active = 1,
-    /// The campaign is paused.
-    Paused = 2,
-    /// The campaign was ended permanently.
-    Ended = 3,
-    /// The campaign will be removed when none of its placements can be billed any more.
-    Deleting = 4,
-}
-impl CampaignState {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "CAMPAIGN_STATE_UNSPECIFIED",
-            Self::Active => "CAMPAIGN_STATE_ACTIVE",
-            Self::Paused => "CAMPAIGN_STATE_PAUSED",
-            Self::Ended => "CAMPAIGN_STATE_ENDED",
-            Self::Deleting => "CAMPAIGN_STATE_DELETING",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "CAMPAIGN_STATE_UNSPECIFIED" => Some(Self::Unspecified),
-            "CAMPAIGN_STATE_ACTIVE" => Some(Self::Active),
-            "CAMPAIGN_STATE_PAUSED" => Some(Self::Paused),
-            "CAMPAIGN_STATE_ENDED" => Some(Self::Ended),
-            "CAMPAIGN_STATE_DELETING" => Some(Self::Deleting),
-            _ => None,
-        }
-    }
-}
-/// What a campaign is doing now, derived from its state, flight and ledger. The comments are also the help of `andante
-/// campaign list --phase`.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "SCREAMING_SNAKE_CASE")
-)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum CampaignPhase {
-    /// Not set.
-    #[cfg_attr(feature = "clap", value(skip))]
-    Unspecified = 0,
-    /// The campaign's start time has not come yet.
-    Scheduled = 1,
-    /// The campaign is between its start and end times and has budget left.
-    Running = 2,
-    /// The campaign is paused.
-    Paused = 3,
-    /// The end time has not come yet, but the rest of the budget cannot pay for another delivery.
-    Exhausted = 4,
-    /// The campaign's end time has passed.
-    Finished = 5,
-    /// The campaign was ended permanently.
-    Ended = 6,
-    /// The campaign will be removed when none of its placements can be billed any more.
-    Deleting = 7,
-}
-impl CampaignPhase {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "CAMPAIGN_PHASE_UNSPECIFIED",
-            Self::Scheduled => "CAMPAIGN_PHASE_SCHEDULED",
-            Self::Running => "CAMPAIGN_PHASE_RUNNING",
-            Self::Paused => "CAMPAIGN_PHASE_PAUSED",
-            Self::Exhausted => "CAMPAIGN_PHASE_EXHAUSTED",
-            Self::Finished => "CAMPAIGN_PHASE_FINISHED",
-            Self::Ended => "CAMPAIGN_PHASE_ENDED",
-            Self::Deleting => "CAMPAIGN_PHASE_DELETING",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "CAMPAIGN_PHASE_UNSPECIFIED" => Some(Self::Unspecified),
-            "CAMPAIGN_PHASE_SCHEDULED" => Some(Self::Scheduled),
-            "CAMPAIGN_PHASE_RUNNING" => Some(Self::Running),
-            "CAMPAIGN_PHASE_PAUSED" => Some(Self::Paused),
-            "CAMPAIGN_PHASE_EXHAUSTED" => Some(Self::Exhausted),
-            "CAMPAIGN_PHASE_FINISHED" => Some(Self::Finished),
-            "CAMPAIGN_PHASE_ENDED" => Some(Self::Ended),
-            "CAMPAIGN_PHASE_DELETING" => Some(Self::Deleting),
-            _ => None,
-        }
-    }
-}
-/// Whether a condition blocks a campaign's delivery.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "SCREAMING_SNAKE_CASE")
-)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum CheckResult {
-    /// Not set.
-    Unspecified = 0,
-    /// The condition does not block. It may still cost candidates, as long as enough of them remain for the plan.
-    Passes = 1,
-    /// The condition keeps the campaign from delivering its budget.
-    Blocks = 2,
-    /// The condition cannot be checked, because no traffic gets as far as this condition.
-    Unknown = 3,
-}
-impl CheckResult {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "CHECK_RESULT_UNSPECIFIED",
-            Self::Passes => "CHECK_RESULT_PASSES",
-            Self::Blocks => "CHECK_RESULT_BLOCKS",
-            Self::Unknown => "CHECK_RESULT_UNKNOWN",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "CHECK_RESULT_UNSPECIFIED" => Some(Self::Unspecified),
-            "CHECK_RESULT_PASSES" => Some(Self::Passes),
-            "CHECK_RESULT_BLOCKS" => Some(Self::Blocks),
-            "CHECK_RESULT_UNKNOWN" => Some(Self::Unknown),
-            _ => None,
-        }
-    }
-}
-/// The conditions for delivery, in the order in which a candidate meets them.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "SCREAMING_SNAKE_CASE")
-)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum DeliveryCondition {
-    /// Not set.
-    Unspecified = 0,
-    /// The campaign is not paused, ended or being deleted.
-    Active = 1,
-    /// The flight has started and is not over.
-    InFlight = 2,
-    /// The rest of the budget pays for a delivery.
-    BudgetLeft = 3,
-    /// The campaign's actor works, and the disk of its leader has space.
-    ClusterWorks = 4,
-    /// Requests contain the campaign's tracks.
-    TracksRequested = 5,
-    /// Those requests come from the campaign's markets.
-    Markets = 6,
-    /// They come from the campaign's surfaces.
-    Surfaces = 7,
-    /// They ask for offers or slots, and not only for previews.
-    BillableRequests = 8,
-    /// Enough candidates pass the relevance floors.
-    RelevanceFloor = 9,
-    /// Enough candidates are of tracks that are not held back.
-    TrackQuality = 10,
-    /// Enough listeners are below the frequency cap.
-    FrequencyCap = 11,
-    /// The frequency cap can count more listeners.
-    ListenerLimit = 12,
-    /// The price is high enough against other campaigns with the same tracks.
-    Price = 13,
-    /// The scores are high enough to win slots.
-    Slots = 14,
-    /// The cluster's promoted share leaves enough room.
-    PromotedShare = 15,
-    /// Rankers claim enough offers.
-    OffersClaimed = 16,
-    /// Placements get outcomes.
-    OutcomesReported = 17,
-    /// Outcomes arrive within the hold time.
-    OutcomesInTime = 18,
-    /// Enough placements bill.
-    PlacementsBill = 19,
-    /// The rest of the budget is not tied up in placements.
-    MoneyFree = 20,
-    /// The campaign has tokens to issue.
-    Allowance = 21,
-    /// The candidates that remain are enough for the plan.
-    EnoughTraffic = 22,
-}
-impl DeliveryCondition {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "DELIVERY_CONDITION_UNSPECIFIED",
-            Self::Active => "DELIVERY_CONDITION_ACTIVE",
-            Self::InFlight => "DELIVERY_CONDITION_IN_FLIGHT",
-            Self::BudgetLeft => "DELIVERY_CONDITION_BUDGET_LEFT",
-            Self::ClusterWorks => "DELIVERY_CONDITION_CLUSTER_WORKS",
-            Self::TracksRequested => "DELIVERY_CONDITION_TRACKS_REQUESTED",
-            Self::Markets => "DELIVERY_CONDITION_MARKETS",
-            Self::Surfaces => "DELIVERY_CONDITION_SURFACES",
-            Self::BillableRequests => "DELIVERY_CONDITION_BILLABLE_REQUESTS",
-            Self::RelevanceFloor => "DELIVERY_CONDITION_RELEVANCE_FLOOR",
-            Self::TrackQuality => "DELIVERY_CONDITION_TRACK_QUALITY",
-            Self::FrequencyCap => "DELIVERY_CONDITION_FREQUENCY_CAP",
-            Self::ListenerLimit => "DELIVERY_CONDITION_LISTENER_LIMIT",
-            Self::Price => "DELIVERY_CONDITION_PRICE",
-            Self::Slots => "DELIVERY_CONDITION_SLOTS",
-            Self::PromotedShare => "DELIVERY_CONDITION_PROMOTED_SHARE",
-            Self::OffersClaimed => "DELIVERY_CONDITION_OFFERS_CLAIMED",
-            Self::OutcomesReported => "DELIVERY_CONDITION_OUTCOMES_REPORTED",
-            Self::OutcomesInTime => "DELIVERY_CONDITION_OUTCOMES_IN_TIME",
-            Self::PlacementsBill => "DELIVERY_CONDITION_PLACEMENTS_BILL",
-            Self::MoneyFree => "DELIVERY_CONDITION_MONEY_FREE",
-            Self::Allowance => "DELIVERY_CONDITION_ALLOWANCE",
-            Self::EnoughTraffic => "DELIVERY_CONDITION_ENOUGH_TRAFFIC",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "DELIVERY_CONDITION_UNSPECIFIED" => Some(Self::Unspecified),
-            "DELIVERY_CONDITION_ACTIVE" => Some(Self::Active),
-            "DELIVERY_CONDITION_IN_FLIGHT" => Some(Self::InFlight),
-            "DELIVERY_CONDITION_BUDGET_LEFT" => Some(Self::BudgetLeft),
-            "DELIVERY_CONDITION_CLUSTER_WORKS" => Some(Self::ClusterWorks),
-            "DELIVERY_CONDITION_TRACKS_REQUESTED" => Some(Self::TracksRequested),
-            "DELIVERY_CONDITION_MARKETS" => Some(Self::Markets),
-            "DELIVERY_CONDITION_SURFACES" => Some(Self::Surfaces),
-            "DELIVERY_CONDITION_BILLABLE_REQUESTS" => Some(Self::BillableRequests),
-            "DELIVERY_CONDITION_RELEVANCE_FLOOR" => Some(Self::RelevanceFloor),
-            "DELIVERY_CONDITION_TRACK_QUALITY" => Some(Self::TrackQuality),
-            "DELIVERY_CONDITION_FREQUENCY_CAP" => Some(Self::FrequencyCap),
-            "DELIVERY_CONDITION_LISTENER_LIMIT" => Some(Self::ListenerLimit),
-            "DELIVERY_CONDITION_PRICE" => Some(Self::Price),
-            "DELIVERY_CONDITION_SLOTS" => Some(Self::Slots),
-            "DELIVERY_CONDITION_PROMOTED_SHARE" => Some(Self::PromotedShare),
-            "DELIVERY_CONDITION_OFFERS_CLAIMED" => Some(Self::OffersClaimed),
-            "DELIVERY_CONDITION_OUTCOMES_REPORTED" => Some(Self::OutcomesReported),
-            "DELIVERY_CONDITION_OUTCOMES_IN_TIME" => Some(Self::OutcomesInTime),
-            "DELIVERY_CONDITION_PLACEMENTS_BILL" => Some(Self::PlacementsBill),
-            "DELIVERY_CONDITION_MONEY_FREE" => Some(Self::MoneyFree),
-            "DELIVERY_CONDITION_ALLOWANCE" => Some(Self::Allowance),
-            "DELIVERY_CONDITION_ENOUGH_TRAFFIC" => Some(Self::EnoughTraffic),
-            _ => None,
-        }
-    }
-}
-/// Generated client implementations.
-pub mod campaign_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Creates, changes and reads campaigns. A write is durable once it has been answered.
-    ///
-    /// If a write fails with the reason UNKNOWN_FATE, it may or may not have been applied. Repeat it with the same
-    /// `request_id`, and it is applied at most once. A campaign remembers the ids of its latest 16 writes. Using one of
-    /// these ids for a different write to the same campaign fails with REQUEST_REUSED.
-    ///
-    /// The ids are also remembered for the cluster's retry window after a campaign is deleted. During that time, a repeated
-    /// write fails with GONE. It does not create the campaign again or change a newer campaign of the same name.
-    #[derive(Debug, Clone)]
-    pub struct CampaignServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl<T> CampaignServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> CampaignServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            CampaignServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Creates a campaign.
-        ///
-        /// Safe to repeat with the same `request_id`. A repeated call returns the campaign that the first call created.
-        pub async fn create_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CreateCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/CreateCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "CreateCampaign"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns one campaign with its ledger. The final ledger of a deleted campaign is kept for 90 days by default (the
-        /// node setting `purge_after_ms`).
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn get_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/GetCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "GetCampaign"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn list_campaigns(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListCampaignsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListCampaignsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/ListCampaigns",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "ListCampaigns"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Changes the settings that the mask names. The mask may name a setting that cannot be changed, as long as the value
-        /// stays the same.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        pub async fn update_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::UpdateCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/UpdateCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "UpdateCampaign"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Stops new placements until the campaign is resumed. Tokens that were already issued can still be billed.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        pub async fn pause_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::PauseCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PauseCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/PauseCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "PauseCampaign"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Resumes a paused campaign.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        pub async fn resume_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ResumeCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ResumeCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/ResumeCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "ResumeCampaign"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Ends a campaign permanently. Tokens that were already issued can still be billed.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        pub async fn end_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::EndCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EndCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/EndCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "EndCampaign"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Stops a campaign at once, and removes it when its last allowance has closed.
-        ///
-        /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
-        /// campaign of the same name.
-        pub async fn delete_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DeleteCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/DeleteCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "DeleteCampaign"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Creates many campaigns, and optionally updates those that already exist. A paused campaign stays paused. The record
-        /// of a campaign that has been ended or is being deleted fails. If several records have the same name, the first one
-        /// is used.
-        ///
-        /// Safe to repeat. Campaigns that already have the given settings are counted as unchanged.
-        pub async fn import_campaigns(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<
-                Message = super::ImportCampaignsRequest,
-            >,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportCampaignsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/ImportCampaigns",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("andante.v1.CampaignService", "ImportCampaigns"),
-                );
-            self.inner.client_streaming(req, path, codec).await
-        }
-        /// Reports what an import would do, without changing anything. The request may have at most 1 MiB.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn check_import(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CheckImportRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CheckImportResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/CheckImport",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "CheckImport"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
-        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
-        /// second for fresh figures. The cluster must use feature level 4 or later.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn explain_campaign(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ExplainCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ExplainCampaignResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/ExplainCampaign",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(
-                    GrpcMethod::new("andante.v1.CampaignService", "ExplainCampaign"),
-                );
-            self.inner.unary(req, path, codec).await
-        }
-        /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn watch_pacing(
-            &mut self,
-            request: impl tonic::IntoRequest<super::WatchPacingRequest>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::WatchPacingResponse>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.CampaignService/WatchPacing",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.CampaignService", "WatchPacing"));
-            self.inner.server_streaming(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod campaign_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with CampaignServiceServer.
-    #[async_trait]
-    pub trait CampaignService: std::marker::Send + std::marker::Sync + 'static {
-        /// Creates a campaign.
-        ///
-        /// Safe to repeat with the same `request_id`. A repeated call returns the campaign that the first call created.
-        async fn create_campaign(
-            &self,
-            request: tonic::Request<super::CreateCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Returns one campaign with its ledger. The final ledger of a deleted campaign is kept for 90 days by default (the
-        /// node setting `purge_after_ms`).
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn get_campaign(
-            &self,
-            request: tonic::Request<super::GetCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn list_campaigns(
-            &self,
-            request: tonic::Request<super::ListCampaignsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListCampaignsResponse>,
-            tonic::Status,
-        >;
-        /// Changes the settings that the mask names. The mask may name a setting that cannot be changed, as long as the value
-        /// stays the same.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        async fn update_campaign(
-            &self,
-            request: tonic::Request<super::UpdateCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::UpdateCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Stops new placements until the campaign is resumed. Tokens that were already issued can still be billed.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        async fn pause_campaign(
-            &self,
-            request: tonic::Request<super::PauseCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PauseCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Resumes a paused campaign.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        async fn resume_campaign(
-            &self,
-            request: tonic::Request<super::ResumeCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ResumeCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Ends a campaign permanently. Tokens that were already issued can still be billed.
-        ///
-        /// Safe to repeat with the same `request_id`.
-        async fn end_campaign(
-            &self,
-            request: tonic::Request<super::EndCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EndCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Stops a campaign at once, and removes it when its last allowance has closed.
-        ///
-        /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
-        /// campaign of the same name.
-        async fn delete_campaign(
-            &self,
-            request: tonic::Request<super::DeleteCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Creates many campaigns, and optionally updates those that already exist. A paused campaign stays paused. The record
-        /// of a campaign that has been ended or is being deleted fails. If several records have the same name, the first one
-        /// is used.
-        ///
-        /// Safe to repeat. Campaigns that already have the given settings are counted as unchanged.
-        async fn import_campaigns(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::ImportCampaignsRequest>>,
-        ) -> std::result::Result<
-            tonic::Response<super::ImportCampaignsResponse>,
-            tonic::Status,
-        >;
-        /// Reports what an import would do, without changing anything. The request may have at most 1 MiB.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn check_import(
-            &self,
-            request: tonic::Request<super::CheckImportRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CheckImportResponse>,
-            tonic::Status,
-        >;
-        /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
-        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
-        /// second for fresh figures. The cluster must use feature level 4 or later.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn explain_campaign(
-            &self,
-            request: tonic::Request<super::ExplainCampaignRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ExplainCampaignResponse>,
-            tonic::Status,
-        >;
-        /// Server streaming response type for the WatchPacing method.
-        type WatchPacingStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::WatchPacingResponse, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Streams a campaign's actual and planned spend until the campaign ends or the caller cancels the call.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn watch_pacing(
-            &self,
-            request: tonic::Request<super::WatchPacingRequest>,
-        ) -> std::result::Result<
-            tonic::Response<Self::WatchPacingStream>,
-            tonic::Status,
-        >;
-    }
-    /// Creates, changes and reads campaigns. A write is durable once it has been answered.
-    ///
-    /// If a write fails with the reason UNKNOWN_FATE, it may or may not have been applied. Repeat it with the same
-    /// `request_id`, and it is applied at most once. A campaign remembers the ids of its latest 16 writes. Using one of
-    /// these ids for a different write to the same campaign fails with REQUEST_REUSED.
-    ///
-    /// The ids are also remembered for the cluster's retry window after a campaign is deleted. During that time, a repeated
-    /// write fails with GONE. It does not create the campaign again or change a newer campaign of the same name.
-    #[derive(Debug)]
-    pub struct CampaignServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> CampaignServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for CampaignServiceServer<T>
-    where
-        T: CampaignService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/andante.v1.CampaignService/CreateCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::CreateCampaignRequest>
-                    for CreateCampaignSvc<T> {
-                        type Response = super::CreateCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::create_campaign(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/GetCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::GetCampaignRequest>
-                    for GetCampaignSvc<T> {
-                        type Response = super::GetCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::get_campaign(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/ListCampaigns" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListCampaignsSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::ListCampaignsRequest>
-                    for ListCampaignsSvc<T> {
-                        type Response = super::ListCampaignsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListCampaignsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::list_campaigns(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListCampaignsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/UpdateCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct UpdateCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::UpdateCampaignRequest>
-                    for UpdateCampaignSvc<T> {
-                        type Response = super::UpdateCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::UpdateCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::update_campaign(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/PauseCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct PauseCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::PauseCampaignRequest>
-                    for PauseCampaignSvc<T> {
-                        type Response = super::PauseCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PauseCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::pause_campaign(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PauseCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/ResumeCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct ResumeCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::ResumeCampaignRequest>
-                    for ResumeCampaignSvc<T> {
-                        type Response = super::ResumeCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ResumeCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::resume_campaign(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ResumeCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/EndCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct EndCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::EndCampaignRequest>
-                    for EndCampaignSvc<T> {
-                        type Response = super::EndCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::EndCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::end_campaign(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = EndCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/DeleteCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeleteCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::DeleteCampaignRequest>
-                    for DeleteCampaignSvc<T> {
-                        type Response = super::DeleteCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeleteCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::delete_campaign(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeleteCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/ImportCampaigns" => {
-                    #[allow(non_camel_case_types)]
-                    struct ImportCampaignsSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::ClientStreamingService<
-                        super::ImportCampaignsRequest,
-                    > for ImportCampaignsSvc<T> {
-                        type Response = super::ImportCampaignsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ImportCampaignsRequest>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::import_campaigns(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ImportCampaignsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/CheckImport" => {
-                    #[allow(non_camel_case_types)]
-                    struct CheckImportSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::CheckImportRequest>
-                    for CheckImportSvc<T> {
-                        type Response = super::CheckImportResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CheckImportRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::check_import(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CheckImportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/ExplainCampaign" => {
-                    #[allow(non_camel_case_types)]
-                    struct ExplainCampaignSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::UnaryService<super::ExplainCampaignRequest>
-                    for ExplainCampaignSvc<T> {
-                        type Response = super::ExplainCampaignResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ExplainCampaignRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::explain_campaign(&inner, request)
-                                    .await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExplainCampaignSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.CampaignService/WatchPacing" => {
-                    #[allow(non_camel_case_types)]
-                    struct WatchPacingSvc<T: CampaignService>(pub Arc<T>);
-                    impl<
-                        T: CampaignService,
-                    > tonic::server::ServerStreamingService<super::WatchPacingRequest>
-                    for WatchPacingSvc<T> {
-                        type Response = super::WatchPacingResponse;
-                        type ResponseStream = T::WatchPacingStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::WatchPacingRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as CampaignService>::watch_pacing(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WatchPacingSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.server_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for CampaignServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "andante.v1.CampaignService";
-    impl<T> tonic::server::NamedService for CampaignServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -6763,6 +7639,10 @@ pub enum DecisionReason {
     HeldBack = 16,
     /// The campaign's frequency cap cannot count another listener.
     ListenerLimit = 17,
+    /// The track is blocked in all campaigns.
+    TrackBlocked = 18,
+    /// The campaign's daily cap is billed or reserved.
+    DailyCap = 19,
 }
 impl DecisionReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -6789,6 +7669,8 @@ impl DecisionReason {
             Self::Unknown => "DECISION_REASON_UNKNOWN",
             Self::HeldBack => "DECISION_REASON_HELD_BACK",
             Self::ListenerLimit => "DECISION_REASON_LISTENER_LIMIT",
+            Self::TrackBlocked => "DECISION_REASON_TRACK_BLOCKED",
+            Self::DailyCap => "DECISION_REASON_DAILY_CAP",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -6812,6 +7694,8 @@ impl DecisionReason {
             "DECISION_REASON_UNKNOWN" => Some(Self::Unknown),
             "DECISION_REASON_HELD_BACK" => Some(Self::HeldBack),
             "DECISION_REASON_LISTENER_LIMIT" => Some(Self::ListenerLimit),
+            "DECISION_REASON_TRACK_BLOCKED" => Some(Self::TrackBlocked),
+            "DECISION_REASON_DAILY_CAP" => Some(Self::DailyCap),
             _ => None,
         }
     }
@@ -7391,6 +8275,9 @@ pub struct GetServerInfoResponse {
     /// The time on the clock of the node that answered, in UTC milliseconds.
     #[prost(uint64, tag = "9")]
     pub now_ms: u64,
+    /// The cluster's currency, such as `EUR`. It is empty if the operator has not named one.
+    #[prost(string, tag = "10")]
+    pub currency: ::prost::alloc::string::String,
 }
 /// The limits that a node applies.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

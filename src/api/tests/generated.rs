@@ -31,6 +31,7 @@ const MODULES: &[Module] = &[
             "andante/v1/cluster.proto",
             "andante/v1/operation.proto",
             "andante/v1/outcome.proto",
+            "andante/v1/report.proto",
             "andante/v1/score.proto",
             "andante/v1/server.proto",
         ],
@@ -114,7 +115,10 @@ const MODULES: &[Module] = &[
 /// Messages of `andante.v1` that can be printed as JSON.
 const PRINTED: &[&str] = &[
     // Campaigns.
+    "BlockTrackResponse",
+    "BlockedTrack",
     "Campaign",
+    "CampaignChange",
     "CreateCampaignResponse",
     "DeliveryCheck",
     "ExplainCampaignResponse",
@@ -124,7 +128,13 @@ const PRINTED: &[&str] = &[
     "ImportChange",
     "ImportFailure",
     "Ledger",
+    "ListBlockedTracksResponse",
+    "ListCampaignChangesResponse",
+    "ReportFigures",
+    "ReportRow",
+    "ReportSummary",
     "TrackQuality",
+    "UnblockTrackResponse",
     "UpdateCampaignResponse",
     "WatchPacingResponse",
     // Scores.
@@ -183,6 +193,8 @@ const ENUMS: &[(&str, &str, &str)] = &[
     ("OperationState", "serde::Serialize", "snake_case"),
     ("OutcomeKind", "serde::Deserialize", "SCREAMING_SNAKE_CASE"),
     ("OutcomeStatus", "serde::Serialize", "SCREAMING_SNAKE_CASE"),
+    ("ReportDimension", "serde::Serialize", "snake_case"),
+    ("ReportRowKind", "serde::Serialize", "SCREAMING_SNAKE_CASE"),
     ("Role", "serde::Serialize", "snake_case"),
     ("StepState", "serde::Serialize", "snake_case"),
 ];
@@ -201,6 +213,7 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
     ("MissingShard.reason", "MissingReason"),
     ("OperationStep.state", "StepState"),
     ("OutcomeEvent.kind", "OutcomeKind"),
+    ("ReportRow.kind", "ReportRowKind"),
     ("WatchPacingResponse.phase", "CampaignPhase"),
     ("WatchPacingResponse.state", "CampaignState"),
 ];
@@ -209,6 +222,8 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
 const FIELDS: &[(&str, &str)] = &[
     ("Campaign.spec", r#"serialize_with = "crate::json::message""#),
     ("Campaign.ledger", r#"serialize_with = "crate::json::message""#),
+    ("ReportRow.figures", r#"flatten, serialize_with = "crate::json::message""#),
+    ("ReportSummary.total", r#"serialize_with = "crate::json::message""#),
     ("ScoreResponse.coverage", r#"serialize_with = "crate::json::message""#),
     ("Placement.token", r#"serialize_with = "crate::json::token::serialize""#),
     ("OutcomeEvent.token", r#"deserialize_with = "crate::json::token::deserialize""#),
@@ -240,6 +255,7 @@ const NAMES: &[(&str, &str)] = &[
     ("CampaignPhase", "CAMPAIGN_PHASE_UNSPECIFIED"),
     ("CampaignState", "CAMPAIGN_STATE_UNSPECIFIED"),
     ("OutcomeKind", "OUTCOME_KIND_UNSPECIFIED"),
+    ("ReportDimension", "REPORT_DIMENSION_UNSPECIFIED"),
     ("Role", "ROLE_UNSPECIFIED"),
 ];
 

@@ -10,7 +10,7 @@ use super::{
         ledger::Ledger,
         limits::*,
         proto::{
-            Command, Content, Counters, Create, CreateMany, NotCreated, Operation, OwnerCommand, Refusal, Reply,
+            Campaign, Command, Counters, Create, CreateMany, NotCreated, Operation, OwnerCommand, Refusal, Reply,
             SetState, Spec, State, Update, command::Kind, owner_command,
         },
         request::{Asked, Known},
@@ -21,6 +21,11 @@ use super::{
     Book, CampaignState, Effect, backup,
     records::Part,
 };
+
+/// The request of a command that has neither a fingerprint nor a caller. The command adds its id.
+const PLAIN: Asked<'static> = Asked { id: "", content: None, caller: None };
+const NAME_TAKEN: &str = "a campaign of this name exists";
+const OTHER_OWNER: &str = "the access token is not bound to this owner";
 
 /// Why a command of an owner changed nothing.
 pub(super) struct Refused {
@@ -47,28 +52,31 @@ impl Book {
             Some(kind) if self.is_restoring() && !matches!(kind, Kind::Settle(_)) && !mutant!(DeliversTooEarly) => {
                 backup::refuse_while_restoring(kind)
             }
-            Some(Kind::Create(create)) => self.create(create, None),
+            Some(Kind::Create(create)) => self.create(create, PLAIN),
             Some(Kind::CreateMany(many)) => self.create_many(many),
-            Some(Kind::Update(update)) => self.update(update, None),
-            Some(Kind::SetState(set)) => self.set_state(set, None),
+            Some(Kind::Update(update)) => self.update(update, PLAIN),
+            Some(Kind::SetState(set)) => self.set_state(set, PLAIN),
             Some(Kind::Tick(tick)) => self.tick(tick),
             Some(Kind::Recall(recall)) => self.recall(recall),
             Some(Kind::Settle(settle)) => self.settle(settle),
             Some(Kind::CloseExpired(close)) => self.close_expired(close),
             Some(Kind::SetShardTime(set)) => self.set_shard_time(set.now_ms),
-            Some(Kind::Delete(delete)) => self.delete(delete, None, false),
-            Some(Kind::Owner(OwnerCommand { content, command })) => match command {
-                Some(owner_command::Command::Create(create)) => self.create(create, *content),
-                Some(owner_command::Command::Update(update)) => self.update(update, *content),
-                Some(owner_command::Command::SetState(set)) => self.set_state(set, *content),
-                Some(owner_command::Command::Delete(delete)) => self.delete(delete, *content, true),
-                None => unknown(),
-            },
+            Some(Kind::Delete(delete)) => self.delete(delete, PLAIN, false),
+            Some(Kind::Owner(OwnerCommand { content, command, caller })) => {
+                let asked = Asked { id: "", content: *content, caller: caller.as_ref() };
+                match command {
+                    Some(owner_command::Command::Create(create)) => self.create(create, asked),
+                    Some(owner_command::Command::Update(update)) => self.update(update, asked),
+                    Some(owner_command::Command::SetState(set)) => self.set_state(set, asked),
+                    Some(owner_command::Command::Delete(delete)) => self.delete(delete, asked, true),
+                    None => unknown(),
+                }
+            }
             None => unknown(),
         }
     }
 
-    fn create(&mut self, create: &Create, content: Option<Content>) -> Reply {
+    fn create(&mut self, create: &Create, asked: Asked<'_>) -> Reply {
         let Some(spec) = &create.spec else {
             return refused(Refusal::Invalid, "settings are missing");
         };
@@ -76,8 +84,11 @@ impl Book {
             return refused(Refusal::Invalid, "the request id is too long");
         }
         let key = campaign_key(&spec.name);
-        let asked = Asked { id: &create.request_id, content };
-        if let Some(reply) = self.reply_to_retry_after_deletion(key, asked, Operation::Create) {
+        let asked = Asked { id: &create.request_id, ..asked };
+        if !asked.covers(&spec.owner) {
+            return refused(Refusal::Invalid, OTHER_OWNER);
+        }
+        if let Some(reply) = self.reply_to_retry_after_deletion(&spec.name, asked, Operation::Create) {
             return reply;
         }
         if let Some(at) = self.by_key.get(&key).copied() {
@@ -85,9 +96,12 @@ impl Book {
             if state.spec.name != spec.name {
                 return refused(Refusal::NameCollision, "another name has the same hash. Choose a different name");
             }
+            if !asked.covers(&state.spec.owner) {
+                return refused(Refusal::AlreadyExists, NAME_TAKEN);
+            }
             return reply_to_retry(state, asked, Operation::Create).unwrap_or_else(|| {
                 let campaign = Some(state.to_proto());
-                Reply { campaign, ..refused(Refusal::AlreadyExists, "a campaign of this name exists") }
+                Reply { campaign, ..refused(Refusal::AlreadyExists, NAME_TAKEN) }
             });
         }
         if let Err(field) = check_safe(spec) {
@@ -104,6 +118,7 @@ impl Book {
             revision: 0,
             state: State::Active,
             created_ms: now_ms,
+            creator: asked.caller.and_then(|caller| caller.author.clone()).map(Arc::new),
             updated_ms: now_ms,
             ended_ms: 0,
             plan_from_ms: 0,
@@ -132,7 +147,7 @@ impl Book {
 
     fn create_many(&mut self, many: &CreateMany) -> Reply {
         let create = |(position, create)| {
-            let reply = self.create(create, None);
+            let reply = self.create(create, Asked { caller: many.caller.as_ref(), ..PLAIN });
             let refusal = reply.refusal;
             let is_created = refusal == Refusal::Unspecified as i32 && reply.campaign.is_some();
             (!is_created).then_some(NotCreated { position, refusal, detail: reply.detail })
@@ -140,12 +155,12 @@ impl Book {
         Reply { not_created: (0..).zip(&many.campaigns).filter_map(create).collect(), ..Reply::default() }
     }
 
-    fn update(&mut self, update: &Update, content: Option<Content>) -> Reply {
+    fn update(&mut self, update: &Update, asked: Asked<'_>) -> Reply {
         let Some(spec) = &update.spec else {
             return refused(Refusal::Invalid, "settings are missing");
         };
         let expected = Version { incarnation: update.expected_incarnation, revision: update.expected_revision };
-        let asked = Asked { id: &update.request_id, content };
+        let asked = Asked { id: &update.request_id, ..asked };
         self.owner_command(&spec.name, asked, Operation::Update, expected, |book, at| {
             book.replace_settings(at, spec, update, asked)
         })
@@ -162,6 +177,12 @@ impl Book {
                 "the billable outcome can't be changed after the campaign is created",
             ));
         }
+        if spec.counts_plays != state.spec.counts_plays {
+            return Err(Refused::new(Refusal::Invalid, "a campaign can't change between money and plays"));
+        }
+        if !asked.covers(&spec.owner) {
+            return Err(Refused::new(Refusal::Invalid, OTHER_OWNER));
+        }
         let used = state.ledger.lowest_budget_micros();
         if spec.budget_micros < used && !mutant!(BudgetCutAccepted) {
             let lowest_budget_micros = used.max(spec.price_micros);
@@ -173,8 +194,8 @@ impl Book {
         let now_ms = self.time(update.now_ms);
         self.change_indexed(at, |state| {
             state.ledger.set_budget(spec.budget_micros).expect("checked above");
-            let terms = |spec: &Spec| (spec.price_micros, spec.hold_ms, spec.min_stream_ms);
-            if update.recalls && terms(spec) != terms(&state.spec) {
+            let terms = |spec: &Spec| (spec.price_micros, spec.hold_ms, spec.min_stream_ms, spec.daily_cap_micros);
+            if update.recalls && (terms(spec) != terms(&state.spec) || spec.time_zone != state.spec.time_zone) {
                 state.recalled_below = state.next_allowance;
             }
             state.recall_ms = 0;
@@ -188,7 +209,7 @@ impl Book {
         Ok(())
     }
 
-    fn set_state(&mut self, set: &SetState, content: Option<Content>) -> Reply {
+    fn set_state(&mut self, set: &SetState, asked: Asked<'_>) -> Reply {
         let (to, operation) = match set.state() {
             State::Active => (State::Active, Operation::Resume),
             State::Paused => (State::Paused, Operation::Pause),
@@ -197,7 +218,7 @@ impl Book {
             State::Unspecified => return refused(Refusal::Invalid, "no such state"),
         };
         let expected = Version { incarnation: set.expected_incarnation, revision: set.expected_revision };
-        let asked = Asked { id: &set.request_id, content };
+        let asked = Asked { id: &set.request_id, ..asked };
         self.owner_command(&set.name, asked, operation, expected, |book, at| {
             let from = book.state(at).state;
             let allowed = match from {
@@ -242,18 +263,20 @@ impl Book {
         if asked.id.len() > REQUEST_ID_BYTES_MAX {
             return refused(Refusal::Invalid, "the request id is too long");
         }
-        if let Some(reply) = self.reply_to_retry_after_deletion(campaign_key(name), asked, operation) {
+        if let Some(reply) = self.reply_to_retry_after_deletion(name, asked, operation) {
             return reply;
         }
-        let Some(at) = self.by_name.get(name).copied() else {
-            let campaign = self.deleted_campaign(name).map(|deleted| (**deleted).clone());
+        let Some(at) = self.by_name.get(name).copied().filter(|at| asked.covers(&self.state(*at).spec.owner)) else {
+            let is_covered =
+                |deleted: &&Arc<Campaign>| deleted.spec.as_ref().is_some_and(|spec| asked.covers(&spec.owner));
+            let campaign = self.deleted_campaign(name).filter(is_covered).map(|deleted| (**deleted).clone());
             return Reply { campaign, ..refused(Refusal::NotFound, "no campaign of this name") };
         };
         let state = self.state(at);
         if let Some(reply) = reply_to_retry(state, asked, operation) {
             return reply;
         }
-        let revision = state.revision;
+        let (revision, logged) = (state.revision, asked.caller.map(|caller| (state.clone(), caller)));
         let current = Version { incarnation: state.incarnation, revision };
         let done = if expected.admits(current) {
             change(self, at)
@@ -270,7 +293,12 @@ impl Book {
             Ok(()) if self.state(at).revision == revision => {
                 Reply { campaign: Some(self.state(at).to_proto()), ..Reply::default() }
             }
-            Ok(()) => self.after_change(at),
+            Ok(()) => {
+                if let Some((before, caller)) = logged {
+                    self.record_change(at, &before, caller);
+                }
+                self.after_change(at)
+            }
             Err(Refused { refusal, detail, lowest_budget_micros }) => {
                 let campaign = Some(self.state(at).to_proto());
                 Reply { campaign, lowest_budget_micros, ..refused(refusal, detail) }
@@ -278,9 +306,14 @@ impl Book {
         }
     }
 
-    /// Returns the reply to a request whose id was already used for a deleted campaign with this key.
-    fn reply_to_retry_after_deletion(&self, key: u64, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
-        match self.deletions.knows(key, asked, operation) {
+    /// Returns the reply to a request whose id was already used for a deleted campaign with this name.
+    fn reply_to_retry_after_deletion(&self, name: &str, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
+        let owner =
+            self.deleted_campaign(name).and_then(|deleted| deleted.spec.as_ref()).map_or("", |spec| &spec.owner);
+        if !asked.covers(owner) {
+            return None;
+        }
+        match self.deletions.knows(campaign_key(name), asked, operation) {
             Known::New => None,
             Known::Applied => Some(Reply { repeated: true, ..Reply::default() }),
             Known::Other(request) => Some(refused(Refusal::RequestReused, asked.clash(operation, request))),

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Bound,
     sync::Arc,
 };
 
@@ -21,11 +22,14 @@ use super::{
     },
     Book, CampaignState, Effect, Loss, StoredCampaign,
     apply::refused,
+    archive::{Archive, Records},
+    check::removed_campaign,
     expiring::Expiring,
     records::Part,
     restore::campaign_state,
 };
 
+const VALID: &str = "the entry was checked before";
 /// Bytes of a backup's id.
 const BACKUP_ID_BYTES: usize = 16;
 /// The counters and the revision of a restored campaign must be below this, so that they never overflow.
@@ -39,24 +43,43 @@ const NO_HOLDER: Holder = Holder { node_id: 0, boot_id: 0, cell_epoch: 0 };
 /// campaign before they change it.
 #[derive(Debug, Clone)]
 pub struct ShardBackup {
-    /// The campaigns.
-    pub campaigns: Vec<StoredCampaign>,
-    /// The final ledgers of deleted campaigns.
-    pub final_ledgers: Vec<Arc<proto::Campaign>>,
+    campaigns: Vec<StoredCampaign>,
+    /// The removed campaigns with a final ledger or a history, by key and incarnation.
+    removed: BTreeMap<(u64, u32), Option<Arc<proto::Campaign>>>,
+    archive: Arc<Archive>,
     /// The incarnation that the next campaign would get.
     pub next_incarnation: u32,
     /// The backup from which the book itself is being restored, or was restored.
     pub restoration: Option<Restoration>,
 }
 
+impl ShardBackup {
+    /// The entries of the campaigns. Each is built when the iterator reaches it.
+    pub fn campaigns(&self) -> impl ExactSizeIterator<Item = CampaignBackup> + Send + use<> {
+        let archive = self.archive.clone();
+        self.campaigns.clone().into_iter().map(move |stored| stored.state().to_backup(&archive))
+    }
+
+    /// The entries of the removed campaigns, as `RestoreCampaigns.final_ledgers` has them.
+    pub fn removed(&self) -> impl Iterator<Item = proto::Campaign> + Send + use<> {
+        let archive = self.archive.clone();
+        self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| proto::Campaign {
+            key,
+            incarnation,
+            archive: archive.records((key, incarnation)).to_backup(),
+            ..final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default()
+        })
+    }
+}
+
 impl CampaignState {
-    /// Returns the campaign's entry in a backup. The entry does not depend on the cluster, shard or incarnation.
-    pub fn to_backup(&self) -> CampaignBackup {
+    fn to_backup(&self, archive: &Archive) -> CampaignBackup {
+        let archive = archive.records(self.id()).to_backup();
         let control = self.control.as_deref().cloned();
         let open =
             |allowance: &Arc<Allowance>| proto::Allowance { holder: Some(NO_HOLDER), ..allowance.to_proto(0, 0) };
         CampaignBackup {
-            campaign: Some(proto::Campaign { incarnation: 0, control, ..self.to_proto() }),
+            campaign: Some(proto::Campaign { incarnation: 0, control, archive, ..self.to_proto() }),
             open: self.open.values().map(open).collect(),
         }
     }
@@ -68,7 +91,7 @@ impl CampaignState {
     pub fn from_backup(backup: &CampaignBackup) -> Result<Self, String> {
         let mut record = backup.campaign.clone().ok_or("it is empty")?;
         let spec = record.spec.take().ok_or("it has no settings")?;
-        let control = record.control.take();
+        let (control, history) = (record.control.take(), Records::from_backup(&record.archive)?);
         if let Some(control) = &control
             && (!control.mu.is_finite() || control.estimates.len() > ESTIMATES_BYTES_MAX)
         {
@@ -100,6 +123,7 @@ impl CampaignState {
             return Err(format!("the id of a request does not have 1 to {REQUEST_ID_BYTES_MAX} bytes"));
         }
         state.check()?;
+        state.check_history(&history)?;
         Ok(state)
     }
 }
@@ -107,12 +131,20 @@ impl CampaignState {
 impl Book {
     /// All campaigns as of now.
     pub fn back_up(&self) -> ShardBackup {
+        let histories = self.removed.within(Bound::Unbounded, None).map(|(_, id)| (id, None));
+        let final_ledgers = self.final_ledgers.iter().map(|kept| ((kept.key, kept.incarnation), Some(kept.clone())));
         ShardBackup {
             campaigns: self.slots.iter().flatten().map(|slot| slot.stored()).collect(),
-            final_ledgers: self.final_ledgers.iter().cloned().collect(),
+            removed: histories.chain(final_ledgers).collect(),
+            archive: Arc::new(self.archive.clone()),
             next_incarnation: self.next_incarnation,
             restoration: self.restoration.clone(),
         }
+    }
+
+    /// Returns a campaign's entry in a backup. The entry does not depend on the cluster, shard or incarnation.
+    pub fn backup_of(&self, campaign: &CampaignState) -> CampaignBackup {
+        campaign.to_backup(&self.archive)
     }
 
     /// Returns whether a restore has begun and is not finished. The book refuses other changes during that time.
@@ -151,7 +183,12 @@ impl Book {
 
     /// Adds campaigns. Those that an earlier attempt has already added are left as they are.
     fn restore_campaigns(&mut self, restore: &RestoreCampaigns) -> Reply {
-        if !restore.final_ledgers.iter().all(Expiring::is_valid) {
+        // A history keeps its old incarnation, so that must be lower than those of the restored campaigns.
+        let is_older = |removed: &proto::Campaign| {
+            let is_taken = self.campaign(removed.key).is_some_and(|state| state.incarnation <= removed.incarnation);
+            removed.archive.is_empty() || (1..self.next_incarnation).contains(&removed.incarnation) && !is_taken
+        };
+        if !restore.final_ledgers.iter().all(|removed| is_final_ledger(removed) && is_older(removed)) {
             return refused(Refusal::Invalid, "the final ledger of a deleted campaign is invalid");
         }
         let mut states = BTreeMap::new();
@@ -162,14 +199,14 @@ impl Book {
                 Err(why) => return refused(Refusal::Invalid, format!("campaign {}: {why}", name_of(backup))),
             };
             let existing = self.campaign(state.key);
-            if !keys.insert(state.key) || existing.is_some_and(|existing| existing.to_backup() != *backup) {
+            if !keys.insert(state.key) || existing.is_some_and(|existing| self.backup_of(existing) != *backup) {
                 return refused(
                     Refusal::AlreadyExists,
                     format!("campaign {} occurs twice in the backup", name_of(backup)),
                 );
             }
             if existing.is_none() {
-                states.insert(state.key, state);
+                states.insert(state.key, (state, backup.campaign.as_ref().map(history_of).unwrap_or_default()));
             }
         }
         let free = CAMPAIGNS_PER_SHARD_MAX.saturating_sub(self.len());
@@ -178,15 +215,14 @@ impl Book {
                 format!("a shard holds at most {CAMPAIGNS_PER_SHARD_MAX} campaigns. Use a cluster with more shards");
             return refused(Refusal::ShardFull, detail);
         }
-        for ledger in &restore.final_ledgers {
-            self.final_ledgers.add(ledger.clone(), &mut self.changes);
-        }
-        for mut state in states.into_values() {
+        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed));
+        for (mut state, history) in states.into_values() {
             let (key, incarnation) = (state.key, self.next_incarnation);
             state.incarnation = incarnation;
             self.next_incarnation += 1;
             let open: Vec<u32> = state.open.keys().copied().collect();
             let at = self.insert(state);
+            self.archive.put_all((key, incarnation), &history);
             for part in Part::ALL {
                 self.mark(at, part);
             }
@@ -197,6 +233,17 @@ impl Book {
         }
         self.changes.meta = true;
         Reply::default()
+    }
+
+    fn restore_removed(&mut self, removed: &proto::Campaign) {
+        if removed.spec.is_some() {
+            self.final_ledgers.add(proto::Campaign { archive: Vec::new(), ..removed.clone() }, &mut self.changes);
+        }
+        let (id, history) = ((removed.key, removed.incarnation), history_of(removed));
+        if !history.is_empty() && self.archive.records(id).is_empty() {
+            self.removed.add(&removed_campaign(id, &history).expect(VALID), &mut self.archive);
+            self.archive.put_all(id, &history);
+        }
     }
 
     fn finish_restore(&mut self, backup_id: &[u8], finish: &RestoreFinish) -> Reply {
@@ -213,9 +260,18 @@ impl Book {
     }
 }
 
-/// Returns whether a restore would accept the final ledger of a deleted campaign.
-pub fn is_final_ledger(campaign: &proto::Campaign) -> bool {
-    campaign.is_valid()
+/// Returns whether a restore would accept the entry of a removed campaign.
+pub fn is_final_ledger(removed: &proto::Campaign) -> bool {
+    let history = || removed_campaign((removed.key, removed.incarnation), &Records::from_backup(&removed.archive)?);
+    match (removed.spec.is_some(), removed.archive.is_empty()) {
+        (has_ledger, false) => (!has_ledger || removed.is_valid()) && history().is_ok(),
+        (_, true) => removed.is_valid(),
+    }
+}
+
+/// The history in an entry that has been checked.
+fn history_of(entry: &proto::Campaign) -> Records {
+    Records::from_backup(&entry.archive).expect(VALID)
 }
 
 /// Holds back the money that campaigns may have spent after their backup, which was made at `backup_ms`. As after a
@@ -233,7 +289,7 @@ pub fn hold_back_backups(campaigns: Vec<CampaignBackup>, backup_ms: u64) -> Resu
     let loss = Loss { is_complete: false, served_longer: true, overdue_before_ms: 0 };
     let recovered = book.hold_back(loss).map_err(|error| error.0)?;
     let micros = recovered.held_back.iter().fold(0, |sum: u64, held| sum.saturating_add(held.micros));
-    Ok((recovered.book.back_up().campaigns.iter().map(|stored| stored.state().to_backup()).collect(), micros))
+    Ok((recovered.book.back_up().campaigns().collect(), micros))
 }
 
 fn name_of(backup: &CampaignBackup) -> &str {

@@ -4,10 +4,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::super::{
     allowance::{Allowance, TokenState},
+    day::Today,
     guardrails::Heard,
+    history::Tally,
     ledger::Ledger,
     limits::{RECALL_MS, REQUESTS_REMEMBERED},
-    proto::{self, Control, Counters, Operation, Request, Spec, State, TrackPlays},
+    proto::{self, Author, Control, Counters, Operation, Request, Spec, State, TrackPlays},
     request::{Asked, Known},
 };
 
@@ -26,6 +28,8 @@ pub struct CampaignState {
     pub state: State,
     /// When the campaign was created.
     pub created_ms: u64,
+    /// Who created it, if that is known.
+    pub(super) creator: Option<Arc<Author>>,
     /// When its settings or state last changed, or its deletion was last requested.
     pub updated_ms: u64,
     /// When it was ended, or 0 if it has not been ended.
@@ -64,6 +68,39 @@ pub struct CampaignState {
 }
 
 impl CampaignState {
+    pub(super) fn id(&self) -> (u64, u32) {
+        (self.key, self.incarnation)
+    }
+
+    /// Its ledger, as far as that is money.
+    pub(super) fn money(&self) -> Ledger {
+        if self.spec.counts_plays { Ledger::new(0) } else { self.ledger }
+    }
+
+    /// All its billings and outcomes.
+    pub(super) fn tally(&self) -> Tally {
+        Tally::of(self.ledger.settled_micros(), &self.counters)
+    }
+
+    /// The money that is reserved for tokens that may belong to this day.
+    pub fn open_micros_on(&self, day: u32) -> u64 {
+        self.open.values().filter(|allowance| allowance.touches(day)).map(|open| open.outstanding_micros()).sum()
+    }
+
+    /// The money that the daily cap leaves for grants on a day on which `settled_micros` have been billed.
+    pub fn free_micros_on(&self, day: u32, settled_micros: u64) -> u64 {
+        match self.spec.daily_cap_micros {
+            0 => u64::MAX,
+            cap_micros => cap_micros.saturating_sub(settled_micros).saturating_sub(self.open_micros_on(day)),
+        }
+    }
+
+    /// The money that both the budget and the daily cap leave for grants.
+    pub fn grantable_micros(&self, today: Option<Today>) -> u64 {
+        let on_day = today.map_or(u64::MAX, |today| self.free_micros_on(today.day.number, today.settled_micros));
+        self.ledger.free_micros().min(on_day)
+    }
+
     /// Whether the moment is within its flight.
     pub fn is_in_flight(&self, now_ms: u64) -> bool {
         (self.spec.start_ms..self.spec.end_ms).contains(&now_ms)
@@ -139,7 +176,7 @@ impl CampaignState {
             }
             // Most campaigns have one or two.
             requests.reserve_exact(1);
-            let Asked { id, content } = asked;
+            let Asked { id, content, .. } = asked;
             requests.push(Request { id: id.into(), revision: self.revision, operation: operation as i32, content });
         }
     }
@@ -178,6 +215,8 @@ impl CampaignState {
             recalled_below: self.recalled_below,
             recall_ms: self.recall_ms,
             tracks: Vec::new(),
+            creator: self.creator.as_deref().cloned(),
+            archive: Vec::new(),
         }
     }
 }

@@ -1,8 +1,16 @@
 //! Checks the invariants of a book from scratch.
 
 use super::{
-    super::{ledger::Totals, limits::*, proto::State, spec::check_safe, token::campaign_key},
+    super::{
+        ledger::Totals,
+        limits::*,
+        proto::{Campaign, State},
+        spec::check_safe,
+        token::campaign_key,
+    },
     Book, CampaignState, Due,
+    archive::{CampaignId, Records},
+    histories,
 };
 
 impl Book {
@@ -21,7 +29,7 @@ impl Book {
             let Some(slot) = slot else { continue };
             let state = &slot.stored().state();
             let name = &state.spec.name;
-            totals.add(state.ledger);
+            totals.add(state.money());
             self.check_campaign(state)?;
             if self.by_key.get(&state.key) != Some(&at) {
                 return Err(format!("campaign {name}: its key points elsewhere"));
@@ -45,7 +53,27 @@ impl Book {
         if totals != self.totals {
             return Err(format!("its totals are {:?}, not {totals:?}", self.totals));
         }
+        if self.removed_campaigns()?.len() != self.removed.len() {
+            return Err("the index of removed campaigns does not match the archive".into());
+        }
         self.check_deleted()
+    }
+
+    /// Checks the histories that belong to no existing campaign, and returns their campaigns.
+    pub(super) fn removed_campaigns(&self) -> Result<Vec<Campaign>, String> {
+        let is_removed =
+            |&(key, incarnation): &CampaignId| self.stored(key).is_none_or(|c| c.incarnation() != incarnation);
+        let removed = self.archive.campaigns().into_iter().filter(is_removed);
+        removed.map(|id| self.check_removed(id, &self.archive.records(id))).collect()
+    }
+
+    /// Checks the history of a removed campaign, and returns that campaign.
+    fn check_removed(&self, id: CampaignId, records: &Records) -> Result<Campaign, String> {
+        let checked = removed_campaign(id, records).and_then(|campaign| {
+            let is_assigned = (1..self.next_incarnation).contains(&id.1);
+            if is_assigned { Ok(campaign) } else { Err("its incarnation has not been assigned yet".into()) }
+        });
+        checked.map_err(|broken| format!("removed campaign {:016x}: {broken}", id.0))
     }
 
     /// Checks the deletions and the final ledgers.
@@ -66,6 +94,7 @@ impl Book {
     /// Checks one campaign and its entries in the indexes.
     pub(super) fn check_campaign(&self, state: &CampaignState) -> Result<(), String> {
         let checked = state.check().and_then(|()| self.check_indexed(state));
+        let checked = checked.and_then(|()| state.check_history(&self.archive.records(state.id())));
         checked.map_err(|broken| format!("campaign {}: {broken}", state.spec.name))
     }
 
@@ -90,7 +119,22 @@ impl Book {
     }
 }
 
+/// Checks the history of a removed campaign by itself, and returns that campaign.
+pub(super) fn removed_campaign(id: CampaignId, records: &Records) -> Result<Campaign, String> {
+    let history = histories::read(None, records)?;
+    history.check()?;
+    let campaign = history.campaign;
+    let key = campaign.spec.as_ref().map(|spec| campaign_key(&spec.name));
+    let is_own = (campaign.key, campaign.incarnation) == id && key == Some(id.0) && campaign.deleted_ms > 0;
+    if is_own { Ok(campaign) } else { Err("its history belongs to another campaign".into()) }
+}
+
 impl CampaignState {
+    /// Checks that these records can be read and add up to the ledger.
+    pub(super) fn check_history(&self, records: &Records) -> Result<(), String> {
+        if records.is_empty() { Ok(()) } else { histories::read(Some(self), records)?.check() }
+    }
+
     /// Checks the invariants that concern only this campaign.
     pub(super) fn check(&self) -> Result<(), String> {
         self.heard.check()?;

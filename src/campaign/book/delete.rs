@@ -9,7 +9,7 @@ use super::{
     super::{
         allowance::Allowance,
         limits::*,
-        proto::{Content, Delete, Deletion, Operation, Reply, State},
+        proto::{Delete, Deletion, Operation, Reply, State},
         request::{Asked, Known},
         version::Version,
     },
@@ -34,9 +34,9 @@ pub(super) type Deletions = ExpiringMap<DeletedCampaign>;
 
 impl Book {
     /// With `leaves_ledger`, the final ledger is kept after the campaign is removed.
-    pub(super) fn delete(&mut self, delete: &Delete, content: Option<Content>, leaves_ledger: bool) -> Reply {
+    pub(super) fn delete(&mut self, delete: &Delete, asked: Asked<'_>, leaves_ledger: bool) -> Reply {
         let Delete { request_id, name, expected_revision, expected_incarnation, now_ms } = delete;
-        let asked = Asked { id: request_id, content };
+        let asked = Asked { id: request_id, ..asked };
         // The request may first have been applied as a SetState, before the feature level was raised.
         let is_retry = |state: &CampaignState| state.knows(asked, Operation::Delete) == Known::Applied;
         let is_retry = self.campaign_by_name(name).is_some_and(is_retry);

@@ -119,7 +119,7 @@ mod tests {
         }
 
         fn ask(&mut self, command: owner_command::Command) -> Reply {
-            self.apply(command::Kind::Owner(OwnerCommand { content: None, command: Some(command) }))
+            self.apply(command::Kind::Owner(OwnerCommand { content: None, command: Some(command), caller: None }))
         }
 
         fn create(&mut self, name: &str, budget_micros: u64) {
@@ -163,7 +163,7 @@ mod tests {
         stage.create("a", 1_000);
         let holder = Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 });
         let campaign = campaign_key("a");
-        let grant = Grant { campaign, incarnation: 1, number: 1, n: 2, holder, issue_until_ms: 5_000 };
+        let grant = Grant { campaign, incarnation: 1, number: 1, n: 2, holder, issue_until_ms: 5_000, day: None };
         stage.apply(command::Kind::Tick(Tick { now_ms: 1_000, grants: vec![grant], ..Tick::default() }));
         assert!(stage.delete("a", 2_000).campaign.is_some(), "money is reserved");
         assert_eq!(stage.bill("a"), None, "it is still there");

@@ -190,6 +190,14 @@ fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> 
             holder: Some(Holder::default()),
             granted_ms: state.updated_ms.min(issue_until_ms),
             issue_until_ms,
+            // The lost replicas may have reserved the money on the latest day, so it counts against that day's cap.
+            day: state
+                .open
+                .values()
+                .chain(state.closed.values())
+                .map(|a| a.first_day())
+                .max_by_key(|day| day.number)
+                .filter(|_| state.spec.daily_cap_micros > 0),
             ..Allowance::default()
         };
         let key = allowance_record_key(ALLOWANCE, (campaign, incarnation), number);
@@ -274,6 +282,7 @@ mod tests {
             n,
             holder: Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 }),
             issue_until_ms: now_ms + 5_000,
+            day: None,
         };
         let reply = apply(book, command::Kind::Tick(Tick { now_ms, grants: vec![grant], ..Tick::default() }));
         assert_eq!(reply.grants[0].status(), GrantStatus::Granted);

@@ -10,6 +10,8 @@
 //! | `tick` | Shrinks and grants allowances, and stores pacing checkpoints. |
 //! | `settle` | Applies outcomes. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
+//! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
+//! | `archive` | The map of encoded records that holds the histories. |
 //! | `heard` | Records plays for frequency caps. |
 //! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
 //! | `final_ledgers` | Keeps the ledgers of deleted campaigns. |
@@ -42,6 +44,7 @@ use std::{
 };
 
 mod apply;
+mod archive;
 mod backup;
 mod campaign;
 mod check;
@@ -51,8 +54,10 @@ mod effects;
 mod expiring;
 mod final_ledgers;
 mod heard;
+mod histories;
 mod hold_back;
 mod records;
+mod removed;
 mod restore;
 mod settle;
 mod stored;
@@ -61,6 +66,7 @@ mod tick;
 pub use backup::{ShardBackup, hold_back_backups, is_final_ledger};
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
+pub use histories::StoredHistory;
 pub use hold_back::{HeldBack, Loss, RecoveredBook};
 pub use restore::RestoreError;
 pub use stored::StoredCampaign;
@@ -90,6 +96,8 @@ pub struct Book {
     deletions: delete::Deletions,
     /// The ledgers of deleted campaigns.
     final_ledgers: final_ledgers::FinalLedgers,
+    /// The histories of existing and removed campaigns.
+    archive: archive::Archive,
 
     // ---- derived from it
     free_slots: Vec<u32>,
@@ -105,6 +113,7 @@ pub struct Book {
     purges: BTreeSet<(u64, u64)>,
     /// Campaigns with recorded plays, by the time at which the last play leaves the frequency window.
     listener_expiries: BTreeSet<(u64, u64)>,
+    removed: removed::RemovedHistories,
     totals: Totals,
 
     // ---- bookkeeping for the caller
@@ -138,6 +147,8 @@ impl Book {
             slots: Vec::new(),
             deletions: delete::Deletions::default(),
             final_ledgers: final_ledgers::FinalLedgers::default(),
+            archive: archive::Archive::default(),
+            removed: removed::RemovedHistories::default(),
             free_slots: Vec::new(),
             by_key: HashMap::default(),
             by_name: BTreeMap::new(),
@@ -188,7 +199,7 @@ impl Book {
         self.deletions.iter().map(|deleted| &deleted.deletion)
     }
 
-    /// The money of all its campaigns.
+    /// The money of all its campaigns. Campaigns that count plays have none.
     pub fn totals(&self) -> Totals {
         self.totals
     }
@@ -231,7 +242,8 @@ impl Book {
         let final_ledger = self.final_ledgers.oldest_ms().map(|at_ms| at_ms.saturating_add(purge_after_ms));
         let lapse = self.listener_expiries.first().map(|(at_ms, _)| *at_ms);
         let close = self.next_close_due_ms(skew_margin_ms);
-        [close, forget, purge, deletion, final_ledger, lapse].into_iter().flatten().min()
+        let history = self.removed.due_ms(purge_after_ms);
+        [close, forget, purge, deletion, final_ledger, lapse, history].into_iter().flatten().min()
     }
 
     /// What the latest command changed.
@@ -255,8 +267,8 @@ impl Book {
 
     /// Changes a campaign's ledger and keeps the book's totals up to date.
     fn change_ledger<T>(&mut self, at: u32, change: impl FnOnce(&mut Ledger) -> T) -> T {
-        let ledger = &mut self.state_mut(at).ledger;
-        let (before, result, after) = (*ledger, change(ledger), *ledger);
+        let state = self.state_mut(at);
+        let (before, result, after) = (state.money(), change(&mut state.ledger), state.money());
         self.totals.remove(before);
         self.totals.add(after);
         result
@@ -272,7 +284,7 @@ impl Book {
         for allowance in state.closed.values() {
             self.closed_expiries.insert(Due::forgetting(key, allowance));
         }
-        self.totals.add(state.ledger);
+        self.totals.add(state.money());
         let slot = Some(Slot::new(Arc::new(state)));
         let at = match self.free_slots.pop() {
             Some(at) => {
@@ -314,7 +326,7 @@ impl Book {
         self.unindex(at);
         let state = &self.state(at).clone();
         self.slots[at as usize] = None;
-        self.totals.remove(state.ledger);
+        self.totals.remove(state.money());
         assert!(state.open.is_empty() && state.ledger.open_micros() == 0, "a removed campaign has no reserved money");
         for allowance in state.closed.values() {
             self.closed_expiries.remove(&Due::forgetting(state.key, allowance));
@@ -325,6 +337,7 @@ impl Book {
         self.changes.remove_campaign(state);
         self.deletions.campaign_removed(state, self.shard_time_ms, &mut self.changes);
         self.final_ledgers.campaign_removed(state, self.shard_time_ms, &mut self.changes);
+        self.record_removal(state);
         let (key, incarnation, spec) = (state.key, state.incarnation, state.spec.clone());
         self.effects.events.push(Effect::Removed { key, incarnation, spec });
     }

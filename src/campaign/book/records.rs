@@ -11,6 +11,7 @@
 //! | 7, campaign, incarnation, number | `Allowance` of a deleted campaign, beside its `Deletion` |
 //! | 8, campaign, group | `HeardGroup`, from feature level 3 on |
 //! | 9, campaign | `Campaign` with a final ledger, from feature level 3 on |
+//! | 10, campaign, incarnation, part | A record of the archive, from feature level 4 on |
 //!
 //! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
 //! records because they are large and rarely change, while the ledger changes with every outcome.
@@ -52,6 +53,7 @@ pub(super) const DELETION: u8 = 6;
 pub(super) const DELETED_ALLOWANCE: u8 = 7;
 pub(super) const HEARD: u8 = 8;
 pub(super) const FINAL_LEDGER: u8 = 9;
+pub(super) const ARCHIVE: u8 = 10;
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,11 +208,12 @@ impl Book {
         let final_ledgers = self.final_ledgers.take_changes();
         let records = final_ledgers.iter().map(|campaign| final_ledger_record(campaign));
         changes.extend(records.map(|record| (record.key, Some(record.value))));
+        let archived = self.archive.cut_changes();
         move || {
             for (dirty, campaign) in changed {
                 changes.extend(dirty.records(&campaign).map(|record| (record.key, Some(record.value))));
             }
-            changes.into_iter().map(|(key, value)| RecordChange { key, value }).collect()
+            changes.into_iter().map(|(key, value)| RecordChange { key, value }).chain(archived).collect()
         }
     }
 
@@ -258,6 +261,7 @@ impl Book {
             .chain(deleted_allowances)
             .chain(heard)
             .chain(final_ledgers)
+            .chain(self.archive.snapshot())
     }
 
     /// Returns a hash of all records. It costs as much as reading a snapshot.

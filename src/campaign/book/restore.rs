@@ -19,10 +19,11 @@ use super::{
         token::campaign_key,
     },
     Book, CampaignState,
+    archive::{self, Archive},
     delete::{DeletedCampaign, DeletionKey},
     heard,
     records::{
-        ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FINAL_LEDGER, FORMAT, HEARD, LEDGER, META, SETTINGS,
+        ALLOWANCE, ARCHIVE, CONTROL, DELETED_ALLOWANCE, DELETION, FINAL_LEDGER, FORMAT, HEARD, LEDGER, META, SETTINGS,
         allowance_record_key, deletion_record_key,
     },
 };
@@ -71,6 +72,7 @@ struct Reader {
     of_campaigns: Vec<(u64, Record)>,
     deletions: BTreeMap<DeletionKey, DeletedCampaign>,
     final_ledgers: Vec<proto::Campaign>,
+    archived: Vec<archive::Stored>,
 }
 
 impl Reader {
@@ -107,6 +109,7 @@ impl Reader {
                 }
                 self.final_ledgers.push(campaign);
             }
+            ARCHIVE => self.archived.push(archive::stored(id, &record.value).ok_or("its key is invalid")?),
             _ => return Err("its kind is unknown".into()),
         }
         Ok(())
@@ -118,7 +121,8 @@ impl Reader {
             return Err(format!("format {} is unknown", meta.format));
         }
         let ShardMeta { shard_time_ms, next_incarnation, restoration, .. } = meta;
-        let mut book = Book { shard_time_ms, next_incarnation, restoration, ..Book::new() };
+        let archive = Archive::load(self.archived);
+        let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, ..Book::new() };
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }
@@ -146,6 +150,9 @@ impl Reader {
         book.by_name = mem::take(&mut book.by_name).into_iter().collect();
         book.purges = mem::take(&mut book.purges).into_iter().collect();
         book.changes.meta = false;
+        for removed in book.removed_campaigns()? {
+            book.removed.load(&removed);
+        }
         book.check_deleted()?;
         Ok(book)
     }
@@ -226,6 +233,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         revision: record.revision,
         state: record.state(),
         created_ms: record.created_ms,
+        creator: record.creator.take().map(Arc::new),
         updated_ms: record.updated_ms,
         ended_ms: record.ended_ms,
         plan_from_ms: record.plan_from_ms,

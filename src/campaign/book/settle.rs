@@ -1,6 +1,6 @@
 //! Applies outcomes. This is a hot path, so bits are set in place and memory is seldom allocated.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use andante_machine::mutant;
 
@@ -8,9 +8,11 @@ use super::{
     super::{
         allowance::{Allowance, Note, TokenState},
         guardrails::FrequencyLimit,
-        limits::OUTCOMES_PER_COMMAND_MAX,
-        proto::{Kind, Outcome, OutcomeStatus, Refusal, Reply, Settle},
+        history::{Tally, recent::Entry},
+        limits::{OUTCOMES_PER_COMMAND_MAX, TIME_MAX_MS},
+        proto::{Counters, Kind, Outcome, OutcomeStatus, Refusal, Reply, Settle},
         quality::plays::{self, Change},
+        traffic::HOUR_MS,
     },
     Book, Played,
     apply::refused,
@@ -45,13 +47,17 @@ enum Fact {
 
 /// The rules that a command sets for all its outcomes.
 #[derive(Clone, Copy)]
-struct Rules {
+struct Rules<'a> {
     /// Whether several reports about the same play count as one play.
     one_play: bool,
     /// The time at which the plays count for frequency caps and tracks. `None` means that they do not count.
     heard_ms: Option<u64>,
     /// Whether a full group of listeners overflows into further groups.
     overflows: bool,
+    /// The time at which a campaign without a history begins one. `None` means that it does not.
+    archives_ms: Option<u64>,
+    /// The names of the surfaces by number.
+    surfaces: &'a BTreeMap<u32, String>,
 }
 
 /// The outcomes that count against a campaign's quality, unless the same play also counts as a stream.
@@ -63,7 +69,9 @@ impl Book {
             return refused(Refusal::Invalid, "too many outcomes in one command");
         }
         let heard_ms = (settle.now_ms > 0).then(|| self.time(settle.now_ms));
-        let rules = Rules { one_play: settle.one_play, heard_ms, overflows: settle.overflows };
+        let Settle { one_play, overflows, ref surfaces, .. } = *settle;
+        let archives_ms = settle.archives.then(|| self.time(settle.now_ms));
+        let rules = Rules { one_play, heard_ms, overflows, archives_ms, surfaces };
         let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
         for outcome in &settle.outcomes {
             let status = self.outcome(outcome, rules, &mut reply.billed_micros);
@@ -74,7 +82,7 @@ impl Book {
 
     /// Applies each fact of an outcome, and returns the status that matters most. If the outcome bills, its amount is
     /// appended to `billed`.
-    fn outcome(&mut self, outcome: &Outcome, rules: Rules, billed: &mut Vec<u64>) -> OutcomeStatus {
+    fn outcome(&mut self, outcome: &Outcome, rules: Rules<'_>, billed: &mut Vec<u64>) -> OutcomeStatus {
         let statuses = facts(outcome).into_iter().flatten().map(|fact| self.fact(outcome, fact, rules, billed));
         let rank = |status: &OutcomeStatus| match status {
             OutcomeStatus::Billed => 5,
@@ -88,7 +96,7 @@ impl Book {
         statuses.max_by_key(rank).expect("an outcome states at least one fact")
     }
 
-    fn fact(&mut self, outcome: &Outcome, fact: Fact, rules: Rules, billed: &mut Vec<u64>) -> OutcomeStatus {
+    fn fact(&mut self, outcome: &Outcome, fact: Fact, rules: Rules<'_>, billed: &mut Vec<u64>) -> OutcomeStatus {
         let Some(at) = self.by_key.get(&outcome.campaign).copied() else {
             return self.status_after_deletion(outcome, fact, rules).unwrap_or(OutcomeStatus::UnknownCampaign);
         };
@@ -118,7 +126,13 @@ impl Book {
         #[cfg(andante_mutants)]
         if matches!(action, Action::Bill(_)) && bills_again(allowance, sequence) {
             billed.push(allowance.price_micros);
-            return self.bill_again(at, number);
+            let tally = Tally { micros: allowance.price_micros.cast_signed(), billed: 1, ..Tally::default() };
+            let entry = history_entry(outcome, allowance, tally, rules);
+            let status = self.bill_again(at, number);
+            if status == OutcomeStatus::Billed {
+                self.record_outcome(at, entry, rules.archives_ms);
+            }
+            return status;
         }
         let was_stream = rules.one_play && is_stream(allowance, sequence, spec.billable);
         if let Some(status) = status_if_unchanged(allowance, sequence, action, was_stream) {
@@ -144,12 +158,19 @@ impl Book {
         let was_skipped = NEGATIVE_NOTES.iter().any(|note| allowance.is_noted(*note, sequence));
         let change = counted.filter(|_| outcome.track != 0).and_then(|note| change_of_play(note, was_skipped));
         let price_micros = allowance.price_micros;
+        let is_billed = matches!(action, Action::Bill(_));
+        let mut added = Counters { billed: is_billed.into(), held_out, held_out_streams, ..Counters::default() };
+        let mut removed = Counters::default();
+        counted.into_iter().for_each(|note| *note.counter(&mut added) += 1);
+        taken_back.into_iter().flatten().for_each(|note| *note.counter(&mut removed) += 1);
+        let tally = Tally::of(if is_billed { price_micros } else { 0 }, &added) - Tally::of(0, &removed);
+        let entry = (!tally.is_empty()).then(|| history_entry(outcome, allowance, tally, rules));
         let allowance = Arc::make_mut(allowance);
         let status = match action {
             Action::Bill(_) => {
                 allowance.settle(sequence);
                 state.counters.billed += 1;
-                billed.push(price_micros);
+                billed.push(if spec.counts_plays { 0 } else { price_micros });
                 OutcomeStatus::Billed
             }
             Action::Release => {
@@ -189,6 +210,9 @@ impl Book {
             Action::Note(_) | Action::Nothing => {}
         }
 
+        if let Some(entry) = entry {
+            self.record_outcome(at, entry, rules.archives_ms);
+        }
         self.mark_allowance(at, number);
         let delta = self.delta(at);
         match action {
@@ -223,7 +247,7 @@ impl Book {
 
     /// Returns the status for a token of a deleted campaign, or `None` if the deletion is no longer remembered. The
     /// status is the same as if all the campaign's allowances were closed, except that nothing new is recorded.
-    fn status_after_deletion(&self, outcome: &Outcome, fact: Fact, rules: Rules) -> Option<OutcomeStatus> {
+    fn status_after_deletion(&self, outcome: &Outcome, fact: Fact, rules: Rules<'_>) -> Option<OutcomeStatus> {
         let DeletedCampaign { deletion, closed } = &**self.deletions.get((outcome.campaign, outcome.incarnation))?;
         let (number, sequence) = (outcome.number, outcome.sequence);
         if number == 0 || number >= deletion.next_allowance {
@@ -311,6 +335,23 @@ fn status_if_unchanged(
             let is_known = allowance.is_noted(note, sequence) || was_stream && note == Note::ShortStream;
             is_known.then_some(OutcomeStatus::Duplicate)
         }
+    }
+}
+
+/// Returns an outcome as the campaign's history counts it.
+fn history_entry<'a>(outcome: &Outcome, allowance: &Allowance, tally: Tally, rules: Rules<'a>) -> Entry<'a> {
+    let issued_ms = match outcome.issued_s {
+        0 => allowance.granted_ms.min(TIME_MAX_MS),
+        seconds => u64::from(seconds) * 1_000,
+    };
+    Entry {
+        hour: (issued_ms / HOUR_MS) as u32,
+        day: allowance.day_of(issued_ms),
+        track: outcome.track,
+        surface: rules.surfaces.get(&outcome.surface).map_or("", String::as_str),
+        market: outcome.market as u16,
+        arm: outcome.arm as u16,
+        tally,
     }
 }
 

@@ -38,6 +38,22 @@ impl StoredCampaign {
         }
     }
 
+    pub(super) fn incarnation(&self) -> u32 {
+        match &self.0 {
+            Form::Whole(state) => state.incarnation,
+            Form::Packed(packed) => packed.decode::<CampaignHead>(Part::Ledger).expect(OWN_BYTES).incarnation,
+        }
+    }
+
+    /// Whether it promotes this track.
+    pub fn has_track(&self, track: &str) -> bool {
+        let is_in = |tracks: &[String]| tracks.iter().any(|own| own == track);
+        match &self.0 {
+            Form::Whole(state) => is_in(&state.spec.tracks),
+            Form::Packed(packed) => is_in(&packed.decode::<Spec>(Part::Settings).expect(OWN_BYTES).tracks),
+        }
+    }
+
     /// Returns the complete state. A packed campaign is decoded on each call.
     pub fn state(&self) -> Arc<CampaignState> {
         match &self.0 {
@@ -89,9 +105,11 @@ struct SpecHead {
     labels: BTreeMap<String, String>,
 }
 
-/// The field of [`proto::Campaign`] that lists are filtered by.
+/// The fields of [`proto::Campaign`] that are read without the others.
 #[derive(Message)]
 struct CampaignHead {
+    #[prost(uint32, tag = "3")]
+    incarnation: u32,
     #[prost(enumeration = "State", tag = "5")]
     state: i32,
 }
@@ -159,6 +177,11 @@ pub(super) struct Slot {
 impl Slot {
     pub(super) fn new(state: Arc<CampaignState>) -> Self {
         Self { whole: state.into(), packed: None, delta: 0, dirty: None }
+    }
+
+    /// The campaign, which the current command has already read.
+    pub(super) fn unpacked(&self) -> &Arc<CampaignState> {
+        self.whole.get().expect("a campaign stays unpacked until the command ends")
     }
 
     pub(super) fn stored(&self) -> StoredCampaign {

@@ -7,7 +7,7 @@ use super::{
     super::{
         allowance::{Allowance, Terms, Times},
         limits::*,
-        proto::{Checkpoint, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Tick},
+        proto::{Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Tick},
     },
     Book, Due, Effect,
     apply::refused,
@@ -63,8 +63,14 @@ impl Book {
         if grant.number != state.next_allowance {
             return Err(GrantStatus::WrongNumber);
         }
+        let capped_day = match (state.spec.daily_cap_micros, grant.day) {
+            (_, Some(day)) if !day.is_valid() => return Err(GrantStatus::Invalid),
+            (0, _) => None,
+            (_, day) => Some(day.ok_or(GrantStatus::Invalid)?),
+        };
         let issue_until_ms =
             grant.issue_until_ms.min(state.spec.end_ms).min(now_ms.saturating_add(ALLOWANCE_LIFE_MAX_MS));
+        let issue_until_ms = capped_day.map_or(issue_until_ms, |day| issue_until_ms.min(day.ends_ms - 1));
         let holder = grant.holder.ok_or(GrantStatus::Invalid)?;
         // The last number is never used, so that there always is a next one.
         if grant.n == 0 || issue_until_ms <= now_ms || grant.number == u32::MAX {
@@ -76,15 +82,18 @@ impl Book {
         let spec = &state.spec;
         let min_stream_ms = tick.freezes_terms.then_some(spec.min_stream_ms);
         let terms = Terms { price_micros: spec.price_micros, hold_ms: spec.hold_ms, min_stream_ms };
-        if state.ledger.free_micros() < terms.price_micros {
+        let free_on_day_micros = capped_day
+            .map_or(u64::MAX, |Day { number, .. }| state.free_micros_on(number, self.settled_on(state, number)));
+        if state.ledger.free_micros().min(free_on_day_micros) < terms.price_micros {
             return Err(GrantStatus::NothingFree);
         }
 
-        let n = self.change_ledger(at, |ledger| ledger.grant(grant.n.min(ALLOWANCE_TOKENS_MAX), terms.price_micros));
+        let n = (free_on_day_micros / terms.price_micros).min(grant.n.min(ALLOWANCE_TOKENS_MAX).into()) as u32;
+        let n = self.change_ledger(at, |ledger| ledger.grant(n, terms.price_micros));
         let state = self.state_mut(at);
         state.next_allowance += 1;
         state.counters.granted += u64::from(n);
-        let times = Times { granted_ms: now_ms, issue_until_ms };
+        let times = Times { granted_ms: now_ms, issue_until_ms, day: grant.day };
         let allowance = Allowance::new(grant.number, n, terms, holder, times);
         let (key, incarnation, number) = (state.key, state.incarnation, grant.number);
         let reply = allowance.to_proto(key, incarnation);

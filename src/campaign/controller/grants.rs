@@ -3,8 +3,9 @@
 use crate::{
     allowance::grant_size,
     book::CampaignState,
+    day::Today,
     limits::{CLOSED_ALLOWANCES_MAX, OPEN_ALLOWANCES_MAX},
-    pacing::{Holds, Pacer},
+    pacing::{DaySpend, Holds, Pacer, StepInput},
     proto::{Grant, Holder},
 };
 
@@ -17,11 +18,30 @@ pub struct Current {
     pub issued: u32,
 }
 
+/// The campaign's money as the input of a pacer's step. See [`holds`] for `currents`.
+pub(super) fn money(
+    campaign: &CampaignState,
+    today: Option<Today>,
+    currents: impl Iterator<Item = Current> + Clone,
+    traffic: StepInput,
+) -> StepInput {
+    let day =
+        today.filter(|_| campaign.spec.daily_cap_micros > 0).map(|Today { day, starts_ms, settled_micros }| DaySpend {
+            starts_ms,
+            ends_ms: day.ends_ms,
+            settled_micros,
+            holds: holds(campaign, currents.clone(), Some(day.number)),
+        });
+    let (settled_micros, open_micros) = (campaign.ledger.settled_micros(), campaign.ledger.open_micros());
+    StepInput { settled_micros, open_micros, holds: holds(campaign, currents, None), day, ..traffic }
+}
+
 /// Sums the money of the tokens that were issued from open allowances. `currents` are the allowances that are still
-/// being issued from. Of every other open allowance, all tokens count as issued.
-pub(super) fn holds(campaign: &CampaignState, currents: impl Iterator<Item = Current> + Clone) -> Holds {
+/// being issued from. Of every other open allowance, all tokens count as issued. With a `day`, only the allowances of
+/// that day count.
+fn holds(campaign: &CampaignState, currents: impl Iterator<Item = Current> + Clone, day: Option<u32>) -> Holds {
     let mut holds = Holds::default();
-    for (number, allowance) in &campaign.open {
+    for (number, allowance) in campaign.open.iter().filter(|(_, open)| day.is_none_or(|day| open.touches(day))) {
         let current = currents.clone().find(|current| current.number == *number);
         let issued = current.map_or(allowance.n, |current| current.issued);
         holds.issued_micros += u64::from(issued) * allowance.price_micros;
@@ -39,6 +59,7 @@ pub(super) fn grant(
     holder: Holder,
     share: f64,
     campaign: &CampaignState,
+    today: Option<Today>,
     now_ms: u64,
     life_max_ms: u64,
 ) -> Option<Grant> {
@@ -49,7 +70,7 @@ pub(super) fn grant(
     }
     let life_ms = pacer.life_ms_for(1.0, now_ms).min(life_max_ms);
     let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
-    let n = grant_size(campaign.ledger.free_micros(), spec.price_micros, tokens);
+    let n = grant_size(campaign.grantable_micros(today), spec.price_micros, tokens);
     (n > 0).then(|| Grant {
         campaign: campaign.key,
         incarnation: campaign.incarnation,
@@ -57,5 +78,6 @@ pub(super) fn grant(
         n,
         holder: Some(holder),
         issue_until_ms: now_ms + life_ms,
+        day: today.map(|today| today.day),
     })
 }

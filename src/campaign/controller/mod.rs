@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use crate::{
     book::CampaignState,
+    day::{DAY_MS, Today},
     explain::{Diagnosis, LostReason},
     pacing::{Pacer, Settings, StepInput},
     proto::{Checkpoint, Control, Counters, Grant, Holder},
@@ -32,11 +33,9 @@ use crate::{
     score::Weights,
     traffic::{HOUR_MS, Shape},
 };
-use grants::{Current, grant, holds};
+use grants::{Current, grant, money};
 use schedule::FIRST_STEP_THRESHOLD;
 use sharing::{Report, Sharing};
-
-const DAY_MS: u64 = 86_400_000;
 
 /// A campaign may get an allowance this long before its flight, so that its first request finds tokens. The time is
 /// long enough for a full shard whose flights all begin at once.
@@ -64,6 +63,9 @@ const EXPECTED_MAX_MS: u64 = DAY_MS;
 const STANDBY_TOKENS: u32 = 20;
 /// An actor is idle after this time without an opportunity, unless one is still expected.
 const IDLE_MS: u64 = 120_000;
+/// The allowances of all capped campaigns of a time zone end at midnight. The actors without traffic wake up within
+/// this time afterwards, so that they do not delay those with traffic.
+const MIDNIGHT_SPREAD_MS: u64 = 120_000;
 /// Shortest time between two updates of the [`PacingStatus`].
 const STATUS_EVERY_MS: u64 = 1_000;
 
@@ -74,6 +76,9 @@ pub struct StepTime {
     pub now_ms: u64,
     /// The book's time. The book checks a grant against the later of the two.
     pub shard_time_ms: u64,
+    /// The day of the later of the two, or the first day of a flight that has not begun. It is `None` for a campaign
+    /// that has neither a daily cap nor a time zone.
+    pub today: Option<Today>,
 }
 
 /// The allowance in the leader's cell.
@@ -115,6 +120,8 @@ pub struct Decision {
     pub seal: bool,
     /// The grants to propose in one entry. Their numbers are consecutive, and the leader's own grant comes first.
     pub grants: Vec<Grant>,
+    /// If the daily cap leaves nothing for another grant, this is when the next day begins. Otherwise it is 0.
+    pub capped_until_ms: u64,
     /// The pacing state to store in the book.
     pub checkpoint: Option<Checkpoint>,
     /// When to step again even without traffic, in UTC milliseconds.
@@ -212,7 +219,7 @@ impl Controller {
     /// Learns from what the cells observed and from the campaign's ledger, and decides what happens next.
     pub fn step(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> Decision {
         let now_ms = time.now_ms;
-        let traffic = self.learn_traffic(now_ms, campaign, seen);
+        let traffic = self.learn_traffic(time, campaign, seen);
         let qualities = self.learn_qualities(now_ms, campaign);
         let weights = self.pace(time, campaign, seen.allowance, traffic);
         let has_traffic = traffic.opportunities > 0;
@@ -220,13 +227,17 @@ impl Controller {
         let idle_at_ms = self.expected_until_ms().max(self.last_traffic_ms.max(self.last_preview_ms) + IDLE_MS);
         let has_demand = traffic.has_demand() || seen.claim_waits;
         let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
+        let is_used_up = |today: &Today| {
+            campaign.free_micros_on(today.day.number, today.settled_micros) < campaign.spec.price_micros
+        };
         Decision {
             weights,
             qualities,
             seal: seen.allowance.is_some() && usable.is_none(),
             grants: self.plan_grants(time, campaign, need),
+            capped_until_ms: time.today.filter(is_used_up).map_or(0, |today| today.day.ends_ms),
             checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
-            wake_ms: usable.map_or(idle_at_ms, |allowance| allowance.issue_until_ms + 1),
+            wake_ms: usable.map_or(idle_at_ms, |allowance| wake_ms(campaign, time.today, allowance.issue_until_ms + 1)),
             idle: now_ms >= idle_at_ms && usable.is_none(),
             status: (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms)),
             traffic,
@@ -244,7 +255,8 @@ impl Controller {
     }
 
     /// Adds up the traffic of all nodes, and updates each node's share of it.
-    fn learn_traffic(&mut self, now_ms: u64, campaign: &CampaignState, seen: &Observation) -> StepInput {
+    fn learn_traffic(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> StepInput {
+        let now_ms = time.now_ms;
         let mut traffic = self.sharing.learn(seen.traffic, &seen.reports);
         self.sharing.forget_lost(campaign);
         if traffic.opportunities > 0 {
@@ -259,7 +271,7 @@ impl Controller {
             }
         }
         self.is_first_step = false;
-        if campaign.ledger.free_micros() < campaign.spec.price_micros {
+        if campaign.grantable_micros(time.today) < campaign.spec.price_micros {
             // A cell only knows that it had no token. The ledger shows why.
             traffic.lost[LostReason::NothingFree] = std::mem::take(&mut traffic.lost[LostReason::NoAllowance]);
         }
@@ -302,15 +314,13 @@ impl Controller {
         let unbilled = not_billing.saturating_sub(self.skips_counted);
         self.skips_counted = skipped + self.skips_counted.saturating_sub(not_billing);
         let currents = own.map(|own| own.current).into_iter().chain(self.sharing.currents());
-        self.pacer.step(&StepInput {
-            now_ms: time.now_ms,
-            billed: after.billed.saturating_sub(before.billed),
-            unbilled,
-            settled_micros: campaign.ledger.settled_micros(),
-            open_micros: campaign.ledger.open_micros(),
-            holds: holds(campaign, currents),
-            ..traffic
-        })
+        let billed = after.billed.saturating_sub(before.billed);
+        self.pacer.step(&money(
+            campaign,
+            time.today,
+            currents,
+            StepInput { now_ms: time.now_ms, billed, unbilled, ..traffic },
+        ))
     }
 
     /// Counts the issued tokens that expired since the previous step.
@@ -330,28 +340,36 @@ impl Controller {
             return Vec::new();
         }
         let book_now_ms = time.now_ms.max(time.shard_time_ms);
-        let own = self.own_grant(time.now_ms, book_now_ms, campaign, need);
+        let own = self.own_grant(time, book_now_ms, campaign, need);
         let mut grants = Vec::from_iter(own);
-        grants.extend(self.sharing.grants(&self.pacer, campaign, own.as_ref(), book_now_ms, self.life_max_ms));
+        grants.extend(self.sharing.grants(
+            &self.pacer,
+            campaign,
+            time.today,
+            own.as_ref(),
+            book_now_ms,
+            self.life_max_ms,
+        ));
         self.grants_in_flight = !grants.is_empty();
         grants
     }
 
     /// The grant for the leader's own cell. It needs one for current traffic, for the start of the flight, or as a
     /// standby for rare traffic.
-    fn own_grant(&self, now_ms: u64, book_now_ms: u64, campaign: &CampaignState, need: Need) -> Option<Grant> {
+    fn own_grant(&self, time: StepTime, book_now_ms: u64, campaign: &CampaignState, need: Need) -> Option<Grant> {
         let start_ms = campaign.spec.start_ms;
         let starts_soon = book_now_ms < start_ms && campaign.is_eligible_within(book_now_ms, GRANT_AHEAD_MS);
         let wanted = if need.has_allowance {
             need.has_demand && need.runs_out
         } else {
-            need.has_demand || starts_soon || now_ms < self.expected_until_ms()
+            need.has_demand || starts_soon || time.now_ms < self.expected_until_ms()
         };
         if !wanted {
             return None;
         }
         let from_ms = if starts_soon { start_ms } else { book_now_ms };
-        let grant = grant(&self.pacer, self.holder, self.sharing.own_share(), campaign, from_ms, self.life_max_ms)?;
+        let grant =
+            grant(&self.pacer, self.holder, self.sharing.own_share(), campaign, time.today, from_ms, self.life_max_ms)?;
         let is_standby = !need.has_demand && !starts_soon;
         Some(if is_standby { Grant { n: grant.n.min(STANDBY_TOKENS), ..grant } } else { grant })
     }
@@ -387,6 +405,14 @@ impl Controller {
     }
 }
 
+/// When an actor without traffic must step, if its allowance ends at `ends_ms`. That is well within the hold time, so
+/// the unissued tokens are returned before the allowance closes.
+fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 {
+    let is_midnight = campaign.spec.daily_cap_micros > 0 && today.is_some_and(|today| today.day.ends_ms == ends_ms);
+    let spread_ms = if is_midnight { MIDNIGHT_SPREAD_MS.min(campaign.spec.hold_ms / 2) } else { 1 };
+    ends_ms + (campaign.key >> 32) % spread_ms
+}
+
 /// The skipped tokens whose money is still reserved.
 fn skipped(campaign: &CampaignState) -> u64 {
     campaign.open.values().map(|allowance| u64::from(allowance.skipped())).sum()
@@ -416,18 +442,13 @@ pub fn restore_pacer(campaign: &CampaignState, week: Arc<Shape>) -> Pacer {
 pub fn take_over(
     now_ms: u64,
     campaign: &CampaignState,
+    today: Option<Today>,
     mut pacer: Pacer,
     holder: Holder,
     life_max_ms: u64,
 ) -> (Weights, Option<Grant>) {
-    let weights = pacer.step(&StepInput {
-        now_ms,
-        settled_micros: campaign.ledger.settled_micros(),
-        open_micros: campaign.ledger.open_micros(),
-        holds: holds(campaign, std::iter::empty()),
-        ..StepInput::default()
-    });
-    (weights, grant(&pacer, holder, 1.0, campaign, now_ms, life_max_ms))
+    let weights = pacer.step(&money(campaign, today, std::iter::empty(), StepInput { now_ms, ..StepInput::default() }));
+    (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, life_max_ms))
 }
 
 #[cfg(test)]

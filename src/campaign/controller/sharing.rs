@@ -6,6 +6,7 @@
 use super::grants::Current;
 use crate::{
     book::CampaignState,
+    day::Today,
     limits::OPEN_ALLOWANCES_MAX,
     pacing::{Pacer, StepInput},
     proto::{Grant, Holder},
@@ -143,6 +144,7 @@ impl Sharing {
         &mut self,
         pacer: &Pacer,
         campaign: &CampaignState,
+        today: Option<Today>,
         own: Option<&Grant>,
         now_ms: u64,
         life_max_ms: u64,
@@ -152,7 +154,7 @@ impl Sharing {
         let mut grants = Vec::new();
         let price_micros = campaign.spec.price_micros.max(1);
         let own_micros = own.map_or(0, |grant| u64::from(grant.n) * price_micros);
-        let free = campaign.ledger.free_micros().saturating_sub(own_micros) / price_micros;
+        let free = campaign.grantable_micros(today).saturating_sub(own_micros) / price_micros;
         let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
         let holders = self.others.len() as u64 + 1;
         for other in &mut self.others {
@@ -175,6 +177,7 @@ impl Sharing {
                 n: u32::try_from(n).unwrap_or(u32::MAX),
                 holder: Some(other.holder),
                 issue_until_ms: now_ms + life_ms,
+                day: today.map(|today| today.day),
             });
         }
         grants
@@ -249,21 +252,21 @@ mod tests {
         assert_eq!(sharing.own_share(), 1.0, "the others have nothing yet");
         let now_ms = DAY_MS / 2;
         let state = book.campaigns().next().expect("it was created");
-        let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
         let n: Vec<u32> = grants.iter().map(|grant| grant.n).collect();
         assert_eq!(grants.iter().map(|grant| grant.number).collect::<Vec<_>>(), [1, 2]);
         assert!(n[0] > n[1] && n[1] > 100 && n.iter().sum::<u32>() <= 500_000, "{n:?}");
-        let again = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        let again = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
         assert!(again.is_empty(), "nobody has asked again");
 
         // A holder that has not yet received its allowance does not get a second one.
         book.apply(&Command { kind: Some(command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() })) });
         let state = book.campaigns().next().expect("it is there");
         sharing.learn(saw(0), &[report(2, 0)]);
-        assert!(sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS).is_empty());
+        assert!(sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS).is_empty());
         let current = Some(Current { number: 1, issued: 3 });
         sharing.learn(saw(0), &[Report { current, newest: (1, 1), ..report(2, 0) }]);
-        assert_eq!(sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS).len(), 1);
+        assert_eq!(sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS).len(), 1);
         assert!((sharing.own_share() - 0.5).abs() < 1e-9, "node 2 has its own");
     }
 
@@ -274,7 +277,7 @@ mod tests {
             let mut sharing = Sharing::default();
             sharing.learn(saw(10), &[report(2, 1_000)]);
             let state = book.campaigns().next().expect("it was created");
-            let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+            let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
             assert!(grants.is_empty(), "{deliveries} at {now_ms}: {grants:?}");
         }
     }
@@ -285,7 +288,7 @@ mod tests {
         let (mut sharing, now_ms) = (Sharing::default(), DAY_MS / 2);
         sharing.learn(saw(10), &[report(2, 20)]);
         let state = book.campaigns().next().expect("it was created");
-        let grants = sharing.grants(&pacer, state, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
+        let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
         sharing.learn(saw(0), &[Report { current: Some(Current { number: 1, issued: 3 }), ..report(2, 0) }]);
         let grant = command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() });
         let close = CloseExpired { now_ms: DAY_MS - 1, retry_window_ms: DAY_MS, ..CloseExpired::default() };

@@ -77,6 +77,72 @@ pub struct Spec {
     /// level 4.
     #[prost(double, tag = "19")]
     pub relative_floor: f64,
+    /// The most money that the tokens of one day may cost. 0 means no cap. Feature level 4.
+    #[prost(uint64, tag = "20")]
+    pub daily_cap_micros: u64,
+    /// The IANA time zone in which the campaign's days begin. Empty means UTC. Only proposers read it. Feature level 4.
+    #[prost(string, tag = "21")]
+    pub time_zone: ::prost::alloc::string::String,
+    /// Whether the budget is a number of plays. The price is then 1, and no amount of the campaign is money. It cannot
+    /// change after creation. Feature level 4.
+    #[prost(bool, tag = "22")]
+    pub counts_plays: bool,
+    /// A name for people. Feature level 4.
+    #[prost(string, tag = "23")]
+    pub display_name: ::prost::alloc::string::String,
+}
+/// A calendar day in a campaign's time zone. Feature level 4.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Day {
+    /// The date, as days since 1 January 1970.
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    /// When the next day begins.
+    #[prost(uint64, tag = "2")]
+    pub ends_ms: u64,
+}
+/// Who made a change. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Author {
+    /// The name of the access token. It is empty if authentication was off.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The id of the access token.
+    #[prost(fixed64, tag = "2")]
+    pub token_id: u64,
+    /// Whether the change was part of an import.
+    #[prost(bool, tag = "3")]
+    pub imports: bool,
+}
+/// The caller of a change to campaigns. A command with a caller is entered in the change log. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Caller {
+    /// Who the caller is.
+    #[prost(message, optional, tag = "1")]
+    pub author: ::core::option::Option<Author>,
+    /// If this is not empty, the caller may only change the campaigns of these owners. To such a caller, the campaign of
+    /// any other owner looks like a name that is taken.
+    #[prost(string, repeated, tag = "2")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The settings that an Update changes.
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+}
+/// The value of one setting before and after a change. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FieldChange {
+    /// The name of the setting in the API, or `state`.
+    #[prost(string, tag = "1")]
+    pub field: ::prost::alloc::string::String,
+    /// The old value as text. For a list, these are the removed entries.
+    #[prost(string, tag = "2")]
+    pub before: ::prost::alloc::string::String,
+    /// The new value as text. For a list, these are the added entries.
+    #[prost(string, tag = "3")]
+    pub after: ::prost::alloc::string::String,
+    /// The hash of the whole old value. An import compares it with the value in a file.
+    #[prost(fixed64, tag = "4")]
+    pub before_hash: u64,
 }
 /// The pacing state from which a new leader continues. It is checkpointed periodically. Losing the newest checkpoint is
 /// harmless.
@@ -162,6 +228,9 @@ pub struct CreateMany {
     /// They are applied in this order.
     #[prost(message, repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<Create>,
+    /// Who creates them. Feature level 4.
+    #[prost(message, optional, tag = "2")]
+    pub caller: ::core::option::Option<Caller>,
 }
 /// A change to a campaign, with a fingerprint of the request. A different request with the same id is refused. A Delete
 /// in this form also keeps the campaign's final ledger. Feature level 3.
@@ -170,6 +239,9 @@ pub struct OwnerCommand {
     /// The fingerprint of the request. If it is unset, only the operation distinguishes requests with the same id.
     #[prost(message, optional, tag = "1")]
     pub content: ::core::option::Option<Content>,
+    /// Who makes the change. Feature level 4.
+    #[prost(message, optional, tag = "6")]
+    pub caller: ::core::option::Option<Caller>,
     /// Exactly one.
     #[prost(oneof = "owner_command::Command", tags = "2, 3, 4, 5")]
     pub command: ::core::option::Option<owner_command::Command>,
@@ -320,6 +392,10 @@ pub struct Grant {
     /// The last moment at which tokens may be issued. It is limited to the end of the flight and to one hour from now.
     #[prost(uint64, tag = "6")]
     pub issue_until_ms: u64,
+    /// The day on which the allowance begins. If it is unset, that is the day of the grant in UTC. A campaign with a daily
+    /// cap needs it. Its grant is then limited to what the cap leaves on that day, and ends with the day. Feature level 4.
+    #[prost(message, optional, tag = "7")]
+    pub day: ::core::option::Option<Day>,
 }
 /// Frees the money of unissued tokens early. It is sent only after the cell has sealed the allowance. It changes nothing
 /// if the holder differs or the allowance is not open.
@@ -419,6 +495,15 @@ pub struct Outcome {
     /// it is not known. Feature level 4.
     #[prost(uint32, tag = "12")]
     pub usual_skips_permille: u32,
+    /// When the token was issued, in seconds. With 0, the time of the grant stands in. Feature level 4.
+    #[prost(fixed32, tag = "13")]
+    pub issued_s: u32,
+    /// The two letters of the token's market as a big-endian number, or 0. Feature level 4.
+    #[prost(uint32, tag = "14")]
+    pub market: u32,
+    /// The arm of the caller's experiment. Feature level 4.
+    #[prost(uint32, tag = "15")]
+    pub arm: u32,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -438,6 +523,15 @@ pub struct Settle {
     /// Whether a full group of listeners overflows into further groups. Otherwise it forgets a listener. Feature level 4.
     #[prost(bool, tag = "4")]
     pub overflows: bool,
+    /// Whether a campaign that has no history yet begins one. Feature level 4.
+    #[prost(bool, tag = "5")]
+    pub archives: bool,
+    /// The names of the outcomes' surfaces, by number. Feature level 4.
+    #[prost(btree_map = "uint32, string", tag = "6")]
+    pub surfaces: ::prost::alloc::collections::BTreeMap<
+        u32,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Advances shard time and removes what has expired. No other command advances shard time, because a leader sends only
 /// this one with a trusted clock. It never moves shard time back.
@@ -449,6 +543,7 @@ pub struct Settle {
 /// - Any other campaign without open allowances is removed purge_after_ms after it was ended, or else after the end of
 ///    its flight.
 /// - A deletion is forgotten skew_margin_ms + retry_window_ms after its time, and a final ledger after purge_after_ms.
+/// - The history of a removed campaign is forgotten after purge_after_ms, and 400 days later if it has billings.
 /// - The plays of a campaign are forgotten when all of them have left its frequency window.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseExpired {
@@ -516,7 +611,8 @@ pub struct RestoreCampaigns {
     /// The campaigns.
     #[prost(message, repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<CampaignBackup>,
-    /// The final ledgers of deleted campaigns. Feature level 4.
+    /// The removed campaigns. Each has its final ledger, its records of the archive, or both. Without a final ledger, only
+    /// `key`, `incarnation` and `archive` are set. Feature level 4.
     #[prost(message, repeated, tag = "2")]
     pub final_ledgers: ::prost::alloc::vec::Vec<Campaign>,
 }
@@ -675,6 +771,104 @@ pub struct Campaign {
     /// The recent plays of its tracks, sorted by track. Only the stored record has them. Feature level 4.
     #[prost(message, repeated, tag = "22")]
     pub tracks: ::prost::alloc::vec::Vec<TrackPlays>,
+    /// Who created it. Feature level 4.
+    #[prost(message, optional, tag = "23")]
+    pub creator: ::core::option::Option<Author>,
+    /// Its records of the archive, sorted by part. Only a backup has them. Feature level 4.
+    #[prost(message, repeated, tag = "24")]
+    pub archive: ::prost::alloc::vec::Vec<ArchiveRecord>,
+}
+/// A record of the archive in a backup. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiveRecord {
+    /// 1 for PastHistory, 2 for RecentHistory and 3 for ChangeLog.
+    #[prost(uint32, tag = "1")]
+    pub part: u32,
+    /// The encoded record.
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: ::prost::alloc::vec::Vec<u8>,
+}
+/// The part of a campaign's history that outcomes change. The key consists of the campaign and the incarnation. Feature
+/// level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecentHistory {
+    /// The totals by track, surface, market and arm, and the latest hours and days. Each row is the difference between its
+    /// key and the previous one, a mask of the counts that are not 0, and those counts in zigzag encoding.
+    #[prost(uint64, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<u64>,
+    /// The owners that rows refer to by position.
+    #[prost(string, repeated, tag = "2")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The surfaces that rows refer to by position, from 1.
+    #[prost(string, repeated, tag = "3")]
+    pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// PastHistory has no row for a later day than this.
+    #[prost(uint32, tag = "4")]
+    pub past_until_day: u32,
+}
+/// The part of a campaign's history that changes at most a few times an hour. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PastHistory {
+    /// Earlier hours and days, encoded as in RecentHistory. A row that is in both records is the sum of the two.
+    #[prost(uint64, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<u64>,
+    /// The owner when the history began, if the campaign had outcomes by then.
+    #[prost(string, tag = "2")]
+    pub opening_owner: ::prost::alloc::string::String,
+    /// The outcomes before the history began, as one row.
+    #[prost(uint64, repeated, tag = "3")]
+    pub opening: ::prost::alloc::vec::Vec<u64>,
+    /// When the history began.
+    #[prost(uint64, tag = "4")]
+    pub opening_ms: u64,
+    /// The ids of tracks that the campaign no longer contains.
+    #[prost(string, repeated, tag = "5")]
+    pub former_tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The campaign as it was removed, without its labels and the tracks that have no row. It is unset while it exists.
+    #[prost(message, optional, tag = "6")]
+    pub removed: ::core::option::Option<Campaign>,
+}
+/// The latest changes to a campaign, oldest first. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeLog {
+    /// The changes.
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<Change>,
+}
+/// One change of a campaign's settings or state. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Change {
+    /// When it was made.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The revision that it led to.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// Who made it.
+    #[prost(message, optional, tag = "3")]
+    pub author: ::core::option::Option<Author>,
+    /// What it changed.
+    #[prost(message, repeated, tag = "4")]
+    pub fields: ::prost::alloc::vec::Vec<FieldChange>,
+    /// The spending plan that it ended. It is unset if the campaign was not active.
+    #[prost(message, optional, tag = "5")]
+    pub plan: ::core::option::Option<Plan>,
+}
+/// A plan to spend money between two changes of a campaign. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Plan {
+    /// The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// When the plan begins.
+    #[prost(uint64, tag = "2")]
+    pub from_ms: u64,
+    /// The end of the flight.
+    #[prost(uint64, tag = "3")]
+    pub end_ms: u64,
+    /// The money to spend in that time.
+    #[prost(uint64, tag = "4")]
+    pub micros: u64,
 }
 /// The recent plays of one track of a campaign. All counts are in thousandths of a play, and they fade by a 64th each
 /// hour. Feature level 4.
@@ -824,6 +1018,9 @@ pub struct Allowance {
     /// tokens, they count for frequency caps and still record outcomes. Feature level 4.
     #[prost(bytes = "vec", tag = "19")]
     pub finished: ::prost::alloc::vec::Vec<u8>,
+    /// The day on which it begins. If it is unset, that is the day of the grant in UTC. Feature level 4.
+    #[prost(message, optional, tag = "20")]
+    pub day: ::core::option::Option<Day>,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
 /// same upper 12 bits. From feature level 4 on, there are also overflow groups, whose number is 4,096 plus the upper 15
@@ -1132,14 +1329,14 @@ pub enum GrantStatus {
     Granted = 1,
     /// The expected number is not the next one. The grant is stale, or it is a retry of a grant that was applied.
     WrongNumber = 2,
-    /// The free money does not pay for one token.
+    /// The free money, or what the daily cap leaves, does not pay for one token.
     NothingFree = 3,
     /// The campaign has 64 open allowances, or 4,096 closed ones that are not forgotten yet. Retry later.
     TooManyOpen = 4,
     /// The campaign is unknown, not active, outside its flight, being restored or waiting for a Recall, or it has another
     /// incarnation.
     NotEligible = 5,
-    /// n is 0, the holder is missing, or the time for issuing tokens has already passed.
+    /// n is 0, the holder or the day is missing, or the time for issuing tokens has already passed.
     Invalid = 6,
 }
 impl GrantStatus {

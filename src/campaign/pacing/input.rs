@@ -40,6 +40,21 @@ pub struct StepInput {
     pub open_micros: u64,
     /// Tokens handed out, of the allowances that are still open.
     pub holds: Holds,
+    /// The current day, if the campaign has a daily cap.
+    pub day: Option<DaySpend>,
+}
+
+/// The money of the current day of a campaign with a daily cap.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct DaySpend {
+    /// When the day began.
+    pub starts_ms: u64,
+    /// When the next day begins.
+    pub ends_ms: u64,
+    /// The money that was billed for the tokens of this day.
+    pub settled_micros: u64,
+    /// The tokens that were handed out from the open allowances of this day.
+    pub holds: Holds,
 }
 
 impl StepInput {

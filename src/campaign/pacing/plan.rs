@@ -4,7 +4,7 @@
 //! from its plan that way. It therefore makes up for any difference within a few plays, and stops bidding while it is
 //! ahead.
 
-use super::{Pacer, Settings};
+use super::{DaySpend, Holds, Pacer, Settings};
 use crate::{score::Throttle, traffic::hour_of_week};
 
 /// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
@@ -44,19 +44,53 @@ struct Course {
     done: f64,
 }
 
+/// An amount to spend by a time: the budget within the flight, or the daily cap within the current day.
+pub(super) struct Plan<'a> {
+    pacer: &'a Pacer,
+    /// The campaign's settings. The plan of a day has that day as its flight and the cap as its budget.
+    settings: Settings,
+    settled_micros: u64,
+    holds: Holds,
+}
+
 impl Pacer {
-    /// What should be billed by `now_ms`: what was spent at the latest change, and the rest of the budget, spread over
-    /// the rest of the flight as its traffic is.
+    /// What should be billed by `now_ms`. See [`Settings::planned_micros`].
     pub fn planned_micros(&self, now_ms: u64) -> u64 {
-        let Settings { end_ms, budget_micros, plan_from_micros, .. } = self.settings;
-        if now_ms >= end_ms {
-            return budget_micros;
-        }
-        let from_ms = self.plan_from_ms();
-        let shape = self.traffic.shape();
-        let whole = shape.mass(from_ms, end_ms);
-        let part = if whole > 0.0 { (shape.mass(from_ms, now_ms) / whole).min(1.0) } else { 0.0 };
-        plan_from_micros.saturating_add((budget_micros.saturating_sub(plan_from_micros) as f64 * part) as u64)
+        self.settings.planned_micros(self.traffic.shape(), now_ms)
+    }
+
+    /// The plan for the whole budget.
+    pub(super) fn flight(&self) -> Plan<'_> {
+        Plan { pacer: self, settings: self.settings, settled_micros: self.last.settled_micros, holds: self.last.holds }
+    }
+
+    /// The plan for the budget, and the plan for the current day if there is a daily cap.
+    pub(super) fn plans(&self) -> impl Iterator<Item = Plan<'_>> {
+        let day = self.last.day.map(|DaySpend { starts_ms, ends_ms, settled_micros, holds }| {
+            let end_ms = ends_ms.min(self.settings.end_ms);
+            let start_ms = starts_ms.max(self.settings.start_ms).min(end_ms);
+            let budget_micros = self.settings.daily_cap_micros;
+            let settings =
+                Settings { start_ms, end_ms, budget_micros, plan_from_ms: 0, plan_from_micros: 0, ..self.settings };
+            Plan { pacer: self, settings, settled_micros, holds }
+        });
+        std::iter::once(self.flight()).chain(day)
+    }
+
+    /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
+    pub(super) fn rho_micros(&self, now_ms: u64) -> Option<f64> {
+        self.plans().filter_map(|plan| plan.rho_micros(now_ms)).reduce(f64::min)
+    }
+
+    /// The rate of plays that the slower plan needs at this hour of the week.
+    pub(super) fn needed_plays_per_ms(&self) -> f64 {
+        self.plans().map(|plan| plan.needed_plays_per_ms()).fold(f64::INFINITY, f64::min)
+    }
+
+    /// The limit on the wins of each cell until the next step.
+    pub(super) fn throttle(&self) -> Throttle {
+        let stricter = |one: Throttle, other: Throttle| if other.credit < one.credit { other } else { one };
+        self.plans().map(|plan| plan.throttle()).fold(Throttle::OPEN, stricter)
     }
 
     /// How long a token's money is reserved, on average: what is reserved over the rate of takes (Little's law), at
@@ -70,19 +104,50 @@ impl Pacer {
             None => 0.0,
         }
     }
+}
+
+impl Plan<'_> {
+    /// Money that is neither billed nor expected to be billed by open holds, micros.
+    pub(super) fn left_micros(&self) -> f64 {
+        let expected = self.holds.expected_micros(self.pacer.share.mean());
+        (self.settings.budget_micros as f64 - self.settled_micros as f64 - expected).max(0.0)
+    }
+
+    /// The money that a token is expected to bill.
+    fn token_micros(&self) -> f64 {
+        self.settings.price_micros.max(1) as f64 * self.pacer.share.mean()
+    }
+
+    /// Tokens that the plan hands out within `life_ms`.
+    pub(super) fn tokens_within(&self, life_ms: u64) -> u64 {
+        let now_ms = self.pacer.last.now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
+        let shape = self.pacer.traffic.shape();
+        let rest = shape.mass(now_ms, self.horizon_ms(now_ms));
+        let life = shape.mass(now_ms, now_ms.saturating_add(life_ms).min(self.settings.end_ms));
+        let part = if rest > 0.0 { (life / rest).min(1.0) } else { 1.0 };
+        (self.left_micros() * part / self.token_micros()).ceil() as u64
+    }
+
+    /// The planned time between two takes.
+    pub(super) fn ms_between_takes(&self) -> f64 {
+        let remaining_ms = self.settings.flight_left_ms(self.pacer.last.now_ms) as f64;
+        let takes = self.left_micros() / self.token_micros();
+        if takes > 0.0 { (remaining_ms / takes).min(remaining_ms) } else { remaining_ms }
+    }
 
     /// When the plan has spent the budget. Money of unbilled placements comes back late, so that with a low billable
     /// share the last part of the budget is spent ever more slowly: the plan leaves time for it. The last plays of a
     /// budget are tried one by one until they bill, which takes a small campaign the longer the less of them it has.
     pub(super) fn horizon_ms(&self, now_ms: u64) -> u64 {
-        let share = self.share.mean();
-        let last_parts_ms = TAIL * self.turn_ms() * (1.0 - share) / share;
+        let share = self.pacer.share.mean();
+        let last_parts_ms = TAIL * self.pacer.turn_ms() * (1.0 - share) / share;
         let plays = self.left_micros() / self.settings.price_micros.max(1) as f64;
         let tries = (plays / MISSED_PLAYS).ln().max(0.0) / -(1.0 - share).max(f64::MIN_POSITIVE).ln();
-        let (escrow_ms, flight_ms) = (self.settings.escrow_ms(self.life_ms()) as f64, self.settings.flight_ms() as f64);
+        let (escrow_ms, flight_ms) =
+            (self.settings.escrow_ms(self.pacer.life_ms()) as f64, self.settings.flight_ms() as f64);
         let last_plays_ms = tries * escrow_ms / (1.0 + plays / FEW_PLAYS);
         // The time for the last plays assumes the worst of each try, so it would often take the whole flight.
-        let all_plays = self.plays(self.settings.budget_micros as f64);
+        let all_plays = self.pacer.plays(self.settings.budget_micros as f64);
         let flight_share =
             if escrow_ms <= LAST_PLAYS_SHARE * flight_ms { LAST_PLAYS_SHARE } else { LAST_PLAYS_SHARE / 2.0 };
         let last_plays_ms = last_plays_ms.min(flight_share.max(LAST_PLAYS / all_plays) * flight_ms);
@@ -91,53 +156,48 @@ impl Pacer {
     }
 
     /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
-    pub(super) fn rho_micros(&self, now_ms: u64) -> Option<f64> {
+    fn rho_micros(&self, now_ms: u64) -> Option<f64> {
         let now_ms = now_ms.clamp(self.settings.start_ms, self.settings.end_ms);
-        let expected = self.traffic.expected(now_ms, self.horizon_ms(now_ms))?;
+        let expected = self.pacer.traffic.expected(now_ms, self.horizon_ms(now_ms))?;
         // The last opportunity may spend all that is left.
-        let plan = self.left_micros() / expected.max(1.0) / self.share.mean() * self.course(now_ms).haste();
+        let plan = self.left_micros() / expected.max(1.0) / self.pacer.share.mean() * self.course(now_ms).haste();
         // Unbilled money turns over once in the time that a token's money is reserved. With a faster plan, chance would
         // decide which opportunities find nothing free.
-        let turn = self.traffic.expected(now_ms, now_ms + self.turn_ms() as u64)?;
-        let unbilled = self.settings.budget_micros.saturating_sub(self.last.settled_micros) as f64;
+        let turn = self.pacer.traffic.expected(now_ms, now_ms + self.pacer.turn_ms() as u64)?;
+        let unbilled = self.settings.budget_micros.saturating_sub(self.settled_micros) as f64;
         Some(plan.min(unbilled / turn.max(1.0)))
     }
 
     /// The rate of plays that would spend the rest of the budget by the end of the flight, at this hour of the week.
-    pub(super) fn needed_plays_per_ms(&self) -> f64 {
-        let (shape, now_ms) = (self.traffic.shape(), self.last.now_ms);
+    fn needed_plays_per_ms(&self) -> f64 {
+        let (shape, now_ms) = (self.pacer.traffic.shape(), self.pacer.last.now_ms);
         let rest = shape.mass(now_ms.max(self.settings.start_ms), self.settings.end_ms);
-        self.plays(self.left_micros()) * shape.weight(hour_of_week(now_ms)) / rest.max(1.0)
-    }
-
-    /// The time from which the plan runs.
-    fn plan_from_ms(&self) -> u64 {
-        self.settings.plan_from_ms.clamp(self.settings.start_ms, self.settings.end_ms)
+        self.pacer.plays(self.left_micros()) * shape.weight(hour_of_week(now_ms)) / rest.max(1.0)
     }
 
     fn course(&self, now_ms: u64) -> Course {
-        let plays = self.plays(self.settings.budget_micros.saturating_sub(self.settings.plan_from_micros) as f64);
-        let (shape, from_ms) = (self.traffic.shape(), self.plan_from_ms());
+        let plays = self.pacer.plays(self.settings.budget_micros.saturating_sub(self.settings.plan_from_micros) as f64);
+        let (shape, from_ms) = (self.pacer.traffic.shape(), self.settings.plan_starts_ms());
         let whole = shape.mass(from_ms, self.horizon_ms(now_ms));
         let part = if whole > 0.0 { (shape.mass(from_ms, now_ms) / whole).min(1.0) } else { 1.0 };
-        Course { plays, due: plays * part, done: plays - self.plays(self.left_micros()) }
+        Course { plays, due: plays * part, done: plays - self.pacer.plays(self.left_micros()) }
     }
 
     /// The limit on the wins of each cell until the next step.
-    pub(super) fn throttle(&self) -> Throttle {
-        if self.plays(self.settings.budget_micros as f64) >= UNTHROTTLED_PLAYS {
+    fn throttle(&self) -> Throttle {
+        if self.pacer.plays(self.settings.budget_micros as f64) >= UNTHROTTLED_PLAYS {
             return Throttle::OPEN;
         }
-        let at_ms = self.last.now_ms.max(self.plan_from_ms());
+        let at_ms = self.pacer.last.now_ms.max(self.settings.plan_starts_ms());
         let Course { plays, due, done } = self.course(at_ms);
         // Before its first step, the pacer does not know what has been spent since the plan began.
-        let (due, done) = if self.last.now_ms == 0 { (0.0, 0.0) } else { (due, done) };
+        let (due, done) = if self.pacer.last.now_ms == 0 { (0.0, 0.0) } else { (due, done) };
         let allowed = due + plays * (LEAD + plays / UNTHROTTLED_PLAYS);
         if allowed >= plays || plays <= 1.0 {
             return Throttle::OPEN;
         }
-        let plays_per_win = self.share.mean() * self.claims.mean();
-        let shape = self.traffic.shape();
+        let plays_per_win = self.pacer.share.mean() * self.pacer.claims.mean();
+        let shape = self.pacer.traffic.shape();
         let rest = shape.mass(at_ms, self.horizon_ms(at_ms)).max(1.0);
         let plays_per_ms = (plays - due) * shape.weight(hour_of_week(at_ms)) / rest;
         let [credit, credit_per_ms] = [allowed - done, plays_per_ms].map(|plays| (plays / plays_per_win) as f32);

@@ -20,6 +20,7 @@ pub(super) fn settings() -> Settings {
         expected_billable_share: 1.0,
         plan_from_ms: 0,
         plan_from_micros: 0,
+        daily_cap_micros: 0,
     }
 }
 
@@ -138,11 +139,15 @@ fn after_an_outage_the_plan_makes_up_for_it() {
 #[test]
 fn what_open_holds_are_expected_to_bill_is_not_planned_again() {
     let mut pacer = warm();
-    let before = pacer.left_micros();
+    let before = pacer.flight().left_micros();
     let holds =
         Holds { issued_micros: 10_000_000, settled_micros: 4_000_000, released_micros: 1_000_000, skipped_micros: 0 };
     pacer.step(&StepInput { settled_micros: 4_000_000, holds, ..idle(60, 10) });
-    assert!((before - pacer.left_micros() - 9_000_000.0).abs() < 1.0, "{before} {}", pacer.left_micros());
+    assert!(
+        (before - pacer.flight().left_micros() - 9_000_000.0).abs() < 1.0,
+        "{before} {}",
+        pacer.flight().left_micros()
+    );
 }
 
 #[test]
@@ -169,7 +174,7 @@ fn early_outcomes_leave_the_whole_flight_to_the_plan_despite_a_long_hold_time() 
     }
     let turn_ms = pacer.turn_ms();
     assert!((turn_ms - 2_000.0).abs() < 100.0, "{turn_ms}");
-    assert!(pacer.horizon_ms(START_MS + 10_000) >= START_MS + flight_ms - 2_000);
+    assert!(pacer.flight().horizon_ms(START_MS + 10_000) >= START_MS + flight_ms - 2_000);
 }
 
 #[test]
@@ -324,6 +329,7 @@ fn step() -> impl Strategy<Value = StepInput> {
         open_micros: m.1,
         holds: Holds { issued_micros: m.2, settled_micros: m.3, released_micros: m.4, skipped_micros: m.1 },
         ratios: std::array::from_fn(|i| (c.2 * i as f64) as f32),
+        day: None,
     })
 }
 

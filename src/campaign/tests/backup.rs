@@ -45,7 +45,7 @@ fn finish(book: &Book) -> Step {
 }
 
 fn backups(book: &Book) -> Vec<CampaignBackup> {
-    book.back_up().campaigns.iter().map(|stored| stored.state().to_backup()).collect()
+    book.back_up().campaigns().collect()
 }
 
 fn digest(book: &Book) -> LedgersDigest {

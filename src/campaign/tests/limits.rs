@@ -43,6 +43,7 @@ fn grant(book: &mut Book, name: &str, number: u32, n: u32) -> (GrantStatus, u32)
         n,
         holder: Some(Holder::default()),
         issue_until_ms: u64::MAX,
+        day: None,
     };
     let tick = Tick { now_ms: NOW_MS, grants: vec![grant], ..Tick::default() };
     let reply = apply(book, command::Kind::Tick(tick)).grants.remove(0);

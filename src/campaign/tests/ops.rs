@@ -267,6 +267,8 @@ impl Maker {
                 command::Kind::Settle(Settle {
                     outcomes,
                     one_play: newest,
+                    archives: newest,
+                    surfaces: Default::default(),
                     now_ms: if newest { now_ms } else { 0 },
                     overflows: newest,
                 })
@@ -360,7 +362,7 @@ fn grant(r: &Ref, model: &Model, now_ms: u64, granted: &mut [u32; NAMES.len()]) 
     };
     granted[r.name] += 1;
     let issue_until_ms = now_ms.saturating_add(r.life);
-    Grant { campaign: key, incarnation, number, n: r.n, holder: holder(r.holder), issue_until_ms }
+    Grant { campaign: key, incarnation, number, n: r.n, holder: holder(r.holder), issue_until_ms, day: None }
 }
 
 /// An allowance: its number, and its holder in most cases.

@@ -60,6 +60,7 @@ impl Stage {
             n: 100,
             holder: Some(Holder::default()),
             issue_until_ms: START_MS + 5_000,
+            day: None,
         };
         let freezes_terms = level >= 3;
         let tick = Tick { now_ms: START_MS, grants: vec![grant], freezes_terms, ..Tick::default() };
@@ -81,7 +82,8 @@ impl Stage {
     fn settle(&mut self, outcome: Outcome, now_ms: u64) -> (OutcomeStatus, Vec<u64>) {
         let is_newest = self.level >= 3;
         let now_ms = if is_newest { now_ms } else { 0 };
-        let settle = Settle { outcomes: vec![outcome], one_play: is_newest, now_ms, overflows: is_newest };
+        let settle =
+            Settle { outcomes: vec![outcome], one_play: is_newest, now_ms, overflows: is_newest, ..Settle::default() };
         let reply = self.apply(command::Kind::Settle(settle));
         (reply.outcomes().next().unwrap(), reply.billed_micros.clone())
     }

@@ -187,7 +187,7 @@ impl Stage {
             "restart" => return self.restart(),
             "back-up" => {
                 self.backup = self.book.back_up();
-                return format!("{} campaigns\n", self.backup.campaigns.len());
+                return format!("{} campaigns\n", self.backup.campaigns().len());
             }
             "new-cluster" => {
                 self.book = Book::new();
@@ -206,7 +206,7 @@ impl Stage {
                     command::Kind::Delete(delete) => owner_command::Command::Delete(delete),
                     other => panic!("an owner cannot ask for {other:?}"),
                 };
-                command::Kind::Owner(OwnerCommand { content: Some(content), command: Some(command) })
+                command::Kind::Owner(OwnerCommand { content: Some(content), command: Some(command), caller: None })
             }
             None => kind,
         };
@@ -216,7 +216,7 @@ impl Stage {
     }
 
     fn restore(&self, step: &str) -> command::Kind {
-        let campaigns = self.backup.campaigns.iter().map(|stored| stored.state().to_backup()).collect();
+        let campaigns = self.backup.campaigns().collect();
         let next_incarnation = self.backup.next_incarnation;
         let step = match step {
             "begin" => Step::Begin(RestoreBegin { next_incarnation }),
@@ -289,6 +289,7 @@ impl Stage {
             n: line.number("n", 1) as u32,
             holder: line.holder(),
             issue_until_ms: line.time("until", self.now_ms + 5_000),
+            day: None,
         };
         let freezes_terms = self.level >= 3;
         command::Kind::Tick(Tick { now_ms: self.now_ms, grants: vec![grant], freezes_terms, ..Tick::default() })
@@ -324,7 +325,13 @@ impl Stage {
         let outcomes = sequences.map(outcome).collect();
         let is_newest = self.level >= 3;
         let now_ms = if is_newest { self.now_ms } else { 0 };
-        command::Kind::Settle(Settle { outcomes, one_play: is_newest, now_ms, overflows: is_newest })
+        command::Kind::Settle(Settle {
+            outcomes,
+            one_play: is_newest,
+            now_ms,
+            overflows: is_newest,
+            ..Settle::default()
+        })
     }
 
     /// Key, incarnation (by default the current one), and the text after the slash.

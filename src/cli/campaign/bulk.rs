@@ -38,7 +38,7 @@ pub(super) struct Targets {
     #[arg(value_name = "NAME", conflicts_with_all = SELECTORS)]
     names: Vec<String>,
     /// Select all campaigns of this owner. Campaigns whose state does not allow the change are left out.
-    #[arg(long, value_name = "OWNER", value_parser = typed::text)]
+    #[arg(long, value_name = "OWNER", value_parser = typed::filter)]
     for_owner: Option<String>,
     /// Select all campaigns with this label, written as `key` or `key=value`. Campaigns whose state does not allow the
     /// change are left out.
@@ -84,11 +84,7 @@ impl Targets {
             return tokio::task::spawn_blocking(move || file::names(&path, output)).await?;
         }
         let Self { for_owner, for_label, .. } = self;
-        if [for_owner, for_label].into_iter().flatten().any(String::is_empty) {
-            let why = "--for-owner and --for-label must not be empty, because that would select every campaign";
-            return Err(Failure::usage(why).into());
-        }
-        let (owner, label) = (for_owner.clone().unwrap_or_default(), for_label.clone());
+        let (owner, label) = (for_owner.clone(), for_label.clone());
         let mut pages = Pages::new(client, Filter { owner, label, ..Filter::default() });
         let (mut names, mut found) = (Vec::new(), 0);
         while let Some(page) = pages.next(PAGE_SIZE).await? {

@@ -1,10 +1,48 @@
-//! What an update or import changed, for people.
+//! `andante campaign changes`, and what an update or import changed.
 
 use crate::{
-    look::{in_line, money},
-    time,
+    connect::Common,
+    look::{self, counted, in_line, money},
+    output::Output,
+    time, typed,
 };
-use andante_api::v1::FieldChange;
+use andante_api::v1::{FieldChange, ListCampaignChangesRequest, ListCampaignChangesResponse};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The name of the campaign.
+    #[arg(value_parser = typed::text)]
+    name: String,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
+    let log = args.common.client()?.list_campaign_changes(ListCampaignChangesRequest { name: args.name }).await?;
+    output.result(&log, table)
+}
+
+fn table(log: &ListCampaignChangesResponse) -> String {
+    let mut table = look::table(["time", "who", "change"]);
+    for change in &log.changes {
+        let who = if change.author.is_empty() {
+            "(no token)".to_owned()
+        } else {
+            format!("{} ({})", change.author, change.token_id)
+        };
+        let what = match (change.created, &change.changes[..]) {
+            (true, _) => "created".to_owned(),
+            (false, []) => "saved without a difference".to_owned(),
+            (false, changes) => lines(changes).join("\n"),
+        };
+        let how = if change.imported { " by import" } else { "" };
+        table.add_row([time::show(change.at_ms / 1_000 * 1_000), format!("{who}{how}"), what]);
+    }
+    match log.omitted {
+        0 => table.to_string(),
+        omitted => format!("{table}\nThe log lacks {} that came before the listed ones.", counted(omitted, "change")),
+    }
+}
 
 /// Changes in a line each.
 pub(super) fn lines(changes: &[FieldChange]) -> Vec<String> {
@@ -25,6 +63,8 @@ fn line(FieldChange { field, before, after }: &FieldChange) -> String {
                 other => other.trim_end_matches("_micros").trim_end_matches("_ms").replace('_', " "),
             };
             let shown = |value: &String| match value.parse::<u64>() {
+                Ok(0) if field.starts_with("daily_cap") => "none".to_owned(),
+                Err(_) if value.is_empty() => (if field == "time_zone" { "UTC" } else { "none" }).to_owned(),
                 Ok(micros) if field.ends_with("_micros") => money(micros),
                 Ok(ms) if field == "start_ms" || field == "end_ms" => time::show(ms),
                 Ok(ms) if field.ends_with("_ms") => time::length(ms),

@@ -43,13 +43,16 @@ fn describe(explained: &ExplainCampaignResponse) -> String {
     }
     let ExplainCampaignResponse { budget_micros, settled_micros, planned_micros, projected_micros, .. } = *explained;
     // The plan and the projection are estimates, so they get no more decimals than the exact amounts.
-    let amount = |micros| look::money_in_column(micros, look::decimals([budget_micros, settled_micros]));
+    let plays = |count| explained.counts_plays.then(|| look::counted(count, "play"));
+    let amount = |micros| {
+        plays(micros).unwrap_or_else(|| look::money_in_column(micros, look::decimals([budget_micros, settled_micros])))
+    };
     lines.push(format!("settled    {}, and the plan is at {}", amount(settled_micros), amount(planned_micros)));
     let share = percent(projected_micros as f64 / budget_micros.max(1) as f64);
     lines.push(format!(
         "projected  {} of {} ({share}), if nothing changes",
         amount(projected_micros),
-        money(budget_micros)
+        plays(budget_micros).unwrap_or_else(|| money(budget_micros))
     ));
     match explained.checks.iter().find(|check| check.result() == CheckResult::Blocks) {
         Some(first) => {

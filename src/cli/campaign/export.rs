@@ -10,7 +10,10 @@ use anyhow::Context as _;
 
 use super::{
     list::{Filter, Pages},
-    sheet::{self, Dialect},
+    sheet::{
+        self,
+        cell::{Dialect, MARK},
+    },
 };
 use crate::{
     connect::Common,
@@ -50,8 +53,8 @@ impl Format {
     /// `None`: it is no table.
     fn dialect(self) -> Option<Dialect> {
         match self {
-            Self::Csv => Some(Dialect { separator: ',', decimal: '.' }),
-            Self::CsvSemicolon => Some(Dialect { separator: ';', decimal: ',' }),
+            Self::Csv => Some(Dialect::COMMAS),
+            Self::CsvSemicolon => Some(Dialect::SEMICOLONS),
             Self::Json => None,
         }
     }
@@ -67,11 +70,13 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let mut count = 0_u64;
     write_start(&mut exported, format)?;
     while let Some(page) = pages.next(PAGE_SIZE).await? {
-        for campaign in &page {
-            write_one(&mut exported, format, campaign, count == 0)?;
+        bar.inc(page.len() as u64);
+        for campaign in page {
+            // The plan advances all the time, and two exports of an unchanged campaign should be equal.
+            let campaign = Campaign { planned_micros: None, planned_plays: 0, ..campaign };
+            write_one(&mut exported, format, &campaign, count == 0)?;
             count += 1;
         }
-        bar.inc(page.len() as u64);
     }
     bar.finish_and_clear();
     if format == Format::Json {
@@ -93,7 +98,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
 
 fn write_start(to: &mut impl Write, format: Format) -> io::Result<()> {
     match format.dialect() {
-        Some(dialect) => writeln!(to, "{}{}", sheet::MARK, sheet::header(dialect)),
+        Some(dialect) => writeln!(to, "{}{}", MARK, sheet::header(dialect)),
         None => write!(to, "["),
     }
 }

@@ -2,42 +2,70 @@
 
 use std::{collections::HashSet, path::Path};
 
-use andante_files::{json::Document, value};
+use andante_client::Client;
+use andante_files::{json::Document, sheet::Sheet, value};
 
-use super::sheet;
+use super::sheet::{self, Findings, Reading};
 use crate::{
     failure::{Failure, NOT_FOUND},
     json::{self, Given},
     output::Output,
-    spec_args::{read_bounded, tidy},
-    wording::FileNames,
+    spec_args::{tidy, unread},
 };
 
 /// Largest file with names: millions of them.
 const NAMES_BYTES_MAX: u64 = 64 << 20;
 
-/// The campaigns of a file, or of standard input for `-`, and what the file calls their settings.
-pub(crate) fn read(path: &Path, bytes_max: u64) -> anyhow::Result<(Vec<Given>, FileNames)> {
-    let mut campaigns = Vec::new();
-    each(path, bytes_max, |campaign| campaigns.push(campaign)).map(|names| (campaigns, names))
-}
-
-/// Like [`read`], but hands over each campaign at once, even if a later one is wrong. Only the text stays in memory.
-pub(super) fn each(path: &Path, bytes_max: u64, take: impl FnMut(Given)) -> anyhow::Result<FileNames> {
-    let text = read_bounded(path, bytes_max)?;
+/// Hands over each campaign of a file, or of standard input for `-`, even if a later one is wrong. Only the text stays
+/// in memory.
+pub(crate) fn each(
+    path: &Path,
+    bytes_max: u64,
+    reading: &Reading,
+    take: impl FnMut(Given),
+) -> anyhow::Result<Findings> {
+    let Sheet { text, note } = andante_files::sheet::read(path, bytes_max, reading.sheet.as_deref()).map_err(unread)?;
+    let mut findings = Findings::default();
+    note.iter().for_each(|note| findings.note("file", 0, || note.clone()));
     let tidied = |campaign: Result<Given, String>| {
         let mut campaign = campaign?;
         tidy(&mut campaign.spec).map_err(|why| format!("line {}, {why}", campaign.line))?;
+        if campaign.spec.time_zone.is_empty() && !campaign.fields.iter().any(|field| field == "time_zone") {
+            campaign.spec.time_zone = reading.time_zone.clone().unwrap_or_default();
+        }
         Ok(campaign)
     };
     let read = if is_table(&text) {
-        sheet::campaigns(text).and_then(|(campaigns, names)| json::each(campaigns.map(tidied), take).map(|()| names))
+        sheet::campaigns(text, reading, &mut findings).and_then(|campaigns| json::each(campaigns.map(tidied), take))
     } else {
+        findings.file_names = json::setting_names();
         let document = Document::new(&text);
-        let read = json::campaigns(&document).and_then(|campaigns| json::each(campaigns.map(tidied), take));
-        read.map(|()| json::setting_names())
+        json::campaigns(&document).and_then(|campaigns| json::each(campaigns.map(tidied), take))
     };
-    Ok(read.map_err(|why| wrong(path, &why))?)
+    // The cause may be the sheet or the encoding that was chosen.
+    read.map_err(|why| wrong(path, &note.iter().fold(why, |why, note| format!("{why}\nnote: {note}"))))?;
+    Ok(findings)
+}
+
+/// Returns what was skipped or interpreted in a file, after checking that its amounts are in the cluster's currency.
+pub(super) async fn notes(client: &Client, findings: &Findings) -> anyhow::Result<Vec<String>> {
+    let mut notes = findings.notes();
+    let Some(sign) = &findings.currency else { return Ok(notes) };
+    match client.server_info().await?.currency.as_str() {
+        "" => {
+            notes.push(format!("the amounts are in {sign}. The cluster has no named currency, so this was not checked"))
+        }
+        currency if sheet::may_be_same(sign, currency) => {
+            notes.push(format!("the amounts in {sign} were read as {currency}"))
+        }
+        currency => {
+            let why = format!(
+                "the file's amounts are in {sign}, but the cluster's currency is {currency}. Convert them first"
+            );
+            return Err(Failure::usage(why).into());
+        }
+    }
+    Ok(notes)
 }
 
 /// Says that a file has only so many campaigns of a list: whoever copies a cluster with it would lose the others.
@@ -50,7 +78,7 @@ pub(super) fn warn_of_cut(campaigns: usize, output: Output) {
 
 /// The names of campaigns in a file: one a line, or those of a file with campaigns. Each once, at least one.
 pub(super) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> {
-    let text = read_bounded(path, NAMES_BYTES_MAX)?;
+    let text = andante_files::sheet::read(path, NAMES_BYTES_MAX, None).map_err(unread)?.text;
     let read = if !is_table(&text) {
         json::read_campaigns(&text).map(|campaigns| {
             if campaigns.iter().any(|campaign| campaign.is_cut) {
@@ -58,7 +86,7 @@ pub(super) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> 
             }
             campaigns.into_iter().map(|campaign| campaign.spec.name).collect()
         })
-    } else if text.contains([',', ';', '\t']) {
+    } else if text.contains([',', ';', '\t', '"']) {
         sheet::names(text)
     } else {
         let lines = text.lines().enumerate().filter(|(i, line)| *i > 0 || !sheet::is_header_of_names(line));
@@ -74,7 +102,8 @@ pub(super) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> 
 }
 
 fn wrong(path: &Path, why: &str) -> Failure {
-    Failure::usage(format!("{}: {why}", path.display()))
+    let lines: Vec<_> = why.lines().map(crate::look::shortened).collect();
+    Failure::usage(format!("{}: {}", path.display(), lines.join("\n")))
 }
 
 /// An empty file is one of JSON lines: without any campaign.
@@ -93,18 +122,23 @@ mod tests {
         (dir, path)
     }
 
+    fn read(path: &Path) -> anyhow::Result<Vec<Given>> {
+        let mut campaigns = Vec::new();
+        each(path, 1_000, &Reading::default(), |campaign| campaigns.push(campaign)).map(|_| campaigns)
+    }
+
     #[test]
     fn the_content_says_what_a_file_is() {
         for text in ["name,markets\nc,se;no\n", "{\"name\": \"c\", \"markets\": [\"SE\", \"NO\"]}"] {
             let (_dir, path) = file("campaigns.txt", text);
-            let (campaigns, _) = read(&path, 1_000).expect("reads");
+            let campaigns = read(&path).expect("reads");
             assert_eq!(campaigns[0].spec.markets, ["SE", "NO"], "{text}");
         }
         let (_dir, path) = file("campaigns.txt", "name,markets\nc,all\nd,all; se\n");
-        let error = read(&path, 1_000).expect_err("contradicts itself").to_string();
+        let error = read(&path).expect_err("contradicts itself").to_string();
         assert!(error.contains("line 3, markets: `all` and \"SE\" contradict each other"), "{error}");
         let (_dir, path) = file("empty.csv", "\n");
-        assert!(read(&path, 1_000).expect("reads").0.is_empty());
+        assert!(read(&path).expect("reads").is_empty());
     }
 
     #[test]

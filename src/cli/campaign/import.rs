@@ -9,11 +9,12 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use tonic::Code;
 
-use super::{bulk, changes, file, warn};
+use super::{bulk, changes, file, sheet::Reading, warn};
 use crate::{
     connect::Common,
+    exit_code::PARTLY_DONE,
     failure::{Failure, NOT_FOUND, REFUSED},
-    look::{bar, in_line},
+    look::{bar, counted, in_line, shortened},
     output::Output,
     wording::Wording,
 };
@@ -22,7 +23,7 @@ use andante_api::{
     v1::{self, CampaignState, ImportCampaignsRequest, ImportCampaignsResponse, ImportFailure},
 };
 use andante_client::{CallError, Client};
-use checked::Checked;
+use checked::{Checked, Past};
 use spool::{Limits, Part, Parts};
 
 /// Campaigns imported by one call: the server idles for a moment between two.
@@ -37,14 +38,20 @@ const TOLD_MAX: usize = 100;
 /// Warnings that are shown: settings of one origin have the same mistakes.
 const WARNINGS_MAX: usize = 10;
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Clone, clap::Args)]
 pub(super) struct Args {
-    /// The CSV or JSON file, or `-` for standard input. `campaign export` shows the format.
+    /// The Excel, CSV or JSON file, or `-` for standard input. `campaign export` shows the format.
     file: PathBuf,
     /// Apply the file's settings to campaigns that already exist. Without this option, a campaign that exists with
     /// different settings is reported as failed.
     #[arg(long)]
     update: bool,
+    /// Apply every value of an exported file, even if the setting has changed in the cluster since the export. Without
+    /// this option, only the cells that you edited are applied.
+    #[arg(long, requires = "update")]
+    overwrite: bool,
+    #[command(flatten)]
+    reading: Reading,
     /// Show what would happen without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -57,11 +64,13 @@ pub(super) struct Args {
 struct Imported {
     #[serde(flatten)]
     result: ImportCampaignsResponse,
-    /// Campaigns that are paused in the file or over, and that are left alone.
+    /// Campaigns that the file shows as paused, used up or over, and that are left alone.
     skipped: Vec<Skipped>,
     dry_run: bool,
     /// What is probably meant otherwise in the file; the first of it.
     warnings: Vec<String>,
+    /// What was skipped or interpreted while the file was read.
+    notes: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -73,22 +82,31 @@ struct Skipped {
 }
 
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
-    let (path, read) = (args.file.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns read"));
-    let checked = tokio::task::spawn_blocking(move || Checked::read(&path, args.update, &read)).await??;
-    let Checked { mut imported, spool, lines, paused, doubts, is_cut, file_names, .. } = checked;
-    let wording = wording.with_file(&file_names);
+    let (given, read) = (args.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns read"));
+    let checked = tokio::task::spawn_blocking(move || Checked::read(&given, &read)).await??;
+    let Checked { mut imported, spool, lines, pasts, doubts, is_cut, findings, .. } = checked;
+    let wording = wording.with_file(&findings.file_names);
     if is_cut {
         file::warn_of_cut(lines.len(), output);
     }
     let client = args.common.client()?;
     imported.dry_run = args.dry_run;
-    let missing = look_up_paused(&client, output, paused, &lines, &mut imported).await?;
+    imported.notes = file::notes(&client, &findings).await?;
+    imported.notes.iter().for_each(|note| output.note(format_args!("note: {}", in_line(note))));
+    let missing = look_up_pasts(&client, output, pasts, &lines, &mut imported).await?;
 
     let count = spool.count() - missing.len() as u64;
     let bar = bar(args.common.json, Some(count), "{bar:40} {pos}/{len} campaigns {per_sec} {eta}");
     let sent = send(&client, spool.read(missing)?, &bar, &mut imported).await;
     bar.finish_and_clear();
-    sent?;
+    let changed = if args.dry_run { 0 } else { imported.result.created + imported.result.updated };
+    sent.map_err(|error| match Failure::from(error) {
+        failure if changed == 0 => failure,
+        failure => Failure::new(
+            PARTLY_DONE,
+            format!("the import stopped after it had changed {}: {failure}", counted(changed, "campaign")),
+        ),
+    })?;
     imported.skipped.sort_by_key(|skipped| skipped.index);
     // Who imports the same file each night has read them.
     if imported.result.created + imported.result.updated > 0 {
@@ -96,43 +114,61 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     }
     warn(output, &wording, &imported.warnings);
     output.result(&imported, |imported| describe(imported, &lines, &wording))?;
-    Ok(if imported.result.failed == 0 { ExitCode::SUCCESS } else { ExitCode::from(REFUSED) })
+    Ok(match (imported.result.failed, changed) {
+        (0, _) => ExitCode::SUCCESS,
+        (_, 0) => ExitCode::from(REFUSED),
+        _ => ExitCode::from(PARTLY_DONE),
+    })
 }
 
-/// Looks up the campaigns (position, name) that are paused in the file: an import changes no state. Returns the
-/// positions of those that are not there, which it would create and so run.
-async fn look_up_paused(
+/// Looks up the campaigns whose state or spend the file shows. Returns the positions of those that must be left out,
+/// because creating them would start a paused campaign or give a used-up one its budget again.
+async fn look_up_pasts(
     client: &Client,
     output: Output,
-    paused: Vec<(u64, String)>,
+    pasts: Vec<(u64, String, Past)>,
     lines: &[u64],
     imported: &mut Imported,
 ) -> anyhow::Result<HashSet<u64>> {
-    let (indexes, names): (Vec<u64>, Vec<String>) = paused.into_iter().unzip();
+    let names: Vec<String> = pasts.iter().map(|(_, name, _)| name.clone()).collect();
     let call = |name: String| {
         let client = client.clone();
         async move { anyhow::Ok(client.get_campaign(&name).await?.state()) }
     };
     let found = bulk::each(&names, output, call).await?;
-    let mut missing = HashSet::new();
-    for ((index, name), found) in indexes.into_iter().zip(names).zip(found) {
-        match found {
-            Ok(CampaignState::Active) if imported.warnings.len() < WARNINGS_MAX => {
+    let (mut left_out, mut partly_spent) = (HashSet::new(), Vec::new());
+    for ((index, name, past), found) in pasts.into_iter().zip(found) {
+        let reason = match (found, past) {
+            (Ok(CampaignState::Active), Past::Paused) if imported.warnings.len() < WARNINGS_MAX => {
                 imported.warnings.push(unpaused(lines[index as usize], &name));
+                continue;
             }
-            Err(failure) if failure.exit == NOT_FOUND => {
-                let reason = "the campaign is paused in the file but does not exist. Importing it would start it, so \
-                              it was skipped"
-                    .to_owned();
-                imported.skipped.push(Skipped { index, name, reason });
-                missing.insert(index);
+            (Err(failure), Past::Paused) if failure.exit == NOT_FOUND => {
+                "the campaign is paused in the file but does not exist. Importing it would start it, so it was skipped"
+            }
+            (Err(failure), Past::UsedUp) if failure.exit == NOT_FOUND => {
+                "the file shows that the campaign has spent its budget. Importing it would give it that budget again, so it \
+                 was skipped"
+            }
+            (Err(failure), Past::PartlySpent) if failure.exit == NOT_FOUND => {
+                partly_spent.push((lines[index as usize], name));
+                continue;
             }
             // An invalid name is told by the import, with its place.
-            Err(failure) if failure.exit != REFUSED => return Err(failure.into()),
-            _ => {}
-        }
+            (Err(failure), _) if failure.exit != REFUSED => return Err(failure.into()),
+            _ => continue,
+        };
+        imported.skipped.push(Skipped { index, name, reason: reason.to_owned() });
+        left_out.insert(index);
     }
-    Ok(missing)
+    if let Some((line, name)) = partly_spent.first() {
+        imported.warnings.push(format!(
+            "the file shows spend for {} that this cluster does not have, such as {name} on line {line}. A new campaign \
+             begins with its whole budget, so lower the budget by what is settled",
+            counted(partly_spent.len() as u64, "campaign")
+        ));
+    }
+    Ok(left_out)
 }
 
 /// What somebody who wrote `PAUSED` into a table has to know.
@@ -189,7 +225,8 @@ pub(super) async fn check(
 
 /// Adds an answer about some campaigns to the whole. `index`: from a position in what was sent to one in the file.
 fn merge(whole: &mut ImportCampaignsResponse, part: ImportCampaignsResponse, index: impl Fn(u64) -> u64) {
-    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes } = part;
+    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer } = part;
+    whole.kept_newer += kept_newer;
     whole.created += created;
     whole.unchanged += unchanged;
     whole.updated += updated;
@@ -212,7 +249,7 @@ fn fail(result: &mut ImportCampaignsResponse, failure: ImportFailure) {
 }
 
 fn describe(Imported { result, skipped, dry_run, .. }: &Imported, file_lines: &[u64], wording: &Wording) -> String {
-    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes } = result;
+    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer } = result;
     let updated = if *updated > 0 { format!(", {updated} updated") } else { String::new() };
     let skipped_count = if skipped.is_empty() { String::new() } else { format!(", {} skipped", skipped.len()) };
     let mut lines = vec![format!("{created} created{updated}, {unchanged} unchanged, {failed} failed{skipped_count}")];
@@ -221,7 +258,7 @@ fn describe(Imported { result, skipped, dry_run, .. }: &Imported, file_lines: &[
     }
     let line = |index: u64, name: &str, what: &str| {
         let line = file_lines.get(index as usize).copied().unwrap_or_default();
-        format!("  line {line}, {}: {}", in_line(name), in_line(what))
+        format!("  line {line}, {}: {}", in_line(&shortened(name)), in_line(what))
     };
     lines.extend(failures.iter().map(|failure| line(failure.index, &failure.name, &wording.text(&failure.reason))));
     for change in changes {
@@ -232,6 +269,9 @@ fn describe(Imported { result, skipped, dry_run, .. }: &Imported, file_lines: &[
         if count > told as u64 {
             lines.push(format!("  and {} more {what}", count - told as u64));
         }
+    }
+    if *kept_newer > 0 {
+        lines.push(format!("{} kept settings that were changed after the export", counted(*kept_newer, "campaign")));
     }
     lines.join("\n")
 }
@@ -269,6 +309,7 @@ mod tests {
             failures: vec![ImportFailure { index: 0, name: "x".into(), reason: "no".into() }],
             updated: 1,
             changes: vec![ImportChange { index: 1, name: "y".into(), changes: vec![change] }],
+            kept_newer: 0,
         };
         let skipped = vec![Skipped { index: 2, name: "z".into(), reason: "it was skipped".into() }];
         let describe = |imported: &Imported, lines: &[u64]| describe(imported, lines, &Wording::default());

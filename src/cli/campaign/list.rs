@@ -1,7 +1,6 @@
 //! `andante campaign list`, and which campaigns other commands read.
 
 use clap::builder::RangedU64ValueParser;
-use comfy_table::CellAlignment;
 use serde::Serialize;
 
 use super::standing;
@@ -21,6 +20,9 @@ const PAGE_SIZE: u32 = 500;
 pub(super) struct Args {
     #[command(flatten)]
     filter: Filter,
+    /// The order of the list.
+    #[arg(long, value_enum, ignore_case = true, default_value = "name")]
+    sort: Order,
     /// The largest number of campaigns to list.
     #[arg(long, default_value_t = 1_000, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     limit: usize,
@@ -28,12 +30,23 @@ pub(super) struct Args {
     pub(super) common: Common,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Order {
+    /// By name.
+    Name,
+    /// The running campaigns that have delivered the smallest share of their plan come first, each with the reason.
+    Behind,
+}
+
 /// Which campaigns.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Filter {
     /// Include only the campaigns of this owner.
-    #[arg(long, default_value = "", hide_default_value = true, value_parser = typed::text)]
-    pub(super) owner: String,
+    #[arg(long, value_parser = typed::filter)]
+    pub(super) owner: Option<String>,
+    /// Include only campaigns that contain this track.
+    #[arg(long, value_name = "ID", value_parser = typed::filter)]
+    pub(super) track: Option<String>,
     /// Include only campaigns with this label, written as `key` or `key=value`.
     #[arg(long, value_parser = typed::label_filter)]
     pub(super) label: Option<String>,
@@ -99,20 +112,29 @@ impl<'a> Pages<'a> {
     /// campaign is read, so that there may be none. `None`: there are no more.
     pub(super) async fn next(&mut self, count: usize) -> anyhow::Result<Option<Vec<Campaign>>> {
         let Some(page_token) = self.page_token.take() else { return Ok(None) };
-        let Filter { owner, label, state, phase } = &self.filter;
+        let Filter { owner, track, label, state, phase } = &self.filter;
         let (state, phase_of_state) = state.map_or((CampaignState::Unspecified, None), State::parts);
         let phases: Vec<CampaignPhase> = phase.iter().copied().chain(phase_of_state).collect();
         let count = if phases.is_empty() { u32::try_from(count).unwrap_or(PAGE_SIZE) } else { PAGE_SIZE };
         let request = v1::ListCampaignsRequest {
             page_size: count.clamp(1, PAGE_SIZE),
             page_token,
-            owner: owner.clone(),
+            owner: owner.clone().unwrap_or_default(),
+            track_id: track.clone().unwrap_or_default(),
             label: label.clone().unwrap_or_default(),
             state: state.into(),
         };
         let page = self.client.list_campaigns(request).await?;
         self.page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
-        Ok(Some(page.campaigns.into_iter().filter(|c| phases.iter().all(|phase| *phase == c.phase())).collect()))
+        // A node of an earlier release ignores the track.
+        let has_track =
+            |c: &Campaign| track.iter().all(|track| c.spec.iter().any(|spec| spec.track_ids.contains(track)));
+        Ok(Some(
+            page.campaigns
+                .into_iter()
+                .filter(|c| has_track(c) && phases.iter().all(|phase| *phase == c.phase()))
+                .collect(),
+        ))
     }
 }
 
@@ -123,11 +145,16 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let mut campaigns = Vec::new();
     let bar = look::bar(args.common.json, None, "{spinner} {pos} campaigns {elapsed}");
     // One more than the limit tells whether there are more.
-    while campaigns.len() <= args.limit
-        && let Some(page) = pages.next(args.limit.saturating_add(1) - campaigns.len()).await?
+    let (kept, is_sorted) = (args.limit.saturating_add(1), args.sort == Order::Behind);
+    while (is_sorted || campaigns.len() < kept)
+        && let Some(page) = pages.next(if is_sorted { PAGE_SIZE as usize } else { kept - campaigns.len() }).await?
     {
         bar.inc(page.len() as u64);
         campaigns.extend(page);
+        if is_sorted {
+            campaigns.sort_by(|one, other| share_of_plan(one).total_cmp(&share_of_plan(other)));
+            campaigns.truncate(kept);
+        }
     }
     bar.finish_and_clear();
     let more = campaigns.len() > args.limit;
@@ -143,34 +170,54 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         campaigns: Vec<Campaign>,
         more: bool,
     }
-    output.result(&Listed { campaigns, more }, |listed| table(&listed.campaigns))
+    output.result(&Listed { campaigns, more }, |listed| table(&listed.campaigns, is_sorted))
 }
 
-fn table(campaigns: &[Campaign]) -> String {
-    let mut table = look::table(["name", "owner", "state", "budget", "settled", "reserved", "billed", "flight ends"]);
+/// What a campaign has delivered and what it should have, in micros or in plays.
+fn progress(campaign: &Campaign) -> (u64, u64) {
+    let ledger = campaign.ledger.unwrap_or_default();
+    match campaign.spec.as_ref().map_or(0, |spec| spec.goal_plays) {
+        0 => (ledger.settled_micros, campaign.planned_micros()),
+        _ => (ledger.billed, campaign.planned_plays),
+    }
+}
+
+/// The share of its plan that a running campaign has delivered. It is infinite for any other campaign, and for one
+/// whose plan has not reached its first delivery yet.
+fn share_of_plan(campaign: &Campaign) -> f64 {
+    let ((delivered, planned), price) =
+        (progress(campaign), campaign.spec.as_ref().map_or(0, |spec| spec.price_micros));
+    let is_due = campaign.phase() == CampaignPhase::Running && planned >= price.max(1);
+    if is_due { delivered as f64 / planned as f64 } else { f64::INFINITY }
+}
+
+fn table(campaigns: &[Campaign], explains: bool) -> String {
+    let last = if explains { "explanation" } else { "flight ends" };
+    let mut table =
+        look::table(["name", "owner", "state", "budget", "settled", "planned", "of plan", "reserved", "billed", last]);
     let decimals = look::decimals(campaigns.iter().flat_map(|campaign| {
         let ledger = campaign.ledger.unwrap_or_default();
         [campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros), ledger.settled_micros, ledger.open_micros]
     }));
-    let money = |micros| look::money_in_column(micros, decimals);
     for campaign in campaigns {
         let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
+        let ((delivered, planned), is_money) = (progress(campaign), spec.goal_plays == 0);
+        let amount =
+            |amount| if is_money { look::money_in_column(amount, decimals) } else { look::counted(amount, "play") };
         table.add_row([
             in_line(&spec.name).into_owned(),
             in_line(&spec.owner).into_owned(),
             standing(campaign.phase(), campaign.state()),
-            money(spec.budget_micros),
-            money(ledger.settled_micros),
-            money(ledger.open_micros),
+            amount(spec.budget_micros.max(spec.goal_plays)),
+            amount(delivered),
+            campaign.planned_micros.map_or_else(String::new, |_| amount(planned)),
+            look::of_plan(delivered, if planned < spec.price_micros { 0 } else { planned }),
+            if is_money { amount(ledger.open_micros) } else { String::new() },
             ledger.billed.to_string(),
-            time::show(spec.end_ms),
+            if explains { in_line(&campaign.explanation).into_owned() } else { time::show(spec.end_ms) },
         ]);
     }
-    for column in 3..=6 {
-        if let Some(column) = table.column_mut(column) {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
+    look::align_right(&mut table, 3..=8);
     table.to_string()
 }
 
@@ -181,12 +228,12 @@ mod tests {
 
     #[test]
     fn campaigns_are_listed_in_a_table() {
-        insta::assert_snapshot!(table(&[campaign()]), @"
-        ┌────────────────────────────────────────────────────────────────────────────────────────────┐
-        │ name         owner   state     budget   settled   reserved   billed   flight ends          │
-        ╞════════════════════════════════════════════════════════════════════════════════════════════╡
-        │ summer-hit   label   RUNNING    50.00      1.24       0.26       62   2026-01-02T00:00:00Z │
-        └────────────────────────────────────────────────────────────────────────────────────────────┘
+        insta::assert_snapshot!(table(&[Campaign { planned_micros: Some(2_480_000), ..campaign() }], false), @"
+        ┌────────────────────────────────────────────────────────────────────────────────────────────────────────────────┐
+        │ name         owner   state     budget   settled   planned   of plan   reserved   billed   flight ends          │
+        ╞════════════════════════════════════════════════════════════════════════════════════════════════════════════════╡
+        │ summer-hit   label   RUNNING    50.00      1.24      2.48      50 %       0.26       62   2026-01-02T00:00:00Z │
+        └────────────────────────────────────────────────────────────────────────────────────────────────────────────────┘
         ");
     }
 
@@ -207,7 +254,7 @@ mod tests {
     fn an_owner_can_t_write_over_the_table() {
         let mut campaign = campaign();
         campaign.spec.as_mut().expect("it has settings").owner = "a\n\u{1b}[2K".into();
-        let shown = table(&[campaign]);
+        let shown = table(&[campaign], false);
         assert!(shown.contains("a\\u000a\\u001b[2K") && shown.lines().count() == 5, "{shown}");
     }
 }

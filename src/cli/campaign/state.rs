@@ -16,6 +16,9 @@ use crate::{
 use andante_api::v1::{self, Campaign, CampaignState};
 use andante_client::{CallError, Client};
 
+/// The campaigns that a question names.
+const NAMES_SHOWN: usize = 10;
+
 /// A change of a campaign's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
@@ -32,6 +35,16 @@ pub(super) struct Args {
     targets: Targets,
     #[command(flatten)]
     pub(super) common: Common,
+}
+
+/// The end of campaigns.
+#[derive(Debug, clap::Args)]
+pub(super) struct End {
+    #[command(flatten)]
+    pub(super) change: Args,
+    /// Do not ask before ending several campaigns. The command asks only on a terminal.
+    #[arg(long, short)]
+    pub(super) yes: bool,
 }
 
 /// A deletion.
@@ -60,7 +73,7 @@ pub(super) async fn delete(
     run(Verb::Delete, change, yes || is_one, wording, output).await
 }
 
-/// Runs it. `yes`: money at stake is no reason against a deletion.
+/// Runs it. With `yes`, neither money at stake nor the number of campaigns needs a confirmation.
 pub(super) async fn run(
     verb: Verb,
     args: Args,
@@ -80,6 +93,14 @@ pub(super) async fn run(
         [] => targets.selected(&client, verb.changes(), output).await?,
         _ => names,
     };
+    if verb == Verb::End && names.len() > 1 && !yes && !dry_run {
+        let (shown, more) = names.split_at(names.len().min(NAMES_SHOWN));
+        let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+        let question = format!("End {} campaigns ({}{more})? They cannot be resumed.", names.len(), shown.join(", "));
+        if output.confirm(question).await? == Some(false) {
+            return Err(Failure::new(REFUSED, "no campaign was ended").into());
+        }
+    }
     let change = move |name: String| {
         // Each campaign remembers its own requests: one id serves all.
         let (client, request_id) = (client.clone(), request_id.clone());

@@ -10,7 +10,7 @@ use self::lists::{Edits, ListArgs};
 use super::{
     NO_NAME,
     bulk::{self, Targets},
-    changes, describe, import, warn,
+    changes, describe, import, say_notes, warn,
 };
 use crate::{
     connect::Common,
@@ -36,6 +36,10 @@ pub(super) struct Args {
     spec: SpecArgs,
     #[command(flatten)]
     lists: ListArgs,
+    /// Apply every value of an exported file, even if the setting has changed in the cluster since the export. Without
+    /// this option, only the values that you edited are applied.
+    #[arg(long, requires = "file")]
+    overwrite: bool,
     #[command(flatten)]
     pub(super) common: Common,
 }
@@ -51,12 +55,13 @@ struct Change {
 }
 
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
-    let Args { targets, spec, lists, common } = args;
+    let Args { targets, spec, lists, overwrite, common } = args;
     let names = targets.named()?;
     let is_one = names.len() < 2 && !targets.has_selector();
     lists.check(&spec)?;
     let mut settings = spec.read()?;
     lists.clear(&mut settings);
+    settings.base.take_if(|_| overwrite);
     let wording = wording.with_file(&settings.file_names);
     let (etag, request_id) = (targets.etag.clone(), targets.request_id.clone());
     let change = Change { settings, edits: lists.edits()?, etag, request_id, wording: wording.clone() };
@@ -67,6 +72,7 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
         of_no_other(&change.settings.spec.name)?;
     }
     let client = common.client()?;
+    say_notes(&client, &change.settings, output).await?;
     let names = if targets.has_selector() {
         targets.selected(&client, &[CampaignState::Active, CampaignState::Paused], output).await?
     } else {
@@ -130,7 +136,7 @@ fn of_no_other(in_file: &str) -> Result<(), Failure> {
 impl Change {
     /// The request for a campaign, and what is to be removed from its lists but is not there.
     async fn request(&self, client: &Client, name: &str) -> anyhow::Result<(v1::UpdateCampaignRequest, Vec<String>)> {
-        let Settings { mut spec, fields: mut paths, .. } = self.settings.clone();
+        let Settings { mut spec, fields: mut paths, base, .. } = self.settings.clone();
         let (mut etag, mut notes) = (self.etag.clone(), Vec::new());
         if !self.edits.is_empty() {
             let campaign = client.get_campaign(name).await?;
@@ -143,7 +149,7 @@ impl Change {
         spec.name = name.to_owned();
         let update_mask = Some(prost_types::FieldMask { paths });
         let request_id = self.request_id.clone();
-        Ok((v1::UpdateCampaignRequest { request_id, spec: Some(spec), update_mask, etag }, notes))
+        Ok((v1::UpdateCampaignRequest { request_id, spec: Some(spec), update_mask, etag, base }, notes))
     }
 
     /// Makes it. A change of lists is made from what is there: again, if that has changed meanwhile.
@@ -165,7 +171,12 @@ impl Change {
         // An import would create a campaign that is not there.
         client.get_campaign(name).await?;
         let (request, _) = self.request(client, name).await?;
-        let campaign = v1::ImportCampaignsRequest { spec: request.spec, given: request.update_mask, update: true };
+        let campaign = v1::ImportCampaignsRequest {
+            spec: request.spec,
+            given: request.update_mask,
+            update: true,
+            base: request.base,
+        };
         let mut result = import::check(client, vec![campaign]).await?;
         match result.failures.pop() {
             Some(failure) => Err(Failure::new(REFUSED, self.wording.text(&failure.reason)).into()),

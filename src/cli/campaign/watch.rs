@@ -43,7 +43,9 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     // Billed and reserved money are sums of prices, so the price's decimals show them exactly.
     let spec = client.get_campaign(&request.name).await?.spec.unwrap_or_default();
     let decimals = look::decimals([spec.budget_micros, spec.price_micros]);
-    let money = |micros| look::money_in_column(micros, decimals);
+    let money = |amount: u64| {
+        if spec.goal_plays > 0 { look::counted(amount, "play") } else { look::money_in_column(amount, decimals) }
+    };
     output.note(format_args!(
         "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9} {:>7}  {:<9} explanation",
         "time", "settled", "planned", "reserved", "budget", "threshold", "claimed", "state"

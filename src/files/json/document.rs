@@ -117,6 +117,11 @@ impl<'a> Node<'a> {
         self.raw == "true"
     }
 
+    /// Its value if it is a whole number, also in quotes.
+    pub fn whole(self) -> Option<u64> {
+        crate::value::whole_literal(self.shown().trim_matches('"')).ok()
+    }
+
     pub(super) fn is_list(self) -> bool {
         self.raw.starts_with('[')
     }

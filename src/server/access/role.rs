@@ -13,11 +13,13 @@ pub enum Role {
     Campaign = 3,
     /// Everything.
     Operator = 4,
+    /// Read and watch campaigns, their changes and their reports.
+    Reader = 5,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Role; 4] = [Role::Score, Role::Outcome, Role::Campaign, Role::Operator];
+    pub const ALL: [Role; 5] = [Role::Score, Role::Outcome, Role::Campaign, Role::Operator, Role::Reader];
 
     /// Its name for people.
     pub fn name(self) -> &'static str {
@@ -26,6 +28,7 @@ impl Role {
             Role::Outcome => "outcome",
             Role::Campaign => "campaign",
             Role::Operator => "operator",
+            Role::Reader => "reader",
         }
     }
 
@@ -51,9 +54,10 @@ impl fmt::Display for Role {
 pub struct Roles(u8);
 
 impl Roles {
-    /// Whether a call that needs `role` is allowed. Operators may do everything.
+    /// Whether a call that needs `role` is allowed. Operators may do everything, and who may change campaigns may
+    /// read them.
     pub fn allow(self, role: Role) -> bool {
-        self.has(role) || self.has(Role::Operator)
+        self.has(role) || self.has(Role::Operator) || role == Role::Reader && self.has(Role::Campaign)
     }
 
     /// Whether the set has this very role.
@@ -114,7 +118,8 @@ mod tests {
         for held in Role::ALL {
             let roles = Roles::from_iter([held]);
             for needed in Role::ALL {
-                assert_eq!(roles.allow(needed), held == needed || held == Role::Operator, "{held} for {needed}");
+                let is_included = held == Role::Operator || (held, needed) == (Role::Campaign, Role::Reader);
+                assert_eq!(roles.allow(needed), held == needed || is_included, "{held} for {needed}");
             }
         }
         assert!(!Role::ALL.into_iter().any(|role| Roles::default().allow(role)));
@@ -124,6 +129,6 @@ mod tests {
     fn roles_survive_their_record_and_unknown_ones_allow_nothing() {
         let roles = Roles::from_iter([Role::Campaign, Role::Score]);
         assert_eq!(Roles::from_record(&roles.to_record()), roles);
-        assert!(Roles::from_record(&[0, 5, -1]).is_empty());
+        assert!(Roles::from_record(&[0, 6, -1]).is_empty());
     }
 }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use andante_campaign::{limits::OWNER_BYTES_MAX, spec::is_text};
 use andante_cluster::{
-    directory::Directory,
+    directory::{Directory, MAX_SETTING_BYTES},
     env::Rng,
     host::{Host, SettingError},
     security::SecurityError,
@@ -21,6 +22,8 @@ const SETTING: &str = "access_tokens";
 pub const TOKENS_MAX: usize = 500;
 /// Most bytes of a token's name.
 pub const TOKEN_NAME_BYTES_MAX: usize = 40;
+/// Most owners of one token, which is enough for a group of labels with all its imprints.
+const OWNERS_MAX: usize = 200;
 /// Shortest life of a token: with less, small differences between clocks would matter.
 const TTL_MIN_MS: u64 = 60_000;
 /// Longest life of a token that expires: ten years.
@@ -35,6 +38,8 @@ pub struct NewToken {
     pub name: String,
     /// At least one.
     pub roles: Roles,
+    /// The owners whose campaigns it is limited to. Empty means all owners.
+    pub owners: Vec<String>,
     /// Its life; 0: until revoked.
     pub ttl_ms: u64,
 }
@@ -51,7 +56,9 @@ pub enum AccessError {
         reason: String,
     },
     /// The number of tokens is at its limit; nothing changed. Revoke some.
-    #[error("the cluster already has the maximum of {TOKENS_MAX} access tokens. Revoke one first")]
+    #[error(
+        "the cluster already has the maximum of {TOKENS_MAX} access tokens, or of 64 KiB with their owners. Revoke one first"
+    )]
     Full,
     /// There is no such token.
     #[error("there is no access token with this id")]
@@ -139,7 +146,12 @@ impl Access {
         now_ms: u64,
         deadline: Instant,
     ) -> Result<bool, AccessError> {
-        let new = NewToken { name: "first-operator".into(), roles: Roles::from_iter([Role::Operator]), ttl_ms: 0 };
+        let new = NewToken {
+            name: "first-operator".into(),
+            roles: Roles::from_iter([Role::Operator]),
+            owners: Vec::new(),
+            ttl_ms: 0,
+        };
         let info = check(new, token.id(), now_ms)?;
         let mut tokens = proto::AccessTokens::default();
         add(&mut tokens, token, &info, now_ms)?;
@@ -213,7 +225,7 @@ fn refresh(table: &ArcSwap<AccessTable>, directory: &Directory, revision: &mut u
 fn check(new: NewToken, id: u64, now_ms: u64) -> Result<TokenInfo, AccessError> {
     let invalid = |field, reason: String| Err(AccessError::Invalid { field, reason });
     let allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, b'-' | b'_' | b'.');
-    let NewToken { name, roles, ttl_ms } = new;
+    let NewToken { name, roles, mut owners, ttl_ms } = new;
     if !(1..=TOKEN_NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(allowed) {
         let rule = "lower case letters, digits, `-`, `_` or `.`";
         return invalid("name", format!("must consist of 1 to {TOKEN_NAME_BYTES_MAX} {rule}"));
@@ -224,8 +236,17 @@ fn check(new: NewToken, id: u64, now_ms: u64) -> Result<TokenInfo, AccessError> 
     if ttl_ms != 0 && !(TTL_MIN_MS..=TTL_MAX_MS).contains(&ttl_ms) {
         return invalid("ttl_ms", format!("must be from {TTL_MIN_MS} ms to {TTL_MAX_MS} ms, but is {ttl_ms} ms"));
     }
+    if owners.len() > OWNERS_MAX || !owners.iter().all(|owner| is_text(owner, OWNER_BYTES_MAX)) {
+        let rule = format!("must have at most {OWNERS_MAX} entries, each of 1 to {OWNER_BYTES_MAX} bytes");
+        return invalid("owners", rule);
+    }
+    if let Some(role) = roles.iter().find(|role| !owners.is_empty() && !matches!(role, Role::Campaign | Role::Reader)) {
+        return invalid("owners", format!("can only limit the roles campaign and reader, but not {role}"));
+    }
+    owners.sort_unstable();
+    owners.dedup();
     let expires_ms = if ttl_ms == 0 { 0 } else { now_ms + ttl_ms };
-    Ok(TokenInfo { id, name, roles, created_ms: now_ms, expires_ms })
+    Ok(TokenInfo { id, name, roles, owners, created_ms: now_ms, expires_ms })
 }
 
 fn add(
@@ -243,10 +264,11 @@ fn add(
         name: info.name.clone(),
         secret_sha256: token.secret_sha256().to_vec(),
         roles: info.roles.to_record(),
+        owners: info.owners.clone(),
         created_ms: info.created_ms,
         expires_ms: info.expires_ms,
     });
-    Ok(())
+    if tokens.encoded_len() > MAX_SETTING_BYTES { Err(AccessError::Full) } else { Ok(()) }
 }
 
 fn remove(tokens: &mut proto::AccessTokens, id: u64, now_ms: u64) -> Result<TokenInfo, AccessError> {
@@ -256,6 +278,7 @@ fn remove(tokens: &mut proto::AccessTokens, id: u64, now_ms: u64) -> Result<Toke
         id: token.id,
         name: token.name.clone(),
         roles: Roles::from_record(&token.roles),
+        owners: token.owners.clone(),
         created_ms: token.created_ms,
         expires_ms: token.expires_ms,
     };
@@ -276,7 +299,7 @@ mod tests {
     const NOW: u64 = 1_800_000_000_000;
 
     fn new(name: &str, role: Role, ttl_ms: u64) -> NewToken {
-        NewToken { name: name.into(), roles: Roles::from_iter([role]), ttl_ms }
+        NewToken { name: name.into(), roles: Roles::from_iter([role]), ttl_ms, owners: Vec::new() }
     }
 
     fn put(tokens: &mut proto::AccessTokens, new: NewToken, now_ms: u64) -> Result<u64, AccessError> {
@@ -290,7 +313,12 @@ mod tests {
         let mut tokens = proto::AccessTokens::default();
         let name = "n".repeat(TOKEN_NAME_BYTES_MAX);
         for _ in 0..TOKENS_MAX {
-            let longest = NewToken { name: name.clone(), roles: Role::ALL.into_iter().collect(), ttl_ms: TTL_MAX_MS };
+            let longest = NewToken {
+                name: name.clone(),
+                roles: Role::ALL.into_iter().collect(),
+                ttl_ms: TTL_MAX_MS,
+                owners: Vec::new(),
+            };
             put(&mut tokens, longest, NOW).unwrap();
         }
         assert!(tokens.encoded_len() <= MAX_SETTING_BYTES, "{}", tokens.encoded_len());

@@ -16,6 +16,8 @@ pub struct TokenInfo {
     pub name: String,
     /// What it allows.
     pub roles: Roles,
+    /// The owners whose campaigns it is limited to. Empty means all owners.
+    pub owners: Vec<String>,
     /// Creation, UTC milliseconds.
     pub created_ms: u64,
     /// Expiry, UTC milliseconds; 0: never.
@@ -61,6 +63,9 @@ pub enum Denied {
     /// The token is valid, but lacks this role.
     #[error("this call needs an access token with the role {0}")]
     Role(Role),
+    /// The token is bound to owners, and the call concerns the whole cluster.
+    #[error("this call concerns the whole cluster, so it needs an access token that is not bound to owners")]
+    Bound,
 }
 
 /// All tokens. Immutable: a change makes a new table.
@@ -94,6 +99,7 @@ impl AccessTable {
                 id: token.id,
                 name: token.name,
                 roles: Roles::from_record(&token.roles),
+                owners: token.owners,
                 created_ms: token.created_ms,
                 expires_ms: token.expires_ms,
             };
@@ -147,6 +153,7 @@ mod tests {
             roles: Roles::from_iter([Role::Score]).to_record(),
             created_ms: 1,
             expires_ms,
+            owners: Vec::new(),
         };
         let broken = proto::AccessToken { id: 5, secret_sha256: vec![1], ..Default::default() };
         AccessTable::decode(&proto::AccessTokens { tokens: vec![record, broken] }.encode_to_vec()).unwrap()

@@ -16,7 +16,7 @@ use crate::{
     shard::Shard,
 };
 use andante_campaign::{
-    controller::{Controller, Decision, StepTime},
+    controller::{Controller, Decision},
     proto::{self, Holder},
 };
 
@@ -153,7 +153,7 @@ impl ActorState {
             let now_ms = clock.now_ms();
             let book = shard.book();
             let campaign = book.campaign(cell.key).ok_or("the campaign was removed")?;
-            let time = StepTime { now_ms, shard_time_ms: book.shard_time_ms() };
+            let time = super::executor::step_time(&book, campaign, now_ms);
             Controller::new(time, campaign, shard.next_pacer(campaign), holder, settings.allowance_life_max_ms)
         };
         let guard = SealGuard { cell: cell.clone(), epoch: holder.cell_epoch, end_state: Some(HolderState::Failed) };
@@ -180,7 +180,7 @@ impl ActorState {
             return self.send(ActorRequest { idle: true, ..ActorRequest::default() });
         };
         let at = self.clock.moment();
-        let decision = self.executor.step(at, campaign, book.shard_time_ms());
+        let decision = self.executor.step(at, campaign, &book);
         drop(book);
         self.message_handled();
         let Decision { grants, checkpoint, wake_ms, idle, status, traffic, .. } = decision;

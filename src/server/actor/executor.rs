@@ -6,10 +6,15 @@ use andante_machine::mutant;
 
 use crate::cell::{Block, Cell, HolderState};
 use andante_campaign::{
-    book::CampaignState,
+    book::{Book, CampaignState},
     controller::{Controller, Decision, Observation, OwnAllowance, StepTime, schedule::Moment},
     proto::{Checkpoint, Holder},
 };
+
+/// The time of a step of this campaign.
+pub(super) fn step_time(book: &Book, campaign: &CampaignState, now_ms: u64) -> StepTime {
+    StepTime { now_ms, shard_time_ms: book.shard_time_ms(), today: crate::calendar::today(book, campaign, now_ms) }
+}
 
 /// Gives a [`Controller`] what the cell has observed, and carries out the part of its decision that concerns the cell.
 /// The caller proposes the grants, the checkpoint and the cell's shrinks.
@@ -41,11 +46,12 @@ impl Executor {
         self.controller.holder()
     }
 
-    /// Makes one step. `campaign` and `shard_time_ms` come from the leader's book.
-    pub fn step(&mut self, at: Moment, campaign: &CampaignState, shard_time_ms: u64) -> Decision {
+    /// Makes one step. `campaign` comes from the leader's `book`.
+    pub fn step(&mut self, at: Moment, campaign: &CampaignState, book: &Book) -> Decision {
         self.install_granted(campaign);
         let observation = self.observe(at);
-        let decision = self.controller.step(StepTime { now_ms: at.now_ms, shard_time_ms }, campaign, &observation);
+        let decision = self.controller.step(step_time(book, campaign, at.now_ms), campaign, &observation);
+        self.cell.set_capped_until(decision.capped_until_ms);
         self.cell.publish_weights(decision.weights);
         if let Some(qualities) = &decision.qualities {
             self.cell.publish_qualities(qualities.clone());

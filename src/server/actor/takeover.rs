@@ -206,7 +206,8 @@ pub(super) fn grants(
     // The loop takes no other lock, and does not take the book's lock again.
     for campaign in active(&book, now_ms).into_iter().filter(|campaign| !skip(campaign)).take(GRANTS_MAX) {
         let holder = Holder { cell_epoch: shard.next_epoch(), ..node };
-        let (weights, grant) = take_over(now_ms, campaign, shard.next_pacer(campaign), holder, life_max_ms);
+        let today = crate::calendar::today(&book, campaign, now_ms);
+        let (weights, grant) = take_over(now_ms, campaign, today, shard.next_pacer(campaign), holder, life_max_ms);
         if let Some(cell) = shard.cell(campaign.key) {
             cell.publish_weights(weights);
         }

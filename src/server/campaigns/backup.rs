@@ -1,7 +1,5 @@
 //! Backup and restore of whole shards.
 
-use std::{sync::Arc, vec};
-
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
 use andante_machine::mutant;
 use futures::{
@@ -20,8 +18,8 @@ use super::{
 use crate::peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary};
 use andante_campaign::{
     backup::LedgersDigest,
-    book::{ShardBackup, StoredCampaign},
-    proto::{Campaign, Restore, command::Kind, restore::Step},
+    book::ShardBackup,
+    proto::{Campaign, CampaignBackup, Restore, command::Kind, restore::Step},
 };
 
 /// Shards that a node reads for backups at once: each keeps its campaigns of that moment in memory.
@@ -167,8 +165,8 @@ impl Campaigns {
 
 /// A shard's campaigns while they are being sent.
 struct Reading {
-    campaigns: vec::IntoIter<StoredCampaign>,
-    final_ledgers: vec::IntoIter<Arc<Campaign>>,
+    campaigns: Box<dyn Iterator<Item = CampaignBackup> + Send>,
+    final_ledgers: Box<dyn Iterator<Item = Campaign> + Send>,
     summary: ShardSummary,
     digest: LedgersDigest,
     _permit: OwnedSemaphorePermit,
@@ -176,7 +174,8 @@ struct Reading {
 
 impl Reading {
     fn new(index: Option<u64>, backup: ShardBackup, permit: OwnedSemaphorePermit) -> Self {
-        let ShardBackup { campaigns, final_ledgers, next_incarnation, restoration } = backup;
+        let (campaigns, final_ledgers) = (Box::new(backup.campaigns()), Box::new(backup.removed()));
+        let ShardBackup { next_incarnation, restoration, .. } = backup;
         let summary = ShardSummary {
             applied_index: index.unwrap_or(0),
             campaigns: campaigns.len() as u64,
@@ -184,7 +183,6 @@ impl Reading {
             next_incarnation,
             restoration,
         };
-        let (campaigns, final_ledgers) = (campaigns.into_iter(), final_ledgers.into_iter());
         Self { campaigns, final_ledgers, summary, digest: LedgersDigest::default(), _permit: permit }
     }
 
@@ -192,9 +190,9 @@ impl Reading {
     fn next_part(&mut self) -> Vec<Vec<u8>> {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while bytes < PART_BYTES
-            && let Some(stored) = self.campaigns.next()
+            && let Some(entry) = self.campaigns.next()
         {
-            let campaign = stored.state().to_backup().encode_to_vec();
+            let campaign = entry.encode_to_vec();
             self.digest = self.digest + LedgersDigest::of(&campaign);
             bytes += campaign.len();
             part.push(campaign);

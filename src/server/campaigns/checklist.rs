@@ -5,6 +5,7 @@ mod checks;
 use andante_api::v1::{self, CampaignPhase, CheckResult};
 use andante_campaign::{
     book::CampaignState,
+    day::DAY_MS,
     explain::NO_TRAFFIC_MS,
     quality::{Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
@@ -79,10 +80,13 @@ impl Campaigns {
             HolderState::Failed => Some(FAILED),
             HolderState::Running | HolderState::Dormant => None,
         };
+        let today = crate::calendar::today(&shard.book(), &campaign, now_ms);
         let checks = checks::all(&Facts {
             campaign: &campaign,
             pacing: &pacing,
             is_leader,
+            today,
+            blocked: campaign.spec.tracks.iter().filter_map(|track| self.topology.blocked.get(track)).collect(),
             trouble,
             diagnosis,
             off_target: cell.off_target(now_ms),
@@ -92,6 +96,14 @@ impl Campaigns {
         let (budget_micros, settled_micros) = (campaign.ledger.budget_micros(), campaign.ledger.settled_micros());
         let projected_micros = diagnosis
             .map_or(0, |diagnosis| (diagnosis.projected_plays * campaign.spec.price_micros as f64).round() as u64);
+        let cap_micros = campaign.spec.daily_cap_micros;
+        let is_blocked = campaign.spec.tracks.iter().all(|track| self.topology.blocked.get(track).is_some());
+        let projected_micros = if is_blocked { 0 } else { projected_micros };
+        let within_caps_micros = today.filter(|_| cap_micros > 0).map_or(u64::MAX, |today| {
+            let later_days = campaign.spec.end_ms.saturating_sub(today.day.ends_ms).div_ceil(DAY_MS);
+            (settled_micros + cap_micros.saturating_sub(today.settled_micros))
+                .saturating_add(cap_micros.saturating_mul(later_days))
+        });
         Some(v1::ExplainCampaignResponse {
             blocked_by: checks
                 .iter()
@@ -102,8 +114,9 @@ impl Campaigns {
             budget_micros,
             settled_micros,
             planned_micros: pacing.planned_micros,
-            projected_micros: projected_micros.min(budget_micros).max(settled_micros),
+            projected_micros: projected_micros.min(budget_micros).min(within_caps_micros).max(settled_micros),
             tracks,
+            counts_plays: campaign.spec.counts_plays,
         })
     }
 }

@@ -12,7 +12,9 @@ use andante_campaign::{
 
 use super::CampaignView;
 use crate::{
-    cell::{Cell, HolderState, OffTarget},
+    blocked::TrackSet,
+    calendar,
+    cell::{Cell, HolderState, OffTarget, track_key},
     shard::{Role, Shard},
 };
 
@@ -51,6 +53,7 @@ fn phase(campaign: &proto::Campaign, now_ms: u64) -> CampaignPhase {
 pub(super) fn explain(
     campaign: &proto::Campaign,
     shard: Option<&Shard>,
+    blocked: &TrackSet,
     disk_full: bool,
     now_ms: u64,
 ) -> Cow<'static, str> {
@@ -62,6 +65,10 @@ pub(super) fn explain(
         CampaignPhase::Finished => LostReason::Ended.text(),
         CampaignPhase::Exhausted => LostReason::BudgetExhausted.text(),
         CampaignPhase::Running => match shard {
+            _ if is_all_blocked(campaign, blocked) => "all its tracks are blocked",
+            Some(shard) if is_at_daily_cap(campaign, shard, now_ms) => {
+                "it has reached its daily cap and continues tomorrow"
+            }
             Some(shard) if disk_full && shard.role() == Role::Leading => DISK_FULL,
             Some(shard) => return explain_running(campaign, shard, now_ms),
             None => "",
@@ -69,6 +76,19 @@ pub(super) fn explain(
         CampaignPhase::Unspecified => "",
     };
     known.into()
+}
+
+fn is_all_blocked(campaign: &proto::Campaign, blocked: &TrackSet) -> bool {
+    let mut tracks = campaign.spec.iter().flat_map(|spec| &spec.tracks);
+    !blocked.is_empty() && tracks.all(|track| blocked.contains(&track_key(track)))
+}
+
+/// Whether today's billings leave less of the daily cap than one delivery costs.
+fn is_at_daily_cap(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> bool {
+    let Some(spec) = campaign.spec.as_ref().filter(|spec| spec.daily_cap_micros > 0) else { return false };
+    let book = shard.book();
+    let today = book.stored(campaign.key).and_then(|stored| calendar::today(&book, &stored.state(), now_ms));
+    today.is_some_and(|today| today.settled_micros + spec.price_micros > spec.daily_cap_micros)
 }
 
 /// Explains a running campaign. Only the leader has the actor's status.
@@ -162,7 +182,7 @@ mod tests {
             (END_MS, State::Active, 0, LostReason::Ended.text()),
             (START_MS, State::Active, 0, ""),
         ] {
-            let explained = explain(&campaign(state, settled_micros, 0), None, false, now_ms);
+            let explained = explain(&campaign(state, settled_micros, 0), None, &TrackSet::default(), false, now_ms);
             assert_eq!(explained, expected, "{state:?} at {now_ms}");
         }
     }

@@ -3,12 +3,15 @@
 //! - `writes` creates and changes campaigns through the log.
 //! - `reads` answers linearizable reads. It lists with a `scan` and adds an `explanation` to each campaign.
 //! - `checklist` checks every condition for one campaign's delivery.
+//! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `backup` reads and restores whole shards.
 
 mod backup;
 mod checklist;
 mod explanation;
+mod histories;
 mod reads;
+mod report;
 mod scan;
 mod writes;
 
@@ -17,7 +20,10 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 pub use self::backup::ShardParts;
-pub(crate) use self::reads::Read;
+pub(crate) use self::{
+    histories::ReportError,
+    reads::{Named, Read},
+};
 use crate::{
     settings::{Settings, SettingsInForce},
     topology::Topology,
@@ -34,6 +40,11 @@ pub struct Campaigns {
 }
 
 impl Campaigns {
+    /// The tracks that no campaign may promote.
+    pub(crate) fn blocked(&self) -> &crate::blocked::Blocked {
+        &self.topology.blocked
+    }
+
     pub(crate) fn new(
         topology: Arc<Topology>,
         settings: Arc<Settings>,
@@ -57,6 +68,15 @@ pub struct CampaignView {
     pub open_allowances: u32,
     /// Why it does not deliver as planned; empty if it does.
     pub explanation: String,
+    /// What should have been billed by now. Nodes before feature level 4 do not send it.
+    pub planned_micros: Option<u64>,
+}
+
+impl CampaignView {
+    /// Whether the caller may see this campaign.
+    pub(crate) fn is_visible_to(&self, caller: &proto::Caller) -> bool {
+        self.campaign.spec.as_ref().is_some_and(|spec| caller.covers(&spec.owner))
+    }
 }
 
 /// Pacing of a campaign, now.
@@ -87,6 +107,10 @@ pub struct ListFilter {
     pub label: Option<(String, Option<String>)>,
     /// Only those in this state.
     pub state: Option<proto::State>,
+    /// If this is not empty, only those of these owners.
+    pub owners: Vec<String>,
+    /// Only those with this track.
+    pub track: Option<String>,
 }
 
 /// Why a read failed.

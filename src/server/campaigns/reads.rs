@@ -22,7 +22,7 @@ use crate::{
     peer::{CallError, v1},
     shard::Shard,
 };
-use andante_campaign::{proto, token::campaign_key};
+use andante_campaign::{pacing::Settings, proto, token::campaign_key};
 
 /// Between two tries: an election takes about a second.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
@@ -44,6 +44,14 @@ pub(crate) struct Named {
     pub(crate) deleted: Option<CampaignView>,
 }
 
+impl Named {
+    /// Leaves out the campaigns that the caller may not see.
+    pub(crate) fn seen_by(self, caller: &proto::Caller) -> Self {
+        let is_visible = |view: &CampaignView| view.is_visible_to(caller);
+        Self { campaign: self.campaign.filter(is_visible), deleted: self.deleted.filter(is_visible) }
+    }
+}
+
 /// Campaigns of a list so far.
 #[derive(Default)]
 struct Listed {
@@ -59,6 +67,8 @@ pub(crate) enum Read {
     Pacing(String),
     Checklist(String),
     List(List),
+    Changes(v1::ReadChanges),
+    Report(v1::ReadReport),
 }
 
 /// A part of a list.
@@ -77,13 +87,17 @@ impl Read {
             Wire::Campaign(name) => Read::Campaign(name),
             Wire::Pacing(name) => Read::Pacing(name),
             Wire::Checklist(name) => Read::Checklist(name),
+            Wire::Changes(changes) => Read::Changes(changes),
+            Wire::Report(report) => Read::Report(report),
             Wire::List(list) => {
                 let state = Some(list.state()).filter(|state| *state != proto::State::Unspecified);
-                let v1::ListCampaigns { shards, after, limit, owner, label, label_value, .. } = list;
+                let v1::ListCampaigns { shards, after, limit, owner, label, label_value, owners, track, .. } = list;
                 let filter = ListFilter {
                     owner: Some(owner).filter(|owner| !owner.is_empty()),
                     label: Some((label, label_value)).filter(|(label, _)| !label.is_empty()),
                     state,
+                    owners,
+                    track: Some(track).filter(|track| !track.is_empty()),
                 };
                 let shards = shards.into_iter().map(ShardId).collect();
                 Read::List(List { shards, filter, after, limit: limit as usize })
@@ -97,6 +111,8 @@ impl Read {
             Read::Campaign(name) => Wire::Campaign(name.clone()),
             Read::Pacing(name) => Wire::Pacing(name.clone()),
             Read::Checklist(name) => Wire::Checklist(name.clone()),
+            Read::Changes(changes) => Wire::Changes(changes.clone()),
+            Read::Report(report) => Wire::Report(report.clone()),
             Read::List(List { shards, filter, after, limit }) => {
                 let (label, label_value) = filter.label.clone().unwrap_or_default();
                 Wire::List(v1::ListCampaigns {
@@ -107,6 +123,8 @@ impl Read {
                     label,
                     label_value,
                     state: filter.state.unwrap_or_default().into(),
+                    owners: filter.owners.clone(),
+                    track: filter.track.clone().unwrap_or_default(),
                 })
             }
         };
@@ -123,8 +141,8 @@ impl Campaigns {
         Ok(self.find(name, deadline).await?.campaign)
     }
 
-    /// The campaigns of these names, in their order. See [`Campaigns::campaign`].
-    pub async fn campaigns(&self, names: &[&str], deadline: Instant) -> Vec<Result<Option<CampaignView>, ReadError>> {
+    /// The campaigns of these names, in their order. See [`Campaigns::find`].
+    pub(crate) async fn find_all(&self, names: &[&str], deadline: Instant) -> Vec<Result<Named, ReadError>> {
         let shards: BTreeSet<ShardId> = names.iter().map(|name| self.shard_of(name)).collect();
         let here = shards.into_iter().filter(|shard| self.topology.host.has_replica(*shard));
         // One confirmation serves all of a shard.
@@ -133,14 +151,14 @@ impl Campaigns {
         let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect();
         let read = |name: &&str| {
             let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shard_of(name)) == Some(&true));
-            async move { if is_here { Ok(self.campaign_here(&name)) } else { self.campaign(&name, deadline).await } }
+            async move { if is_here { Ok(self.named_here(&name)) } else { self.find(&name, deadline).await } }
         };
         stream::iter(names.iter().map(read)).buffered(READS_AT_ONCE).collect().await
     }
 
     /// The campaign of this name, and the one that was deleted last.
     pub(crate) async fn find(&self, name: &str, deadline: Instant) -> Result<Named, ReadError> {
-        let local = || Some(Named { campaign: self.campaign_here(name), deleted: self.deleted_here(name) });
+        let local = || Some(self.named_here(name));
         let remote = |response: v1::ReadCampaignsResponse| {
             let mut named = Named::default();
             for view in response.campaigns.into_iter().filter_map(view_from_wire) {
@@ -312,6 +330,8 @@ impl Campaigns {
         let mut response = v1::ReadCampaignsResponse::default();
         let shards = match read {
             Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) => &[self.shard_of(name)][..],
+            Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
+            Read::Report(report) => &[ShardId(report.shard)][..],
             Read::List(list) => &list.shards,
         };
         let mut confirmed = Vec::new();
@@ -339,6 +359,14 @@ impl Campaigns {
             Read::Checklist(name) => {
                 self.refresh_status(name, deadline).await;
                 response.checklist = self.checklist_here(name).map(|checklist| checklist.encode_to_vec());
+                Vec::new()
+            }
+            Read::Changes(changes) => {
+                response.changes = self.changes_here(changes);
+                Vec::new()
+            }
+            Read::Report(report) => {
+                response.report = self.report_here(report);
                 Vec::new()
             }
             Read::List(list) => {
@@ -375,10 +403,14 @@ impl Campaigns {
     }
 
     /// The campaign of this name that was deleted last, from the local replica.
+    fn named_here(&self, name: &str) -> Named {
+        Named { campaign: self.campaign_here(name), deleted: self.deleted_here(name) }
+    }
+
     fn deleted_here(&self, name: &str) -> Option<CampaignView> {
         let shard = self.topology.shards.get(self.shard_of(name))?;
         let campaign = shard.book().deleted_campaign(name).cloned()?;
-        Some(CampaignView { campaign, open_allowances: 0, explanation: "deleted".into() })
+        Some(CampaignView { campaign, open_allowances: 0, explanation: "deleted".into(), planned_micros: None })
     }
 
     pub(super) fn pacing_here(&self, name: &str) -> Option<PacingView> {
@@ -396,12 +428,9 @@ impl Campaigns {
             Some(status) => (status.mu, status.billable_share, status.claimed_share),
             None => (stored.mu(), stored.billable_share(), stored.claimed_share()),
         };
-        // The plan does not advance while the campaign is paused or ended.
-        let is_active = view.campaign.state() == proto::State::Active;
-        let planned_at_ms = if is_active { now_ms } else { view.campaign.updated_ms };
         Some(PacingView {
             now_ms,
-            planned_micros: stored.planned_micros(planned_at_ms),
+            planned_micros: view.planned_micros?,
             mu,
             billable_share,
             claimed_share,
@@ -433,14 +462,22 @@ impl Campaigns {
         self.topology.host.shard_of(campaign_key(name))
     }
 
-    /// Adds the number of open allowances and the explanation to a campaign's record.
+    /// Adds the number of open allowances, the plan and the explanation to a campaign's record.
     pub(super) fn view(&self, campaign: proto::Campaign) -> CampaignView {
         let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
         let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
         let open_allowances = shard.map_or(0, open);
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
-        let explanation = explanation::explain(&campaign, shard.map(|shard| &**shard), disk_full, now_ms).into();
-        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation }
+        let (shard, blocked) = (shard.map(|shard| &**shard), self.topology.blocked.hashes());
+        let explanation = explanation::explain(&campaign, shard, &blocked, disk_full, now_ms).into();
+        let planned_micros = campaign.spec.as_ref().zip(shard).map(|(spec, shard)| {
+            // The plan does not advance while the campaign is paused or ended.
+            let at_ms = if campaign.state() == proto::State::Active { now_ms } else { campaign.updated_ms };
+            let proto::Campaign { plan_from_ms, plan_from_micros, .. } = campaign;
+            let settings = Settings { plan_from_ms, plan_from_micros, ..Settings::from(spec) };
+            settings.planned_micros(&shard.week(&spec.markets), at_ms)
+        });
+        CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros }
     }
 }
 
@@ -493,14 +530,14 @@ fn bytes_of(view: &CampaignView) -> usize {
 }
 
 fn view_to_wire(view: CampaignView) -> v1::CampaignView {
-    let CampaignView { campaign, open_allowances, explanation } = view;
+    let CampaignView { campaign, open_allowances, explanation, planned_micros } = view;
     let campaign = Arc::unwrap_or_clone(campaign);
-    v1::CampaignView { campaign: Some(campaign), open_allowances, explanation }
+    v1::CampaignView { campaign: Some(campaign), open_allowances, explanation, planned_micros }
 }
 
 fn view_from_wire(view: v1::CampaignView) -> Option<CampaignView> {
-    let v1::CampaignView { campaign, open_allowances, explanation } = view;
-    Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation })
+    let v1::CampaignView { campaign, open_allowances, explanation, planned_micros } = view;
+    Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation, planned_micros })
 }
 
 #[cfg(test)]
@@ -511,7 +548,7 @@ mod tests {
     fn view(name: &str, bytes: usize) -> CampaignView {
         let spec = proto::Spec { name: name.into(), tracks: vec!["t".repeat(bytes)], ..Default::default() };
         let campaign = Arc::new(proto::Campaign { spec: Some(spec), ..Default::default() });
-        CampaignView { campaign, open_allowances: 0, explanation: String::new() }
+        CampaignView { campaign, open_allowances: 0, explanation: String::new(), planned_micros: None }
     }
 
     fn page(campaigns: &[(&str, usize)], complete_until: Option<&str>, limit: usize) -> (String, bool) {

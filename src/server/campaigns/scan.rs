@@ -62,12 +62,14 @@ impl<'a> Scan<'a> {
 }
 
 fn passes(filter: &ListFilter, campaign: &StoredCampaign) -> bool {
-    campaign.passes(|state, owner, labels| {
+    let passes_head = campaign.passes(|state, owner, labels| {
         let has_label = filter.label.as_ref().is_none_or(|(key, value)| {
             labels.get(key).is_some_and(|have| value.as_ref().is_none_or(|want| want == have))
         });
         has_label
             && filter.owner.as_ref().is_none_or(|want| want == owner)
+            && (filter.owners.is_empty() || filter.owners.iter().any(|own| own == owner))
             && filter.state.is_none_or(|want| want == state)
-    })
+    });
+    passes_head && filter.track.as_ref().is_none_or(|track| campaign.has_track(track))
 }

@@ -63,6 +63,7 @@ impl Campaigns {
     pub async fn create_many(
         &self,
         campaigns: &[(String, proto::Spec)],
+        caller: Option<&proto::Caller>,
         deadline: Instant,
     ) -> Vec<Result<(), WriteError>> {
         let needs_higher_level = campaigns.iter().any(|(_, spec)| self.check_level(spec).is_err());
@@ -72,7 +73,7 @@ impl Campaigns {
         {
             let create = |(id, spec): &(String, proto::Spec)| {
                 let (id, spec) = (id.clone(), spec.clone());
-                async move { self.create(&id, spec, deadline).await.map(drop) }
+                async move { self.create(Asked { id: &id, content: None, caller }, spec, deadline).await.map(drop) }
             };
             return stream::iter(campaigns.iter().map(create)).buffered(WRITES_AT_ONCE).collect().await;
         }
@@ -98,7 +99,10 @@ impl Campaigns {
                 let (id, spec) = campaigns[*position].clone();
                 proto::Create { request_id: id, spec: Some(spec), now_ms }
             };
-            let many = proto::CreateMany { campaigns: positions.iter().map(create).collect() };
+            let many = proto::CreateMany {
+                campaigns: positions.iter().map(create).collect(),
+                caller: feature::caller(self.feature_level(), caller),
+            };
             // Retried while the result is unknown: each of them has an id.
             let written = self.write(shard, Kind::CreateMany(many), "create", deadline).await;
             (positions, written)
@@ -173,10 +177,10 @@ impl Campaigns {
 
     /// Refuses settings that older nodes would drop from their books.
     fn check_level(&self, spec: &proto::Spec) -> Result<(), WriteError> {
-        if spec.relative_floor == 0.0 || self.feature_level() >= feature::GUARDRAILS {
+        let Some((field, level)) = feature::needed_by(spec).filter(|(_, level)| *level > self.feature_level()) else {
             return Ok(());
-        }
-        let detail = format!("`relative_floor` needs feature level {}. Upgrade every node", feature::GUARDRAILS);
+        };
+        let detail = format!("`{field}` needs feature level {level}. Upgrade every node");
         Err(WriteError::Refused { refusal: Refusal::Invalid, detail, lowest_budget_micros: 0, campaign: None })
     }
 
@@ -232,7 +236,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
         let content = asked.content.map(|content| Content { asked_ms: self.topology.clock.now_ms(), ..content });
-        let command = feature::owner_command(self.feature_level(), content, command);
+        let command = feature::owner_command(self.feature_level(), content, asked.caller, command);
         self.write(shard, command, asked.id, deadline).await
     }
 

@@ -20,6 +20,8 @@ pub(super) struct State {
     waits: AtomicBool,
     /// Until this monotonic time, free money alone is no reason to make an offer.
     paused_until_ms: AtomicU64,
+    /// Until this time in UTC, the daily cap leaves nothing for another allowance.
+    capped_until_ms: AtomicU64,
     /// The number of [`WaitingClaim`]s.
     waiting: AtomicU32,
 }
@@ -104,12 +106,28 @@ impl Cell {
 
     /// Whether the cell on the leader `node_id` can expect another allowance. It can if money is free, if it is about to
     /// return money, or if it has not installed its latest grant yet.
-    pub fn awaits_allowance(&self, campaign: &CampaignState, node_id: u64) -> bool {
+    pub fn awaits_allowance(&self, campaign: &CampaignState, node_id: u64, now_ms: u64) -> bool {
         let (_, installed) = self.tokens().newest_installed();
-        campaign.ledger.free_micros() >= campaign.spec.price_micros
+        campaign.ledger.free_micros() >= campaign.spec.price_micros && !self.is_capped(now_ms)
             || self.tokens().has_shrinks()
             || self.tokens().block().is_some_and(|block| block.has_left())
             || campaign.open.range(installed + 1..).any(|(_, allowance)| allowance.holder.node_id == node_id)
+    }
+
+    /// Whether the daily cap leaves nothing for another allowance, as the campaign's actor saw it at its latest step.
+    pub(super) fn is_capped(&self, now_ms: u64) -> bool {
+        now_ms < self.capped_until_ms()
+    }
+
+    pub(super) fn capped_until_ms(&self) -> u64 {
+        self.activity.get().map_or(0, |activity| activity.claims.capped_until_ms.load(Ordering::Relaxed))
+    }
+
+    /// Takes over [`Decision::capped_until_ms`](andante_campaign::controller::Decision::capped_until_ms).
+    pub(crate) fn set_capped_until(&self, until_ms: u64) {
+        if self.capped_until_ms() != until_ms {
+            self.activity().claims.capped_until_ms.store(until_ms, Ordering::Relaxed);
+        }
     }
 
     /// Records that a claim was refused because its slate had its share of promoted tracks.
@@ -125,10 +143,11 @@ impl Cell {
     }
 
     /// Whether a claim that arrives now would soon get a token from a new allowance.
-    pub(super) fn can_get_allowance(&self, monotonic_ms: u64) -> bool {
+    pub(super) fn can_get_allowance(&self, query: &ScoreQuery) -> bool {
         !self.funds.is_nothing_free()
+            && !self.is_capped(query.now_ms)
             && matches!(self.state(), HolderState::Dormant | HolderState::Running)
-            && monotonic_ms >= self.activity().claims.paused_until_ms.load(Ordering::Relaxed)
+            && query.monotonic_ms >= self.activity().claims.paused_until_ms.load(Ordering::Relaxed)
     }
 
     /// Whether earlier claims on this node are first in line for the next tokens.

@@ -68,6 +68,7 @@ impl<'a> Follower<'a> {
             // Only a node without a replica in sync needs this. The book of any other node is as recent as the answer.
             self.0.funds.set_nothing_free(answer.nothing_free);
         }
+        self.0.set_capped_until(answer.capped_until_ms);
         self.0.publish_weights(answer.weights);
         self.0.publish_qualities(answer.qualities);
         let tokens = self.0.tokens();

@@ -30,6 +30,8 @@ pub struct LeaderAnswer {
     pub has_tokens: bool,
     /// Whether the campaign's free money does not pay for another token.
     pub nothing_free: bool,
+    /// Until this time, the daily cap leaves nothing for another allowance.
+    pub capped_until_ms: u64,
     /// The allowances that were applied for the reporting holder and that it has not received yet.
     pub granted: Vec<Granted>,
 }
@@ -75,6 +77,7 @@ impl<'a> Inbox<'a> {
             qualities: self.0.view().qualities.clone(),
             has_tokens: self.0.tokens().can_issue(monotonic_ms),
             nothing_free: self.0.funds.is_nothing_free(),
+            capped_until_ms: self.0.capped_until_ms(),
             granted: granted.map(|(_, allowance)| Granted::from(&**allowance)).collect(),
         }
     }

@@ -40,6 +40,8 @@ use std::sync::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+pub use andante_campaign::token::track_key;
+
 pub use self::{
     block::{Block, Granted},
     claiming::{ClaimRefused, WaitingClaim},
@@ -50,7 +52,7 @@ pub use self::{
     local_shard::{IssuedToken, LEADER_SILENCE_MS, LocalShard, WakeReason},
     schedule::Schedule,
     scoring::{Bid, OffTarget, ScoreQuery, TakeRefused, Taken},
-    settings::{CellSettings, track_key},
+    settings::CellSettings,
     tokens::{HolderState, Tokens},
     traffic::Traffic,
 };
@@ -203,6 +205,8 @@ impl Cell {
     /// Replaces the settings and keeps the frequency-cap counts. Any change lifts a quarantine, so the next score
     /// starts the actor again.
     pub(crate) fn set_settings(&self, settings: Arc<CellSettings>) {
+        // The daily cap may have been raised.
+        self.set_capped_until(0);
         let before = self.view.rcu(|view| View { settings: settings.clone(), ..View::clone(view) });
         if self.state() == HolderState::Quarantined {
             self.tokens().set_state(HolderState::Failed);

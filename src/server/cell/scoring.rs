@@ -138,9 +138,10 @@ impl Cell {
         if is_held_back {
             return lost(LostReason::HeldBack, DecisionReason::HeldBack);
         }
-        let Verdict::Promote(score) = verdict else { return Err(DecisionReason::Pacing) };
+        let paced = || if self.is_capped(query.now_ms) { DecisionReason::DailyCap } else { DecisionReason::Pacing };
+        let Verdict::Promote(score) = verdict else { return Err(paced()) };
         if !view.weights.throttle.allows(self.traffic().wins(), query.now_ms) {
-            return Err(DecisionReason::Pacing);
+            return Err(paced());
         }
         if settings.frequency.cap > 0
             && let Err(capped) = self.frequency_cap().check(query)
@@ -154,17 +155,18 @@ impl Cell {
             let at_leader = !is_leader && self.follower().leader_has_tokens();
             match query.intent {
                 Intent::Slots => at_leader,
-                _ => !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query.monotonic_ms)),
+                _ => !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query)),
             }
         };
         if self.tokens().can_issue(query.monotonic_ms) || can_get_token() {
             return Ok(Bid { score, price_micros });
         }
-        let is_reserved = self.funds.is_nothing_free();
-        lost(
-            LostReason::NoAllowance,
-            if is_reserved { DecisionReason::BudgetReserved } else { DecisionReason::NoAllowance },
-        )
+        let reason = match (self.funds.is_nothing_free(), self.is_capped(query.now_ms)) {
+            (true, _) => DecisionReason::BudgetReserved,
+            (false, true) => DecisionReason::DailyCap,
+            (false, false) => DecisionReason::NoAllowance,
+        };
+        lost(LostReason::NoAllowance, reason)
     }
 
     #[inline]

@@ -25,6 +25,8 @@ pub struct CellSettings {
     pub end_ms: u64,
     /// Price of a delivery of the next allowance, micros.
     pub price_micros: u64,
+    /// Whether the budget is a number of plays. The price is then 1, which callers see as 0.
+    pub counts_plays: bool,
     /// The relevance floor, as a multiple of the typical relevance.
     pub relative_floor: f64,
     /// Frequency cap.
@@ -37,7 +39,7 @@ impl CellSettings {
     /// From the campaign's state in the book.
     pub fn new(campaign: &CampaignState) -> Self {
         let spec = &campaign.spec;
-        let mut tracks: Vec<u64> = spec.tracks.iter().map(track_key).collect();
+        let mut tracks: Vec<u64> = spec.tracks.iter().map(token::track_key).collect();
         tracks.sort_unstable();
         let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
         let mut markets: Vec<[u8; 2]> = markets.map(served_as).collect();
@@ -53,10 +55,16 @@ impl CellSettings {
             start_ms: spec.start_ms,
             end_ms: spec.end_ms,
             price_micros: spec.price_micros,
+            counts_plays: spec.counts_plays,
             relative_floor: spec.relative_floor,
             frequency: FrequencyLimit::from(&**spec),
             active: campaign.state == State::Active,
         }
+    }
+
+    /// A price of this campaign as money.
+    pub(crate) fn money(&self, price_micros: u64) -> u64 {
+        if self.counts_plays { 0 } else { price_micros }
     }
 
     pub(super) fn flight_ms(&self) -> u64 {
@@ -67,10 +75,4 @@ impl CellSettings {
     pub(crate) fn delivers(&self, now_ms: u64) -> bool {
         self.active && (self.start_ms..self.end_ms).contains(&now_ms)
     }
-}
-
-/// The key of a track in catalog and cells.
-#[inline]
-pub fn track_key(track_id: impl AsRef<[u8]>) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(track_id.as_ref())
 }

@@ -111,9 +111,17 @@ pub(super) fn answer_to_wire(answer: LeaderAnswer) -> v1::CellAnswer {
         v1::GrantedAllowance { number, n, price_micros, hold_ms, issue_until_ms }
     });
     let weights = Some(listing::to_wire(&answer.weights));
-    let (has_tokens, nothing_free) = (answer.has_tokens, answer.nothing_free);
+    let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
     let qualities = listing::qualities_to_wire(&answer.qualities);
-    v1::CellAnswer { owner: owner.into(), weights, qualities, has_tokens, nothing_free, granted: granted.collect() }
+    v1::CellAnswer {
+        owner: owner.into(),
+        weights,
+        qualities,
+        has_tokens,
+        nothing_free,
+        capped_until_ms,
+        granted: granted.collect(),
+    }
 }
 
 /// Returns `None` if the called node no longer leads the campaign's shard, or the campaign was removed.
@@ -129,9 +137,17 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
         Granted { number, n, price_micros, hold_ms, issue_until_ms }
     });
     let weights = listing::from_wire(answer.weights.unwrap_or_default());
-    let (has_tokens, nothing_free) = (answer.has_tokens, answer.nothing_free);
+    let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
     let qualities = listing::qualities_from_wire(answer.qualities);
-    Some(LeaderAnswer { actor, weights, qualities, has_tokens, nothing_free, granted: granted.collect() })
+    Some(LeaderAnswer {
+        actor,
+        weights,
+        qualities,
+        has_tokens,
+        nothing_free,
+        capped_until_ms,
+        granted: granted.collect(),
+    })
 }
 
 #[cfg(test)]

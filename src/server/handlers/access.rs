@@ -16,6 +16,7 @@ use crate::{
     rpc::Method,
 };
 use andante_api::v1;
+use andante_campaign::proto;
 
 pub(crate) struct AccessHandler(pub(crate) Arc<Api>);
 
@@ -29,10 +30,13 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::CreateToken, &metadata, "", |deadline| async move {
             let roles = roles(&request.roles)?;
-            let new = NewToken { name: request.name, roles, ttl_ms: request.ttl_ms };
+            if roles.has(Role::Reader) || !request.owners.is_empty() {
+                api.require_level(crate::feature::LABEL_ACCESS, "tokens that can only read or are bound to owners")?;
+            }
+            let new = NewToken { name: request.name, roles, owners: request.owners, ttl_ms: request.ttl_ms };
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;
             let (id, name) = (id(info.id), &info.name);
-            tracing::info!(%id, %name, roles = ?info.roles, by = caller(&extensions), "access token created");
+            tracing::info!(%id, %name, roles = ?info.roles, owners = ?info.owners, by = caller(&extensions), "access token created");
             Ok(v1::CreateTokenResponse { token: token.reveal(), access_token: Some(shown(&info)) })
         })
         .await
@@ -124,6 +128,7 @@ fn shown(info: &TokenInfo) -> v1::AccessToken {
         id: id(info.id),
         name: info.name.clone(),
         roles: info.roles.iter().map(Role::number).collect(),
+        owners: info.owners.clone(),
         created_ms: info.created_ms,
         expires_ms: info.expires_ms,
     }
@@ -136,6 +141,14 @@ fn id(id: u64) -> String {
 /// Name of the caller's access token, for logs and records.
 pub(super) fn caller(extensions: &tonic::Extensions) -> String {
     extensions.get::<Grant>().map_or_else(|| "somebody (authentication is off)".to_owned(), Grant::to_string)
+}
+
+/// The caller of a request about campaigns, as the book records and limits it.
+pub(super) fn book_caller(extensions: &tonic::Extensions) -> proto::Caller {
+    let token = extensions.get::<Grant>().map(|grant| &*grant.0);
+    let author = token.map(|token| proto::Author { name: token.name.clone(), token_id: token.id, imports: false });
+    let owners = token.map(|token| token.owners.clone()).unwrap_or_default();
+    proto::Caller { author: Some(author.unwrap_or_default()), owners, changes: Vec::new() }
 }
 
 impl From<SettingError> for ApiError {
@@ -183,14 +196,14 @@ impl From<AccessError> for ApiError {
                 tracing::error!(%error, "the access tokens in the directory can't be decoded");
                 ApiError::Internal
             }
-            AccessError::Security(SecurityError::Refused(why)) => ApiError::TooManyTokens(why),
+            AccessError::Security(SecurityError::Refused(why)) => ApiError::TooMany(why),
             AccessError::Security(error) => {
                 tracing::error!(%error, "the cluster's certificate authority or its join secrets can't be loaded");
                 ApiError::Internal
             }
             AccessError::NoAuthority => ApiError::NoAuthority,
             AccessError::NotFound => ApiError::NoSuchToken,
-            AccessError::Full => ApiError::TooManyTokens(error.to_string()),
+            AccessError::Full => ApiError::TooMany(error.to_string()),
             AccessError::LastOperator => ApiError::LastOperator(error.to_string()),
         }
     }

@@ -19,7 +19,7 @@ use tower::{Layer, Service};
 
 use super::{contract, error::ApiError};
 use crate::{
-    access::{Denied, Role},
+    access::{Denied, Role, TokenInfo},
     node::Node,
     rpc::Method,
 };
@@ -106,14 +106,11 @@ impl Guard {
     fn authorize<B>(&self, request: &mut Request<B>, method: Option<Method>, needs: Needs) -> Result<(), Status> {
         let denied = match (needs, self.authenticate(request)) {
             (Needs::Nothing, _) => return Ok(()),
-            (Needs::Token, Ok(())) => return Ok(()),
-            (Needs::Role(role), Ok(())) => {
-                let grant = request.extensions().get::<crate::access::Grant>();
-                if grant.is_some_and(|grant| grant.0.roles.allow(role)) {
-                    return Ok(());
-                }
-                Denied::Role(role)
+            (Needs::Role(role), Ok(token)) if !token.roles.allow(role) => Denied::Role(role),
+            (_, Ok(token)) if !token.owners.is_empty() && method.is_some_and(|method| !method.admits_bound()) => {
+                Denied::Bound
             }
+            (_, Ok(_)) => return Ok(()),
             (_, Err(denied)) => denied,
         };
         let status = Status::from(ApiError::Denied(denied));
@@ -124,11 +121,11 @@ impl Guard {
         Err(status)
     }
 
-    fn authenticate<B>(&self, request: &mut Request<B>) -> Result<(), Denied> {
+    fn authenticate<B>(&self, request: &mut Request<B>) -> Result<Arc<TokenInfo>, Denied> {
         let authorization = request.headers().get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
         let grant = self.node.access().authenticate(authorization, self.node.agreed_ms())?;
-        request.extensions_mut().insert(grant);
-        Ok(())
+        request.extensions_mut().insert(grant.clone());
+        Ok(grant.0)
     }
 }
 

@@ -156,7 +156,8 @@ fn backed_up(request: v1::BeginRestoreRequest) -> Result<BackedUp, ApiError> {
     check_id(&request.backup_id)?;
     let settings = request.settings.ok_or_else(|| ApiError::invalid("settings", "is missing"))?;
     let v1::BeginRestoreRequest { backup_id, incarnation, feature_level, next_incarnation, campaigns, .. } = request;
-    Ok(BackedUp { backup_id, incarnation, feature_level, settings: settings.into(), next_incarnation, campaigns })
+    let (settings, blocked_tracks) = (settings.into(), request.blocked_tracks);
+    Ok(BackedUp { backup_id, incarnation, feature_level, settings, next_incarnation, campaigns, blocked_tracks })
 }
 
 fn shown(part: peer::v1::BackUpShardResponse) -> v1::ReadShardResponse {

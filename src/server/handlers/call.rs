@@ -17,6 +17,8 @@ use crate::{node::Node, rpc::Method, settings::Settings, telemetry::CallSpan};
 
 /// The deadline of a Claim whose caller sets none. The claim may wait some ticks for an allowance.
 const CLAIM_DEADLINE_MS: u64 = 1_000;
+/// The deadline of a GetReport whose caller sets none. A report may read a million campaigns.
+const REPORT_DEADLINE_MS: u64 = 60_000;
 /// Longest deadline of Score and Claim; longer ones are cut to it, so that every request releases its memory.
 const SCORE_DEADLINE_MAX: Duration = Duration::from_secs(60);
 /// Longest deadline of other calls.
@@ -42,6 +44,8 @@ pub(crate) struct Api {
     events: Semaphore,
     /// Pacing watches.
     pub(crate) watches: Arc<Semaphore>,
+    /// The reports that are being made or sent.
+    pub(crate) reports: Arc<Semaphore>,
     /// True once the server drains.
     pub(crate) draining: watch::Receiver<bool>,
 }
@@ -61,6 +65,8 @@ impl Drop for Events<'_> {
 
 /// Most pacing watches at once; each wakes up to ten times a second.
 const WATCHES_MAX: usize = 1_000;
+/// Most reports at once. The largest report takes some 400 MB.
+const REPORTS_MAX: usize = 8;
 
 impl Api {
     /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
@@ -80,7 +86,17 @@ impl Api {
         let claims = Semaphore::new(settings.max_scores_in_flight as usize);
         let events = Semaphore::new(settings.max_events_in_flight as usize);
         let watches = Arc::new(Semaphore::new(WATCHES_MAX));
-        Self { node, clock, shedding: Arc::default(), scores, claims, events, watches, draining }
+        Self {
+            node,
+            clock,
+            shedding: Arc::default(),
+            scores,
+            claims,
+            events,
+            watches,
+            reports: Arc::new(Semaphore::new(REPORTS_MAX)),
+            draining,
+        }
     }
 
     /// Admits a score request or refuses it at once.
@@ -186,6 +202,7 @@ impl Deadline {
             Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
             Method::ImportCampaigns => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
+            Method::GetReport => (REPORT_DEADLINE_MS, DEADLINE_MAX),
             _ => (settings.report_deadline_ms, DEADLINE_MAX),
         };
         let timeout = timeout(metadata)?.unwrap_or(Duration::from_millis(default_ms)).min(max);

@@ -1,4 +1,7 @@
-//! `CampaignService`. The import and the watch have files of their own.
+//! `CampaignService`. Imports, watches, change logs, reports and blocked tracks have files of their own.
+//!
+//! Every handler hides the campaigns that the caller's token is not bound to. The book checks that again for each
+//! write.
 
 mod content;
 
@@ -9,10 +12,13 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    access::book_caller,
     auth::Credential,
+    blocked,
     call::Api,
+    changes,
     error::ApiError,
-    import, mask, page, spec, validate,
+    import, mask, page, report, spec, validate,
     warnings::{update_warnings, warnings},
     watch,
 };
@@ -23,7 +29,7 @@ use crate::{
 };
 use andante_api::v1;
 use andante_campaign::{
-    proto::{self, Content},
+    proto::{self, Caller, Content},
     request::Asked,
     spec::{validate_new, validate_update},
     version::Version,
@@ -31,25 +37,29 @@ use andante_campaign::{
 
 /// Tries of an update without an etag while other changes interfere.
 const UPDATE_TRIES: u32 = 5;
+/// The owners of a token that an error names.
+const OWNERS_NAMED: usize = 3;
 
 pub(crate) struct CampaignHandler(pub(crate) Arc<Api>);
 
 #[tonic::async_trait]
 impl v1::campaign_service_server::CampaignService for CampaignHandler {
     type WatchPacingStream = Pin<Box<dyn Stream<Item = Result<v1::WatchPacingResponse, Status>> + Send>>;
+    type GetReportStream = Pin<Box<dyn Stream<Item = Result<v1::GetReportResponse, Status>> + Send>>;
 
     async fn create_campaign(
         &self,
         request: Request<v1::CreateCampaignRequest>,
     ) -> Result<Response<v1::CreateCampaignResponse>, Status> {
         let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
-        let request = &request;
+        let (metadata, extensions, request) = request.into_parts();
+        let (request, caller) = (&request, &book_caller(&extensions));
         api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| async move {
             let wire = validate::create(request).map_err(ApiError::Invalid)?;
             let spec = new_spec(wire, api.node.agreed_ms())?;
-            let warnings = warnings(&spec);
-            let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)) };
+            check_owner("spec.owner", &spec.owner, caller)?;
+            let warnings = [warnings(&spec), blocked_tracks(api, &spec)].concat();
+            let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
             let view = api.node.campaigns().create(asked, spec, deadline).await?;
             Ok(v1::CreateCampaignResponse { campaign: Some(shown(api, &view)), warnings })
         })
@@ -61,11 +71,11 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         request: Request<v1::GetCampaignRequest>,
     ) -> Result<Response<v1::GetCampaignResponse>, Status> {
         let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
+        let (metadata, extensions, request) = request.into_parts();
         let v1::GetCampaignRequest { name, deleted } = &request;
         api.answer(Method::GetCampaign, &metadata, "", |deadline| async move {
             validate::name(name).map_err(ApiError::Invalid)?;
-            let found = api.node.campaigns().find(name, deadline).await?;
+            let found = api.node.campaigns().find(name, deadline).await?.seen_by(&book_caller(&extensions));
             let view = if *deleted {
                 found.deleted.ok_or_else(|| ApiError::NoSuchSubject(format!("deleted campaign {name:?}")))?
             } else {
@@ -81,12 +91,15 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         request: Request<v1::ListCampaignsRequest>,
     ) -> Result<Response<v1::ListCampaignsResponse>, Status> {
         let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
-        let request = &request;
+        let (metadata, extensions, request) = request.into_parts();
+        let (request, caller) = (&request, book_caller(&extensions));
         api.answer(Method::ListCampaigns, &metadata, "", |deadline| async move {
             let limit = validate::list(request).map_err(ApiError::Invalid)?;
             let after = page::after(request)?;
-            let (views, more) = api.node.campaigns().list(&filter(request), &after, limit, deadline).await?;
+            if !request.track_id.is_empty() {
+                api.require_level(feature::HISTORY, "lists by track")?;
+            }
+            let (views, more) = api.node.campaigns().list(&filter(request, caller), &after, limit, deadline).await?;
             let campaigns: Vec<v1::Campaign> = views.iter().map(|view| shown(api, view)).collect();
             let last = campaigns.last().and_then(|c| c.spec.as_ref()).filter(|_| more);
             let next_page_token = last.map_or(String::new(), |spec| page::next(request, &spec.name));
@@ -100,19 +113,21 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         request: Request<v1::UpdateCampaignRequest>,
     ) -> Result<Response<v1::UpdateCampaignResponse>, Status> {
         let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
-        let request = &request;
-        api.answer(Method::UpdateCampaign, &metadata, &request.request_id, |deadline| update(api, request, deadline))
-            .await
+        let (metadata, extensions, request) = request.into_parts();
+        let (request, caller) = (&request, book_caller(&extensions));
+        api.answer(Method::UpdateCampaign, &metadata, &request.request_id, |deadline| {
+            update(api, request, caller, deadline)
+        })
+        .await
     }
 
     async fn pause_campaign(
         &self,
         request: Request<v1::PauseCampaignRequest>,
     ) -> Result<Response<v1::PauseCampaignResponse>, Status> {
-        let (metadata, _, v1::PauseCampaignRequest { name, etag, request_id }) = request.into_parts();
+        let (metadata, extensions, v1::PauseCampaignRequest { name, etag, request_id }) = request.into_parts();
         let change = Change { method: Method::PauseCampaign, state: proto::State::Paused, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata).await?;
+        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
         Ok(campaign.map(|campaign| v1::PauseCampaignResponse { campaign }))
     }
 
@@ -120,9 +135,9 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::ResumeCampaignRequest>,
     ) -> Result<Response<v1::ResumeCampaignResponse>, Status> {
-        let (metadata, _, v1::ResumeCampaignRequest { name, etag, request_id }) = request.into_parts();
+        let (metadata, extensions, v1::ResumeCampaignRequest { name, etag, request_id }) = request.into_parts();
         let change = Change { method: Method::ResumeCampaign, state: proto::State::Active, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata).await?;
+        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
         Ok(campaign.map(|campaign| v1::ResumeCampaignResponse { campaign }))
     }
 
@@ -130,9 +145,9 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::EndCampaignRequest>,
     ) -> Result<Response<v1::EndCampaignResponse>, Status> {
-        let (metadata, _, v1::EndCampaignRequest { name, etag, request_id }) = request.into_parts();
+        let (metadata, extensions, v1::EndCampaignRequest { name, etag, request_id }) = request.into_parts();
         let change = Change { method: Method::EndCampaign, state: proto::State::Ended, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata).await?;
+        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
         Ok(campaign.map(|campaign| v1::EndCampaignResponse { campaign }))
     }
 
@@ -140,9 +155,9 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::DeleteCampaignRequest>,
     ) -> Result<Response<v1::DeleteCampaignResponse>, Status> {
-        let (metadata, _, v1::DeleteCampaignRequest { name, etag, request_id }) = request.into_parts();
+        let (metadata, extensions, v1::DeleteCampaignRequest { name, etag, request_id }) = request.into_parts();
         let change = Change { method: Method::DeleteCampaign, state: proto::State::Deleting, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata).await?;
+        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
         Ok(campaign.map(|campaign| v1::DeleteCampaignResponse { campaign }))
     }
 
@@ -153,8 +168,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let api = &*self.0;
         let (metadata, extensions, requests) = request.into_parts();
         let credential = Credential::of(&api.node, &metadata, &extensions);
-        api.answer(Method::ImportCampaigns, &metadata, "", |deadline| import::run(api, requests, credential, deadline))
-            .await
+        api.answer(Method::ImportCampaigns, &metadata, "", |deadline| {
+            import::run(api, requests, credential, book_caller(&extensions), deadline)
+        })
+        .await
     }
 
     async fn check_import(
@@ -162,22 +179,32 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         request: Request<v1::CheckImportRequest>,
     ) -> Result<Response<v1::CheckImportResponse>, Status> {
         let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
-        api.answer(Method::CheckImport, &metadata, "", |deadline| import::check(api, request, deadline)).await
+        let (metadata, extensions, request) = request.into_parts();
+        api.answer(Method::CheckImport, &metadata, "", |deadline| {
+            import::check(api, request, book_caller(&extensions), deadline)
+        })
+        .await
     }
 
     async fn explain_campaign(
         &self,
         request: Request<v1::ExplainCampaignRequest>,
     ) -> Result<Response<v1::ExplainCampaignResponse>, Status> {
-        let (api, name) = (&*self.0, &request.get_ref().name);
+        let (api, name, caller) = (&*self.0, &request.get_ref().name, book_caller(request.extensions()));
         api.answer(Method::ExplainCampaign, request.metadata(), "", |deadline| async move {
             validate::name(name).map_err(ApiError::Invalid)?;
             api.require_level(feature::CHECKLISTS, "checklists of campaigns")?;
-            match api.node.campaigns().checklist(name, deadline).await? {
-                Some(checklist) => Ok(checklist),
-                None => Err(missing(name, api.node.campaigns().find(name, deadline).await?.deleted.as_ref())),
-            }
+            // The first read keeps a caller from waking, or timing, the actor of another owner's campaign.
+            let found = api.node.campaigns().find(name, deadline).await?.seen_by(&caller);
+            let version = found.campaign.as_ref().map(|view| view.campaign.incarnation);
+            let checklist = match version {
+                Some(_) => api.node.campaigns().checklist(name, deadline).await?,
+                None => None,
+            };
+            // The campaign may have been deleted or given to another owner meanwhile.
+            let found = api.node.campaigns().find(name, deadline).await?.seen_by(&caller);
+            let is_same = found.campaign.map(|view| view.campaign.incarnation) == version;
+            checklist.filter(|_| is_same).ok_or_else(|| missing(name, found.deleted.as_ref()))
         })
         .await
     }
@@ -190,11 +217,82 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (metadata, extensions, request) = request.into_parts();
         let (ends, credential) = (&metadata, Credential::of(&api.node, &metadata, &extensions));
         api.answer(Method::WatchPacing, &metadata, "", |deadline| async move {
-            let stream = watch::start(Arc::clone(api), request, ends, deadline).await?;
+            let stream = watch::start(Arc::clone(api), request, ends, book_caller(&extensions), deadline).await?;
             Ok(credential.guard(stream))
         })
         .await
     }
+
+    async fn list_campaign_changes(
+        &self,
+        request: Request<v1::ListCampaignChangesRequest>,
+    ) -> Result<Response<v1::ListCampaignChangesResponse>, Status> {
+        let (api, name, caller) = (&*self.0, &request.get_ref().name, &book_caller(request.extensions()));
+        api.answer(Method::ListCampaignChanges, request.metadata(), "", |deadline| {
+            changes::list(api, name, caller, deadline)
+        })
+        .await
+    }
+
+    async fn get_report(
+        &self,
+        request: Request<v1::GetReportRequest>,
+    ) -> Result<Response<Self::GetReportStream>, Status> {
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
+        let credential = Credential::of(&api.node, &metadata, &extensions);
+        api.answer(Method::GetReport, &metadata, "", |deadline| async move {
+            Ok(credential.guard(report::run(api, &request, &book_caller(&extensions), deadline).await?))
+        })
+        .await
+    }
+
+    async fn block_track(
+        &self,
+        request: Request<v1::BlockTrackRequest>,
+    ) -> Result<Response<v1::BlockTrackResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let caller = book_caller(&extensions);
+        api.answer(Method::BlockTrack, &metadata, "", |deadline| blocked::block(api, request, caller, deadline)).await
+    }
+
+    async fn unblock_track(
+        &self,
+        request: Request<v1::UnblockTrackRequest>,
+    ) -> Result<Response<v1::UnblockTrackResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let caller = book_caller(&extensions);
+        api.answer(Method::UnblockTrack, &metadata, "", |deadline| blocked::unblock(api, request, caller, deadline))
+            .await
+    }
+
+    async fn list_blocked_tracks(
+        &self,
+        request: Request<v1::ListBlockedTracksRequest>,
+    ) -> Result<Response<v1::ListBlockedTracksResponse>, Status> {
+        let api = &*self.0;
+        api.answer(Method::ListBlockedTracks, request.metadata(), "", |deadline| blocked::list(api, deadline)).await
+    }
+}
+
+/// Refuses an owner that the caller's token is not bound to. The answer is the same whether or not that owner exists.
+pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(), ApiError> {
+    if caller.covers(owner) {
+        return Ok(());
+    }
+    let owners: Vec<String> = caller.owners.iter().take(OWNERS_NAMED).map(|owner| format!("{owner:?}")).collect();
+    Err(ApiError::invalid(
+        field,
+        format!("must be an owner that the access token is bound to, such as {}", owners.join(" or ")),
+    ))
+}
+
+/// A warning if a campaign contains a blocked track.
+fn blocked_tracks(api: &Api, spec: &proto::Spec) -> Vec<String> {
+    let blocked = spec.tracks.iter().find_map(|track| api.node.campaigns().blocked().get(track));
+    Vec::from_iter(
+        blocked.map(|track| format!("the track {:?} is blocked in all campaigns: {:?}", track.track_id, track.reason)),
+    )
 }
 
 /// A campaign as it stands now.
@@ -217,7 +315,7 @@ pub(super) fn missing(name: &str, deleted: Option<&CampaignView>) -> ApiError {
     }
 }
 
-fn filter(request: &v1::ListCampaignsRequest) -> ListFilter {
+fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
     let label = match request.label.split_once('=') {
         Some((key, value)) => Some((key.to_owned(), Some(value.to_owned()))),
         None if request.label.is_empty() => None,
@@ -227,6 +325,8 @@ fn filter(request: &v1::ListCampaignsRequest) -> ListFilter {
         owner: Some(request.owner.clone()).filter(|owner| !owner.is_empty()),
         label,
         state: spec::state_from_wire(request.state()),
+        owners: caller.owners,
+        track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
     }
 }
 
@@ -235,15 +335,19 @@ fn filter(request: &v1::ListCampaignsRequest) -> ListFilter {
 async fn update(
     api: &Api,
     request: &v1::UpdateCampaignRequest,
+    caller: Caller,
     deadline: Instant,
 ) -> Result<v1::UpdateCampaignResponse, ApiError> {
     let (new, expected) = validate::update(request).map_err(ApiError::Invalid)?;
     let paths = mask::campaign_paths(request.update_mask.as_ref()).map_err(ApiError::Invalid)?;
-    let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))) };
+    let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))), caller: Some(&caller) };
     let mut tries = 0;
     loop {
         tries += 1;
-        let found = api.node.campaigns().find(&new.name, deadline).await?;
+        let found = api.node.campaigns().find(&new.name, deadline).await?.seen_by(&caller);
+        if found.campaign.is_some() {
+            changes::check_not_deleted(request.base.as_ref(), &found, &caller)?;
+        }
         let Some(view) = found.campaign else {
             if request.request_id.is_empty() {
                 return Err(missing(&new.name, found.deleted.as_ref()));
@@ -259,11 +363,22 @@ async fn update(
         // Every campaign in the book has settings.
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
         let now_ms = api.node.agreed_ms();
-        let merged = mask::merge(spec::to_wire(old), new, paths);
+        let old_wire = spec::to_wire(old);
+        let given = spec::to_wire(
+            &spec::from_wire(&mask::merge(old_wire.clone(), new, paths), now_ms).map_err(ApiError::Invalid)?,
+        );
+        let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &view.campaign, &given, deadline)).await?;
         let spec = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
         validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
-        let warnings = update_warnings(old, &spec, view.campaign.next_allowance > 1);
-        let changes = mask::changes(&spec::to_wire(old), &spec::to_wire(&spec));
+        check_owner("spec.owner", &spec.owner, &caller)?;
+        let mut warnings =
+            [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(api, &spec)].concat();
+        warnings.extend(mask::changes(&given, &merged).into_iter().map(|kept| {
+            format!("`{}` was changed after the file was exported, and it keeps its newer value", kept.field)
+        }));
+        let changes = mask::changes(&old_wire, &merged);
+        let caller = Caller { changes: mask::logged(&old_wire, &merged), ..caller.clone() };
+        let asked = Asked { caller: Some(&caller), ..asked };
         let from = if expected == Version::ANY { Version::of(&view.campaign) } else { expected };
         match api.node.campaigns().update(asked, spec, from, deadline).await {
             Ok((view, true)) => return Ok(repeated(api, &view)),
@@ -298,12 +413,13 @@ impl Change {
         &self,
         api: &Api,
         metadata: &tonic::metadata::MetadataMap,
+        caller: Caller,
     ) -> Result<Response<Option<v1::Campaign>>, Status> {
         let Change { method, state, name, etag, request_id } = self;
         api.answer(*method, metadata, request_id, |deadline| async move {
             let expected = validate::state_change(name, etag, request_id).map_err(ApiError::Invalid)?;
             // There is nothing more to ask for than the state.
-            let asked = Asked { id: request_id, content: Some(Content::default()) };
+            let asked = Asked { id: request_id, content: Some(Content::default()), caller: Some(&caller) };
             let view = api.node.campaigns().set_state(asked, name, *state, expected, deadline).await?;
             Ok(view.as_ref().map(|view| shown(api, view)))
         })
@@ -314,6 +430,10 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn filter(request: &v1::ListCampaignsRequest) -> ListFilter {
+        super::filter(request, Caller::default())
+    }
 
     #[test]
     fn an_empty_filter_lists_all() {

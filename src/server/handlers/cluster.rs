@@ -16,7 +16,7 @@ use super::{
 use crate::{
     node::SettingsChangeError,
     rpc::Method,
-    settings::{ClusterSettings, VersionedSettings},
+    settings::{ClusterSettings, Currency, VersionedSettings},
 };
 use andante_api::v1;
 
@@ -58,11 +58,12 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         let (metadata, extensions, request) = request.into_parts();
         let (request, extensions) = (&request, &extensions);
         api.answer(Method::UpdateClusterSettings, &metadata, "", |deadline| async move {
-            let (changes, revision) = changes(request).map_err(ApiError::Invalid)?;
+            let (changes, currency, revision) = changes(request).map_err(ApiError::Invalid)?;
             let change = |settings: &mut ClusterSettings| {
                 for (field, value) in &changes {
                     settings.set(field, *value);
                 }
+                settings.currency = currency.unwrap_or(settings.currency);
             };
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
@@ -200,17 +201,22 @@ fn shown(versioned: VersionedSettings) -> (v1::ClusterSettings, String) {
 
 /// The fields that a request changes, with their new values, and the revision that it is based on, if it names one. The
 /// values' limits are checked later, together with the values that stay.
-type Changes = (Vec<(&'static str, f64)>, Option<u64>);
+type Changes = (Vec<(&'static str, f64)>, Option<Currency>, Option<u64>);
 
 fn changes(request: &v1::UpdateClusterSettingsRequest) -> Result<Changes, Vec<FieldViolation>> {
     let mut bad = Violations::default();
     let revision = validate::check_etag(&mut bad, &request.etag);
     bad.check(request.settings.is_some(), || "settings".into(), || "is missing".into());
-    let requested = ClusterSettings::from(request.settings.unwrap_or_default()).fields();
-    let paths = mask::paths(&mut bad, request.update_mask.as_ref(), &requested.map(|(field, _)| field), &[]);
+    let settings = request.settings.clone().unwrap_or_default();
+    let (currency, requested) =
+        (Currency::try_from(settings.currency.clone()), ClusterSettings::from(settings).fields());
+    let fields: Vec<&str> = ClusterSettings::MEANINGS.iter().map(|(field, _)| *field).collect();
+    let paths = mask::paths(&mut bad, request.update_mask.as_ref(), &fields, &[]);
+    let currency = paths.iter().any(|path| path == "currency").then_some(currency).transpose();
+    bad.check(currency.is_ok(), || "settings.currency".into(), || currency.err().unwrap_or_default().into());
     bad.finish()?;
     let changes = requested.into_iter().filter(|(field, _)| paths.iter().any(|path| path == field)).collect();
-    Ok((changes, Some(revision).filter(|revision| *revision != 0)))
+    Ok((changes, currency.unwrap_or_default(), Some(revision).filter(|revision| *revision != 0)))
 }
 
 impl From<SettingsChangeError> for ApiError {
@@ -252,9 +258,9 @@ mod tests {
     #[test]
     fn only_fields_in_the_mask_change_and_zero_is_a_value() {
         let one = changes(&request(&["skew_margin_ms"], "")).expect("is valid");
-        assert_eq!(one, (vec![("skew_margin_ms", 8_000.0)], None));
+        assert_eq!(one, (vec![("skew_margin_ms", 8_000.0)], None, None));
         let both = changes(&request(&["close_grace_ms", "skew_margin_ms"], "7")).expect("is valid");
-        assert_eq!(both, (vec![("skew_margin_ms", 8_000.0), ("close_grace_ms", 0.0)], Some(7)));
+        assert_eq!(both, (vec![("skew_margin_ms", 8_000.0), ("close_grace_ms", 0.0)], None, Some(7)));
     }
 
     #[test]
@@ -274,6 +280,6 @@ mod tests {
         let mut messages = files.file.iter().flat_map(|file| &file.message_type);
         let message = messages.find(|message| message.name() == "ClusterSettings").expect("is in the contract");
         let fields: Vec<&str> = message.field.iter().map(|field| field.name()).collect();
-        assert_eq!(fields, ClusterSettings::default().fields().map(|(field, _)| field));
+        assert_eq!(fields, [&ClusterSettings::default().fields().map(|(field, _)| field)[..], &["currency"]].concat());
     }
 }

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 
 use crate::{
-    access::Denied,
+    access::{Denied, Role},
     campaigns::{ReadError, WriteError},
 };
 use andante_campaign::{proto, version::Version};
@@ -54,8 +54,10 @@ pub(crate) enum ApiError {
     Denied(Denied),
     /// No access token with this id.
     NoSuchToken,
-    /// The number of access tokens is at its limit.
-    TooManyTokens(String),
+    /// The number of access tokens, of blocked tracks or of a report's rows is at its limit.
+    TooMany(String),
+    /// A file and the cluster have changed the same setting; nothing changed.
+    Conflict(String),
     /// The cluster would lose its last operator.
     LastOperator(String),
     /// The number of token keys is at its limit.
@@ -161,16 +163,26 @@ impl From<ApiError> for Status {
                 reason::DEADLINE,
                 "the deadline passed before the node could answer. Nothing was changed".into(),
             ),
+            // Clients of earlier releases know only the role `campaign` for reads, and that role allows them too.
+            ApiError::Denied(Denied::Role(Role::Reader)) => status(
+                Code::PermissionDenied,
+                format!("{} or {}", Denied::Role(Role::Campaign), Role::Reader),
+                info(reason::ROLE_NEEDED, [("role", Role::Campaign.to_string())]),
+            ),
             ApiError::Denied(Denied::Role(role)) => status(
                 Code::PermissionDenied,
                 Denied::Role(role).to_string(),
                 info(reason::ROLE_NEEDED, [("role", role.to_string())]),
             ),
+            ApiError::Denied(Denied::Bound) => {
+                plain(Code::PermissionDenied, reason::TOKEN_BOUND, Denied::Bound.to_string())
+            }
             ApiError::Denied(denied) => plain(Code::Unauthenticated, reason::UNAUTHENTICATED, denied.to_string()),
             ApiError::NoSuchToken => {
                 plain(Code::NotFound, reason::NOT_FOUND, "there is no access token with this id".into())
             }
-            ApiError::TooManyTokens(text) | ApiError::TooManyKeys(text) => {
+            ApiError::Conflict(text) => plain(Code::Aborted, reason::STALE_ETAG, text),
+            ApiError::TooMany(text) | ApiError::TooManyKeys(text) => {
                 plain(Code::FailedPrecondition, reason::TOO_MANY, text)
             }
             ApiError::LastOperator(text) => plain(Code::FailedPrecondition, reason::LAST_OPERATOR, text),
@@ -213,10 +225,13 @@ fn deleted(name: &str, deleted_ms: u64) -> String {
 }
 
 /// Why a budget cannot be cut further, and what helps.
-pub(super) fn budget_too_low(lowest_micros: u64) -> String {
+pub(super) fn budget_too_low(campaign: &proto::Campaign, lowest: u64) -> String {
+    let counts_plays = campaign.spec.as_ref().is_some_and(|spec| spec.counts_plays);
+    let (field, unit) = if counts_plays { ("goal_plays", "plays") } else { ("budget_micros", "micros") };
     format!(
-        "`budget_micros` can't be lower than {lowest_micros} micros now, because that much is billed, is reserved for \
-         placements whose outcome is not known yet, or is held by a node that did not answer"
+        "`{field}` must cover the {} {unit} that are billed, the placements whose outcome is not known yet, and the \
+         tokens of any node that did not answer. A value of {lowest} {unit} is enough now",
+        campaign.settled_micros
     )
 }
 
@@ -227,7 +242,9 @@ fn write_status(error: WriteError) -> Status {
             use proto::Refusal;
             let detail = match campaign.as_deref() {
                 Some(proto::Campaign { spec: Some(spec), deleted_ms: at_ms @ 1.., .. }) => deleted(&spec.name, *at_ms),
-                _ if refusal == Refusal::BudgetTooLow => budget_too_low(lowest_budget_micros),
+                campaign if refusal == Refusal::BudgetTooLow => {
+                    budget_too_low(campaign.unwrap_or(&proto::Campaign::default()), lowest_budget_micros)
+                }
                 _ if refusal == Refusal::StaleRevision => {
                     "the campaign was changed or replaced after its etag was read. Read it again and retry".to_owned()
                 }
@@ -366,7 +383,7 @@ mod tests {
             (ApiError::Denied(Denied::Expired), Code::Unauthenticated, reason::UNAUTHENTICATED),
             (ApiError::Denied(Denied::Role(Role::Score)), Code::PermissionDenied, reason::ROLE_NEEDED),
             (ApiError::NoSuchToken, Code::NotFound, reason::NOT_FOUND),
-            (ApiError::TooManyTokens("t".into()), Code::FailedPrecondition, reason::TOO_MANY),
+            (ApiError::TooMany("t".into()), Code::FailedPrecondition, reason::TOO_MANY),
             (ApiError::TooManyKeys("t".into()), Code::FailedPrecondition, reason::TOO_MANY),
             (ApiError::LastOperator("t".into()), Code::FailedPrecondition, reason::LAST_OPERATOR),
             (ApiError::NoAuthority, Code::FailedPrecondition, reason::NO_AUTHORITY),

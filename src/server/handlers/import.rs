@@ -12,14 +12,16 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     auth::Credential,
     call::Api,
-    campaign::new_spec,
+    campaign::{check_owner, new_spec},
+    changes,
     error::{ApiError, budget_too_low},
     mask, spec, warnings,
 };
-use crate::campaigns::{CampaignView, ReadError, WriteError};
+use crate::campaigns::{CampaignView, Named, ReadError, WriteError};
 use andante_api::v1::{self, CampaignPhase, FieldChange};
 use andante_campaign::{
-    proto,
+    proto::{self, Caller},
+    request::Asked,
     spec::{is_name, validate_update},
     version::Version,
 };
@@ -56,7 +58,18 @@ enum Imported {
     Created,
     Unchanged,
     Updated(Vec<FieldChange>),
+    /// This result, for a campaign that kept a setting which is newer than the record.
+    KeptNewer(Box<Imported>),
     Failed(String),
+}
+
+/// What applies to all records of an import.
+struct Job<'a> {
+    api: &'a Api,
+    caller: Caller,
+    /// Whether the import changes anything. Otherwise it is only checked.
+    writes: bool,
+    deadline: Instant,
 }
 
 /// What an earlier record of the same import says of the campaign.
@@ -72,9 +85,11 @@ pub(super) async fn run(
     api: &Api,
     requests: Streaming<v1::ImportCampaignsRequest>,
     credential: Credential,
+    mut caller: Caller,
     deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
-    let answer = answer(api, credential.clone().guard(requests), true, deadline).await;
+    caller.author.get_or_insert_default().imports = true;
+    let answer = answer(&Job { api, caller, writes: true, deadline }, credential.clone().guard(requests)).await;
     // A revoked token ends the stream with a read error. In that case the caller is told about the token instead.
     answer.map_err(|error| credential.check().err().unwrap_or(error))
 }
@@ -82,6 +97,7 @@ pub(super) async fn run(
 pub(super) async fn check(
     api: &Api,
     request: v1::CheckImportRequest,
+    caller: Caller,
     deadline: Instant,
 ) -> Result<v1::CheckImportResponse, ApiError> {
     let count = request.campaigns.len();
@@ -91,16 +107,16 @@ pub(super) async fn check(
             format!("must have at most {CHECKED_MAX} entries, but has {count}"),
         ));
     }
-    let result = answer(api, stream::iter(request.campaigns.into_iter().map(Ok)), false, deadline).await?;
+    let result =
+        answer(&Job { api, caller, writes: false, deadline }, stream::iter(request.campaigns.into_iter().map(Ok)))
+            .await?;
     Ok(v1::CheckImportResponse { result: Some(result) })
 }
 
-/// Imports all records, or, unless it `writes`, tells what that would do.
+/// Imports all records, or tells what that would do.
 async fn answer(
-    api: &Api,
+    job: &Job<'_>,
     requests: impl Stream<Item = Result<v1::ImportCampaignsRequest, Status>> + Unpin,
-    writes: bool,
-    deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
     let mut response = v1::ImportCampaignsResponse::default();
     let mut records = HashMap::new();
@@ -113,7 +129,7 @@ async fn answer(
             Ok::<_, Status>(Record { index: index as u64, request, earlier })
         })
         .ready_chunks(TOGETHER)
-        .map(|part| import_part(api, part, writes, deadline))
+        .map(|part| import_part(job, part))
         .buffer_unordered(PARTS);
     while let Some((imported, ended)) = parts.next().await {
         imported.into_iter().for_each(|(index, name, result)| count(&mut response, index, name, result));
@@ -143,23 +159,22 @@ impl Record {
 /// Imports some records: the new campaigns together, each of the others by itself. Also returns how the stream ended,
 /// if it did.
 async fn import_part(
-    api: &Api,
+    job: &Job<'_>,
     part: Vec<Result<Record, Status>>,
-    writes: bool,
-    deadline: Instant,
 ) -> (Vec<(u64, String, Imported)>, Result<(), Status>) {
+    let Job { api, writes, deadline, .. } = *job;
     let mut ended = Ok(());
     let records = part.into_iter().map_while(|record| record.map_err(|status| ended = Err(status)).ok());
     let records: Vec<Record> = records.collect();
     let names: Vec<&str> = records.iter().map(Record::name).collect();
-    let there = api.node.campaigns().campaigns(&names, deadline.min(Instant::now() + try_for(api))).await;
-    let mut created = if writes { create(api, &records, &there, deadline).await } else { HashMap::new() };
+    let there = api.node.campaigns().find_all(&names, deadline.min(Instant::now() + try_for(api))).await;
+    let mut created = if writes { create(job, &records, &there).await } else { HashMap::new() };
     let imported = stream::iter(records.into_iter().zip(there).enumerate()).map(|(position, (record, there))| {
         let created = created.remove(&position);
         async move {
             let result = match created {
                 Some(imported) => imported,
-                None => import(api, &record, there.ok(), writes, deadline).await,
+                None => import(job, &record, there.ok()).await,
             };
             (record.index, record.request.spec.unwrap_or_default().name, result)
         }
@@ -169,20 +184,18 @@ async fn import_part(
 
 /// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody
 /// else created meanwhile have none.
-async fn create(
-    api: &Api,
-    records: &[Record],
-    there: &[Result<Option<CampaignView>, ReadError>],
-    deadline: Instant,
-) -> HashMap<usize, Imported> {
+async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadError>]) -> HashMap<usize, Imported> {
+    let Job { api, ref caller, deadline, .. } = *job;
     let now_ms = api.node.agreed_ms();
     // Each campaign remembers its own requests: one id serves all.
     let request_id = api.node.new_request_id();
     let (mut positions, mut campaigns) = (Vec::new(), Vec::new());
     for (position, (record, there)) in records.iter().zip(there).enumerate() {
         if record.earlier == Earlier::Nothing
-            && matches!(there, Ok(None))
+            && let Ok(there @ Named { campaign: None, .. }) = there
+            && changes::check_not_deleted(record.request.base.as_ref(), there, caller).is_ok()
             && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| new_spec(wire, now_ms))
+            && caller.covers(&spec.owner)
         {
             positions.push(position);
             campaigns.push((request_id.clone(), spec));
@@ -191,7 +204,7 @@ async fn create(
     let mut results = HashMap::new();
     for tries in 1.. {
         let until = deadline.min(Instant::now() + try_for(api));
-        let created = api.node.campaigns().create_many(&campaigns, until).await;
+        let created = api.node.campaigns().create_many(&campaigns, Some(caller), until).await;
         let may_repeat = tries < TRIES && Instant::now() < deadline;
         let mut wait_ms = 0;
         let mut again = (Vec::new(), Vec::new());
@@ -252,6 +265,10 @@ fn count(response: &mut v1::ImportCampaignsResponse, index: u64, name: String, r
                 response.changes.push(v1::ImportChange { index, name, changes });
             }
         }
+        Imported::KeptNewer(result) => {
+            response.kept_newer += 1;
+            count(response, index, name, *result);
+        }
         Imported::Failed(reason) => {
             response.failed += 1;
             if response.failures.len() < LISTED_MAX {
@@ -262,20 +279,14 @@ fn count(response: &mut v1::ImportCampaignsResponse, index: u64, name: String, r
 }
 
 /// Imports a campaign by itself. `there`: it was read already.
-async fn import(
-    api: &Api,
-    Record { request, earlier, .. }: &Record,
-    mut there: Option<Option<CampaignView>>,
-    writes: bool,
-    deadline: Instant,
-) -> Imported {
+async fn import(job: &Job<'_>, Record { request, earlier, .. }: &Record, mut there: Option<Named>) -> Imported {
     if *earlier == Earlier::Other {
         return Imported::Failed("an earlier record of this import has the same name but different settings".into());
     }
     for _ in 0..TRIES {
-        match try_import(api, request, there.take(), writes, deadline).await {
+        match try_import(job, request, there.take()).await {
             // The earlier record would have done it.
-            Ok(Some(Imported::Created | Imported::Updated(_))) if *earlier == Earlier::Same && !writes => {
+            Ok(Some(Imported::Created | Imported::Updated(_))) if *earlier == Earlier::Same && !job.writes => {
                 return Imported::Unchanged;
             }
             Ok(Some(imported)) => return imported,
@@ -288,12 +299,11 @@ async fn import(
 
 /// Imports a campaign. `None`: somebody else created, changed or deleted it meanwhile.
 async fn try_import(
-    api: &Api,
+    job: &Job<'_>,
     request: &v1::ImportCampaignsRequest,
-    there: Option<Option<CampaignView>>,
-    writes: bool,
-    deadline: Instant,
+    there: Option<Named>,
 ) -> Result<Option<Imported>, ApiError> {
+    let Job { api, ref caller, writes, deadline } = *job;
     use proto::Refusal::{AlreadyExists, NotFound, StaleRevision};
     let campaigns = api.node.campaigns();
     let now_ms = api.node.agreed_ms();
@@ -304,38 +314,56 @@ async fn try_import(
     let request_id = &api.node.new_request_id();
 
     // Existing campaigns come first: their flight may be over, which the checks of new settings refuse.
-    let read = |until| campaigns.campaign(&wire.name, until);
+    let read = |until| campaigns.find(&wire.name, until);
     let there = match there {
         Some(there) => there,
         None => repeat(read, |error| Some(wait_to_read_ms(error)), try_for, deadline).await?,
     };
-    let Some(there) = there else {
+    changes::check_not_deleted(request.base.as_ref(), &there, caller)?;
+    let Some(there) = there.campaign else {
         let spec = new_spec(wire, now_ms)?;
+        check_owner("spec.owner", &spec.owner, caller)?;
         if !writes {
             return Ok(Some(Imported::Created));
         }
-        let create = |until| campaigns.create(request_id, spec.clone(), until);
+        let create = |until| {
+            campaigns.create(Asked { id: request_id, content: None, caller: Some(caller) }, spec.clone(), until)
+        };
         return match repeat(create, wait_to_write_ms, try_for, deadline).await {
             Ok(_) => Ok(Some(Imported::Created)),
             Err(WriteError::Refused { refusal: AlreadyExists, .. }) => Ok(None),
             Err(error) => Err(error.into()),
         };
     };
-    let (new, changes) = match compare(request, wire, &there, now_ms)? {
-        Compared::Same => return Ok(Some(Imported::Unchanged)),
+    if !there.is_visible_to(caller) {
+        return Ok(Some(Imported::Failed("this name is taken. Choose another one".into())));
+    }
+    if let Some(why) = why_closed(there.phase(now_ms)) {
+        return Ok(Some(Imported::Failed(why)));
+    }
+    let given = given_settings(request, wire, &there, now_ms)?;
+    let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &there.campaign, &given, deadline)).await?;
+    let result = |imported| Some(if merged == given { imported } else { Imported::KeptNewer(Box::new(imported)) });
+    let (new, changes) = match compare(request.update, &merged, &there, now_ms)? {
+        Compared::Same => return Ok(result(Imported::Unchanged)),
         Compared::Refused(why) => return Ok(Some(Imported::Failed(why))),
         Compared::Changed(new, changes) => (new, changes),
     };
+    check_owner("spec.owner", &new.owner, caller)?;
     if writes {
         let from = Version::of(&there.campaign);
-        let update = |until| campaigns.update(request_id, (*new).clone(), from, until);
+        let old = there.campaign.spec.as_ref().map(spec::to_wire).unwrap_or_default();
+        let caller = &Caller { changes: mask::logged(&old, &merged), ..caller.clone() };
+        let update = |until| {
+            campaigns.update(Asked { id: request_id, content: None, caller: Some(caller) }, (*new).clone(), from, until)
+        };
         match repeat(update, wait_to_write_ms, try_for, deadline).await {
             Ok(_) => {}
             Err(WriteError::Refused { refusal: StaleRevision | NotFound, .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(Some(Imported::Updated(changes)))
+    Ok(result(Imported::Updated(changes)))
 }
 
 /// Repeats a read, or a write with an id, until its outcome is known. Each try may take `try_for`. `wait_ms`: how long
@@ -389,38 +417,51 @@ enum Compared {
     Refused(String),
 }
 
-/// Compares a campaign that is there with the record of an import, in the settings that this gives. A start and a hold
-/// time that are left to the server count as equal: the start is the moment of the creation, and older programs had
-/// another default.
-fn compare(
+/// Why an import leaves a campaign in this phase alone, whatever the record says.
+fn why_closed(phase: CampaignPhase) -> Option<String> {
+    let why = match phase {
+        CampaignPhase::Ended => "it was ended, and an import can't restart it. Delete it or choose another name",
+        CampaignPhase::Deleting => "it is being deleted. Import it again when it is gone",
+        _ => return None,
+    };
+    Some(format!("the campaign exists, but {why}"))
+}
+
+/// An existing campaign with the settings that a record gives. A start and a hold time that are left to the server keep
+/// their values, because the start is the moment of the creation and older programs had another default.
+fn given_settings(
     request: &v1::ImportCampaignsRequest,
     wire: &v1::CampaignSpec,
     there: &CampaignView,
     now_ms: u64,
-) -> Result<Compared, ApiError> {
-    let phase = there.phase(now_ms);
-    let refused = |why: &str| Ok(Compared::Refused(format!("the campaign exists, but {why}")));
-    match phase {
-        CampaignPhase::Ended => {
-            return refused("it was ended, and an import can't restart it. Delete it or choose another name");
-        }
-        CampaignPhase::Deleting => return refused("it is being deleted. Import it again when it is gone"),
-        _ => {}
-    }
+) -> Result<v1::CampaignSpec, ApiError> {
     // Every campaign in the book has settings.
     let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
-    let old_wire = spec::to_wire(old);
     let mut merged = match mask::given(request.given.as_ref()).map_err(ApiError::Invalid)? {
-        Some(paths) => mask::merge(old_wire.clone(), wire, paths),
-        None => wire.clone(),
+        Some(paths) => mask::merge(spec::to_wire(old), wire, paths),
+        // A client of an earlier release cannot send these settings, so their absence does not remove a daily cap.
+        None => mask::merge(wire.clone(), &spec::to_wire(old), &mask::unset_since_level_4(wire)),
     };
     for (given_ms, old_ms) in [(&mut merged.start_ms, old.start_ms), (&mut merged.hold_ms, old.hold_ms)] {
         if *given_ms == 0 {
             *given_ms = old_ms;
         }
     }
-    let new = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
-    let changes = mask::changes(&old_wire, &spec::to_wire(&new));
+    Ok(spec::to_wire(&spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?))
+}
+
+/// Compares an existing campaign with the settings that an import wants it to have.
+fn compare(
+    may_update: bool,
+    wanted: &v1::CampaignSpec,
+    there: &CampaignView,
+    now_ms: u64,
+) -> Result<Compared, ApiError> {
+    let phase = there.phase(now_ms);
+    let refused = |why: &str| Ok(Compared::Refused(format!("the campaign exists, but {why}")));
+    let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
+    let new = spec::from_wire(wanted, now_ms).map_err(ApiError::Invalid)?;
+    let changes = mask::changes(&spec::to_wire(old), wanted);
     if changes.is_empty() {
         return Ok(Compared::Same);
     }
@@ -432,14 +473,17 @@ fn compare(
         let why = format!("`billable` can't be changed from {before} to {after}. Create a campaign with another name");
         return Ok(Compared::Refused(why));
     }
-    if !request.update {
+    if !may_update {
         let differences = mask::differences(&changes);
         return refused(&format!("its settings differ: {differences}. Import with --update to change them"));
     }
     validate_update(old, &new, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
     // Only the update itself finds out how much of the reserved money can be recalled.
     if new.budget_micros < there.campaign.settled_micros {
-        return Ok(Compared::Refused(budget_too_low(there.campaign.settled_micros + there.campaign.open_micros)));
+        return Ok(Compared::Refused(budget_too_low(
+            &there.campaign,
+            there.campaign.settled_micros + there.campaign.open_micros,
+        )));
     }
     Ok(Compared::Changed(Box::new(new), changes))
 }
@@ -481,17 +525,31 @@ mod tests {
         let spec = proto::Spec { hold_ms: 300_000, ..spec::from_wire(&wire(), 100).unwrap() };
         let state = proto::State::Active.into();
         let campaign = proto::Campaign { spec: Some(spec), state, settled_micros: 4, ..Default::default() };
-        CampaignView { campaign: Arc::new(campaign), open_allowances: 0, explanation: String::new() }
+        CampaignView {
+            campaign: Arc::new(campaign),
+            open_allowances: 0,
+            explanation: String::new(),
+            planned_micros: None,
+        }
     }
 
     fn request(spec: v1::CampaignSpec, given: &[&str], update: bool) -> v1::ImportCampaignsRequest {
         let paths = given.iter().map(|path| (*path).to_owned()).collect();
-        v1::ImportCampaignsRequest { spec: Some(spec), given: Some(prost_types::FieldMask { paths }), update }
+        v1::ImportCampaignsRequest {
+            spec: Some(spec),
+            given: Some(prost_types::FieldMask { paths }),
+            update,
+            base: None,
+        }
     }
 
     /// The result for a campaign that is there: "same", what changes, or why it is refused.
     fn told(request: &v1::ImportCampaignsRequest, there: &CampaignView, now_ms: u64) -> String {
-        match compare(request, request.spec.as_ref().unwrap(), there, now_ms) {
+        if let Some(why) = why_closed(there.phase(now_ms)) {
+            return why;
+        }
+        let given = given_settings(request, request.spec.as_ref().unwrap(), there, now_ms);
+        match given.and_then(|given| compare(request.update, &given, there, now_ms)) {
             Ok(Compared::Same) => "same".into(),
             Ok(Compared::Changed(_, changes)) => format!("changes {}", mask::differences(&changes)),
             Ok(Compared::Refused(why)) => why,
@@ -536,7 +594,10 @@ mod tests {
                 request(v1::CampaignSpec { billable: 1, ..wire() }, &["billable"], true),
                 "`billable` can't be changed from STREAM to IMPRESSION. Create a campaign with another name",
             ),
-            (request(v1::CampaignSpec { budget_micros: 3, ..wire() }, &[], true), &budget_too_low(4)),
+            (
+                request(v1::CampaignSpec { budget_micros: 3, ..wire() }, &[], true),
+                &budget_too_low(&there().campaign, 4),
+            ),
             (request(wire(), &["budget"], true), "the request is invalid: given: \"budget\" is not a campaign setting"),
         ] {
             assert_eq!(told(&request, &there(), 200), expected, "{request:?}");

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost_types::FieldMask;
 use tonic_types::FieldViolation;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::validate::Violations;
 use andante_api::v1::{BillableKind, CampaignSpec, FieldChange};
+use andante_campaign::proto;
 
 /// A setting of a campaign.
 struct Setting {
@@ -26,9 +28,10 @@ macro_rules! settings {
     };
 }
 
-const SETTINGS: [Setting; 19] = settings![
+const SETTINGS: [Setting; 24] = settings![
     name owner labels track_ids surfaces markets start_ms end_ms budget_micros price_micros billable min_stream_ms
     hold_ms relevance_floor boost_cap frequency_cap frequency_window_ms expected_billable_share relative_floor
+    daily_cap_micros time_zone goal_plays daily_cap_plays display_name
 ];
 /// Those that are fixed at creation. A mask may name them, as it does after somebody edited what a read printed.
 const FIXED: [&str; 2] = ["name", "billable"];
@@ -150,6 +153,13 @@ pub(super) fn given(mask: Option<&FieldMask>) -> Result<Option<&[String]>, Vec<F
     }
 }
 
+/// The settings of feature level 4 that have their default value.
+pub(super) fn unset_since_level_4(spec: &CampaignSpec) -> Vec<String> {
+    let newer = SETTINGS.iter().skip_while(|setting| setting.name != "relative_floor");
+    let unset = newer.filter(|setting| (setting.value)(spec) == (setting.value)(&CampaignSpec::default()));
+    unset.map(|setting| setting.name.to_owned()).collect()
+}
+
 /// `current` with the fields of a checked mask from `new`.
 pub(super) fn merge(mut current: CampaignSpec, new: &CampaignSpec, paths: &[String]) -> CampaignSpec {
     for setting in SETTINGS.iter().filter(|setting| paths.iter().any(|path| path == setting.name)) {
@@ -165,6 +175,26 @@ pub(super) fn changes(before: &CampaignSpec, after: &CampaignSpec) -> Vec<FieldC
         Some(FieldChange { field: setting.name.into(), before, after })
     };
     SETTINGS.iter().filter_map(change).collect()
+}
+
+/// The same differences as the change log stores them.
+pub(super) fn logged(before: &CampaignSpec, after: &CampaignSpec) -> Vec<proto::FieldChange> {
+    let entry = |change: FieldChange| {
+        let before_hash = hash(before, &change.field);
+        proto::FieldChange { field: change.field, before: change.before, after: change.after, before_hash }
+    };
+    changes(before, after).into_iter().map(entry).collect()
+}
+
+/// The hash of a setting's whole value. Change logs store it, so it never changes.
+pub(super) fn hash(spec: &CampaignSpec, field: &str) -> u64 {
+    let text = match SETTINGS.iter().find(|setting| setting.name == field).map(|setting| (setting.value)(spec)) {
+        Some(Value::One(text)) => text,
+        // No entry has a control character.
+        Some(Value::List(entries)) => Vec::from_iter(entries).join("\n"),
+        None => String::new(),
+    };
+    xxh3_64(text.as_bytes())
 }
 
 /// Describes how a campaign in the cluster differs from the record of an import.
@@ -190,7 +220,9 @@ fn with_unit(field: &str, value: &str) -> String {
         }
         _ if field.ends_with("_micros") => format!("{value} micros"),
         _ if field.ends_with("_ms") => format!("{value} ms"),
-        ("owner" | "labels" | "track_ids" | "surfaces" | "markets", _) => format!("{value:?}"),
+        ("owner" | "display_name" | "time_zone" | "labels" | "track_ids" | "surfaces" | "markets", _) => {
+            format!("{value:?}")
+        }
         _ => value.to_owned(),
     }
 }

@@ -17,8 +17,10 @@
 mod access;
 mod auth;
 mod backup;
+mod blocked;
 mod call;
 mod campaign;
+mod changes;
 mod cluster;
 mod codec;
 mod connections;
@@ -34,6 +36,7 @@ mod monitor;
 mod operation;
 mod outcome;
 mod page;
+mod report;
 mod score;
 mod serve;
 mod server;

@@ -38,8 +38,10 @@ pub(crate) fn after(request: &v1::ListCampaignsRequest) -> Result<String, ApiErr
 
 /// The page size does not count: it may change from page to page.
 fn filter_hash(request: &v1::ListCampaignsRequest) -> u64 {
-    let v1::ListCampaignsRequest { owner, label, state, .. } = request;
-    xxh3_64(format!("{}:{owner}:{}:{label}:{state}", owner.len(), label.len()).as_bytes())
+    let v1::ListCampaignsRequest { owner, label, state, track_id, .. } = request;
+    // Without a track, the hash is that of earlier releases, so a list can continue on any node during an upgrade.
+    let track = if track_id.is_empty() { String::new() } else { format!(":{track_id}") };
+    xxh3_64(format!("{}:{owner}:{}:{label}:{state}{track}", owner.len(), label.len()).as_bytes())
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ impl v1::server_service_server::ServerService for ServerHandler {
                 limits: Some(limits(api.node.settings())),
                 clock_trusted: api.node.clock_trusted(),
                 now_ms: api.node.wall_ms(),
+                currency: api.node.cluster_settings().currency.into(),
             })
         })
         .await

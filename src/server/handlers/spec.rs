@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use tonic_types::FieldViolation;
 
 use super::validate::Violations;
-use crate::campaigns::CampaignView;
+use crate::{calendar, campaigns::CampaignView};
 use andante_api::v1;
 use andante_campaign::{
     limits::{
         BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, FREQUENCY_WINDOW_DEFAULT_MS, HOLD_DEFAULT_MS, MARKETS_MAX,
-        MIN_STREAM_DEFAULT_MS, SURFACES_MAX, TRACKS_MAX,
+        MICROS_MAX, MIN_STREAM_DEFAULT_MS, SURFACES_MAX, TRACKS_MAX,
     },
     proto,
     spec::{FieldError, normalise},
@@ -46,7 +46,28 @@ pub(crate) fn from_wire(spec: &v1::CampaignSpec, now_ms: u64) -> Result<proto::S
             proto::Kind::Unspecified
         }
     };
+    let counts_plays = spec.goal_plays > 0;
+    let money = [
+        ("budget_micros", spec.budget_micros),
+        ("price_micros", spec.price_micros),
+        ("daily_cap_micros", spec.daily_cap_micros),
+    ];
+    for (field, micros) in money {
+        let why = || {
+            "can't be combined with `goal_plays`, because a campaign has either money or a goal in plays from its creation on".into()
+        };
+        bad.check(!counts_plays || micros == 0, || format!("spec.{field}"), why);
+    }
+    for (field, plays) in [("goal_plays", spec.goal_plays), ("daily_cap_plays", spec.daily_cap_plays)] {
+        bad.check(plays <= MICROS_MAX, || format!("spec.{field}"), || format!("must be at most {MICROS_MAX}"));
+    }
+    let why = || "needs `goal_plays`. A campaign with a budget has `daily_cap_micros` instead".into();
+    bad.check(counts_plays || spec.daily_cap_plays == 0, || "spec.daily_cap_plays".into(), why);
+    let zone = calendar::zone(&spec.time_zone);
+    bad.check(zone.is_ok(), || "spec.time_zone".into(), || zone.clone().err().unwrap_or_default());
     bad.finish()?;
+    // Each zone has one spelling, and that of UTC is empty.
+    let time_zone = zone.ok().and_then(|zone| zone.iana_name().filter(|name| *name != "UTC").map(str::to_owned));
 
     fn or<T: PartialEq + Default>(value: T, default: T) -> T {
         if value == T::default() { default } else { value }
@@ -64,8 +85,12 @@ pub(crate) fn from_wire(spec: &v1::CampaignSpec, now_ms: u64) -> Result<proto::S
         markets: spec.markets.clone(),
         start_ms: or(spec.start_ms, now_ms),
         end_ms: spec.end_ms,
-        budget_micros: spec.budget_micros,
-        price_micros: spec.price_micros,
+        budget_micros: if counts_plays { spec.goal_plays } else { spec.budget_micros },
+        price_micros: if counts_plays { 1 } else { spec.price_micros },
+        daily_cap_micros: if counts_plays { spec.daily_cap_plays } else { spec.daily_cap_micros },
+        counts_plays,
+        time_zone: time_zone.unwrap_or_default(),
+        display_name: spec.display_name.clone(),
         billable: billable as i32,
         min_stream_ms: or(spec.min_stream_ms, MIN_STREAM_DEFAULT_MS),
         hold_ms: or(spec.hold_ms, HOLD_DEFAULT_MS),
@@ -96,8 +121,13 @@ pub(crate) fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
         markets: spec.markets.clone(),
         start_ms: spec.start_ms,
         end_ms: spec.end_ms,
-        budget_micros: spec.budget_micros,
-        price_micros: spec.price_micros,
+        budget_micros: money(spec, spec.budget_micros),
+        price_micros: money(spec, spec.price_micros),
+        daily_cap_micros: money(spec, spec.daily_cap_micros),
+        goal_plays: plays(spec, spec.budget_micros),
+        daily_cap_plays: plays(spec, spec.daily_cap_micros),
+        time_zone: spec.time_zone.clone(),
+        display_name: spec.display_name.clone(),
         billable: billable as i32,
         min_stream_ms: spec.min_stream_ms,
         hold_ms: spec.hold_ms,
@@ -110,11 +140,22 @@ pub(crate) fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
     }
 }
 
+/// An amount of the book if it is money, and otherwise 0.
+fn money(spec: &proto::Spec, amount: u64) -> u64 {
+    if spec.counts_plays { 0 } else { amount }
+}
+
+/// An amount of the book if it is a number of plays, and otherwise 0.
+fn plays(spec: &proto::Spec, amount: u64) -> u64 {
+    if spec.counts_plays { amount } else { 0 }
+}
+
 /// A campaign for the API, as it stands now.
 pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
     let proto::Campaign { spec, incarnation, created_ms, updated_ms, settled_micros, open_micros, .. } =
         view.campaign.as_ref();
     let counters = view.campaign.counters.unwrap_or_default();
+    let in_money = |amount: u64| spec.as_ref().map_or(amount, |spec| money(spec, amount));
     v1::Campaign {
         spec: spec.as_ref().map(to_wire),
         etag: Version::of(&view.campaign).to_string(),
@@ -123,8 +164,8 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
         created_ms: *created_ms,
         updated_ms: *updated_ms,
         ledger: Some(v1::Ledger {
-            settled_micros: *settled_micros,
-            open_micros: *open_micros,
+            settled_micros: in_money(*settled_micros),
+            open_micros: in_money(*open_micros),
             billed: counters.billed,
             impressions: counters.impressions,
             streams: counters.streams,
@@ -141,6 +182,8 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
         explanation: view.explanation.clone(),
         phase: view.phase(now_ms) as i32,
         deleted_ms: view.campaign.deleted_ms,
+        planned_micros: view.planned_micros.map(in_money),
+        planned_plays: spec.as_ref().zip(view.planned_micros).map_or(0, |(spec, planned)| plays(spec, planned)),
     }
 }
 
@@ -264,7 +307,12 @@ mod tests {
             counters: Some(proto::Counters { billed: 3, skips: 1, ..Default::default() }),
             ..Default::default()
         };
-        let view = CampaignView { campaign: Arc::new(campaign), open_allowances: 2, explanation: "paused".into() };
+        let view = CampaignView {
+            campaign: Arc::new(campaign),
+            open_allowances: 2,
+            explanation: "paused".into(),
+            planned_micros: None,
+        };
         let shown = super::campaign(&view, 5_000);
         assert_eq!((shown.etag.as_str(), shown.state()), ("2-4", v1::CampaignState::Paused));
         assert_eq!(shown.phase(), v1::CampaignPhase::Paused);

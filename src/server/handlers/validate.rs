@@ -236,6 +236,7 @@ pub(crate) fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<Fiel
         || format!("must be at most {PAGE_SIZE_MAX}, but is {size}"),
     );
     bad.bytes("owner", &request.owner, 0, OWNER_BYTES_MAX);
+    bad.bytes("track_id", &request.track_id, 0, TRACK_BYTES_MAX);
     let (key, value) = request.label.split_once('=').unwrap_or((&request.label, ""));
     bad.check(
         key.len() <= LABEL_BYTES_MAX && value.len() <= LABEL_BYTES_MAX && (!key.is_empty() || request.label.is_empty()),

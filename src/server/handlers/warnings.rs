@@ -1,6 +1,7 @@
 //! Warnings about settings of a campaign that are valid but unwise, or probably meant otherwise.
 
 use andante_campaign::{
+    day::DAY_MS,
     limits::{HOLD_DEFAULT_MS, MICROS_MAX, REPORTING_MS, USUAL_TRACK_MS},
     proto::{Kind, Spec},
     spec::shortest_hold_ms,
@@ -23,7 +24,7 @@ const SMALL_PRICE_MICROS: u64 = 10;
 /// The warnings, as text for the campaign's owner.
 pub(crate) fn warnings(spec: &Spec) -> Vec<String> {
     let mut warnings = wrong_units(spec);
-    warnings.extend([unspent(spec), short_hold(spec), short_flight(spec)].into_iter().flatten());
+    warnings.extend([unspent(spec), low_cap(spec), short_hold(spec), short_flight(spec)].into_iter().flatten());
     warnings
 }
 
@@ -33,12 +34,52 @@ pub(super) fn update_warnings(old: &Spec, new: &Spec, has_run: bool) -> Vec<Stri
     if has_run && old.frequency_cap == 0 && new.frequency_cap > 0 {
         warnings.push("the frequency cap does not count the placements that were made while there was no cap".into());
     }
+    if has_run && new.daily_cap_micros > 0 && old.time_zone != new.time_zone {
+        warnings.push("if the new time zone is already on the next date, that day's cap can be spent at once".into());
+    }
+    if has_run && old.owner != new.owner {
+        warnings.push(format!(
+            "money that has been billed stays with {:?} in reports and statements. Later billings go to {:?}",
+            old.owner, new.owner
+        ));
+    }
     warnings
 }
 
 /// The warnings about settings in seconds or units of money, also of an incomplete campaign: each is told by itself.
 pub(super) fn wrong_units(spec: &Spec) -> Vec<String> {
-    [seconds_of_stream(spec), seconds_of_window(spec), small_amount(spec)].into_iter().flatten().collect()
+    [seconds_of_stream(spec), seconds_of_window(spec), small_amount(spec), odd_track(spec)]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// A track id that no ranker is likely to send.
+fn odd_track(spec: &Spec) -> Option<String> {
+    spec.tracks.iter().find_map(|track| {
+        let is_link = track.contains("://") || track.split_once('/').is_some_and(|(host, _)| host.ends_with(".com"));
+        if is_link {
+            Some(format!(
+                "the track {track:?} is a link, so it will not match a candidate. Use the id that the ranker sends"
+            ))
+        } else {
+            let why = "looks like several ids, so it may not match a candidate. Give each track by itself";
+            track.contains([' ', '|', ',', ';', '/']).then(|| format!("the track {track:?} {why}"))
+        }
+    })
+}
+
+/// A daily cap with which the budget cannot be spent. A flight can begin and end in the middle of a day.
+fn low_cap(spec: &Spec) -> Option<String> {
+    let days = spec.end_ms.saturating_sub(spec.start_ms).div_ceil(DAY_MS);
+    let (at_most, unit) =
+        (spec.daily_cap_micros.saturating_mul(days), if spec.counts_plays { "plays" } else { "micros" });
+    (spec.daily_cap_micros > 0 && at_most < spec.budget_micros).then(|| {
+        format!(
+            "the daily cap allows only about {at_most} {unit} during the flight, but the campaign has {} {unit}",
+            spec.budget_micros
+        )
+    })
 }
 
 fn seconds_of_stream(spec: &Spec) -> Option<String> {
@@ -65,7 +106,9 @@ fn seconds_of_window(spec: &Spec) -> Option<String> {
 fn small_amount(spec: &Spec) -> Option<String> {
     let Spec { budget_micros, price_micros, .. } = *spec;
     // Zero: not given.
-    let (field, micros) = if (1..SMALL_BUDGET_MICROS).contains(&budget_micros) {
+    let (field, micros) = if spec.counts_plays {
+        return None;
+    } else if (1..SMALL_BUDGET_MICROS).contains(&budget_micros) {
         ("budget_micros", budget_micros)
     } else if (1..SMALL_PRICE_MICROS).contains(&price_micros) {
         ("price_micros", price_micros)

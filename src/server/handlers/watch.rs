@@ -22,6 +22,7 @@ use andante_campaign::proto;
 struct Watch {
     api: Arc<Api>,
     name: String,
+    caller: proto::Caller,
     ticks: Interval,
     ends: Option<Instant>,
     /// Set after the last message.
@@ -34,6 +35,7 @@ pub(super) async fn start(
     api: Arc<Api>,
     request: v1::WatchPacingRequest,
     metadata: &MetadataMap,
+    caller: proto::Caller,
     deadline: Instant,
 ) -> Result<impl Stream<Item = Result<v1::WatchPacingResponse, Status>> + Send + use<>, ApiError> {
     let interval_ms = validate::watch(&request).map_err(ApiError::Invalid)?;
@@ -41,7 +43,7 @@ pub(super) async fn start(
         return Err(ApiError::Draining);
     }
     let permit = Arc::clone(&api.watches).try_acquire_owned().map_err(|_| ApiError::Overloaded("pacing watches"))?;
-    let found = api.node.campaigns().find(&request.name, deadline).await?;
+    let found = api.node.campaigns().find(&request.name, deadline).await?.seen_by(&caller);
     if found.campaign.is_none() {
         return Err(campaign::missing(&request.name, found.deleted.as_ref()));
     }
@@ -49,7 +51,7 @@ pub(super) async fn start(
     let mut ticks = interval(Duration::from_millis(interval_ms));
     // A slow reader gets current values, not a backlog.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let watch = Watch { api, name: request.name, ticks, ends, over: false, _permit: permit };
+    let watch = Watch { api, name: request.name, caller, ticks, ends, over: false, _permit: permit };
     Ok(stream::unfold(watch, |mut watch| async move {
         let item = watch.next().await?;
         watch.over |= item.is_err();
@@ -71,9 +73,9 @@ impl Watch {
         }
         let deadline = Instant::now() + Duration::from_millis(self.api.node.settings().report_deadline_ms);
         let pacing = match self.api.node.campaigns().pacing(&self.name, deadline).await {
-            Ok(Some(pacing)) => pacing,
-            // The stream ends without an error when the campaign is deleted.
-            Ok(None) => return None,
+            Ok(Some(pacing)) if pacing.view.is_visible_to(&self.caller) => pacing,
+            // The stream ends without an error when the campaign is deleted or goes to another owner.
+            Ok(_) => return None,
             Err(error) => return Some(Err(ApiError::from(error).into())),
         };
         self.over = is_over(&pacing.view.campaign, pacing.now_ms);
@@ -110,6 +112,7 @@ fn message(pacing: &PacingView) -> v1::WatchPacingResponse {
         state: spec::state_to_wire(campaign.state()) as i32,
         explanation: pacing.view.explanation.clone(),
         phase: pacing.view.phase(pacing.now_ms) as i32,
+        counts_plays: campaign.spec.as_ref().is_some_and(|spec| spec.counts_plays),
     }
 }
 

@@ -57,7 +57,7 @@ macro_rules! metrics {
             /// The transport between nodes.
             pub transport: TransportMetrics,
             $(#[doc = $help] $visibility $field: $type,)+
-            /// The cluster's settings, in the order of [`ClusterSettings::MEANINGS`].
+            /// The cluster's numeric settings, in the order of [`ClusterSettings::MEANINGS`].
             cluster_settings: Vec<SettingGauge>,
             /// Campaigns in `campaign_stranded_micros`.
             stranded_campaigns: Mutex<Vec<String>>,
@@ -74,6 +74,7 @@ macro_rules! metrics {
                     $($field: registrar.add($name, $unit, $help),)+
                     cluster_settings: ClusterSettings::MEANINGS
                         .iter()
+                        .filter(|(field, _)| *field != "currency")
                         .map(|(field, meaning)| match field.strip_suffix("_ms") {
                             Some(name) => SettingGauge::Time(registrar.add(name, "ms", meaning)),
                             None => SettingGauge::Share(registrar.add(field, "ratio", meaning)),

@@ -77,6 +77,7 @@ fn encode(settings: ClusterSettings) -> Vec<u8> {
         heal_after_ms,
         promoted_share,
         skip_margin,
+        currency: settings.currency.into(),
     }
     .encode_to_vec()
 }
@@ -96,8 +97,16 @@ fn find(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<Ve
     let records::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = decoded;
     let promoted_share = decoded.promoted_share.unwrap_or(own.promoted_share);
     let skip_margin = decoded.skip_margin.unwrap_or(own.skip_margin);
-    let settings =
-        ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin };
+    let currency = decoded.currency.try_into().map_err(|why| anyhow::anyhow!("the currency {why}"))?;
+    let settings = ClusterSettings {
+        skew_margin_ms,
+        close_grace_ms,
+        retry_window_ms,
+        heal_after_ms,
+        promoted_share,
+        skip_margin,
+        currency,
+    };
     settings.validate()?;
     Ok(Some(VersionedSettings { settings, revision: setting.revision }))
 }
@@ -272,7 +281,7 @@ fn changed(
     if !problems.is_empty() {
         return Err(SettingsChangeError::Invalid(problems));
     }
-    let guardrails = |settings: ClusterSettings| (settings.promoted_share, settings.skip_margin);
+    let guardrails = |settings: ClusterSettings| (settings.promoted_share, settings.skip_margin, settings.currency);
     if level < GUARDRAILS && guardrails(settings) != guardrails(there.settings) {
         return Err(SettingsChangeError::FeatureLevel { level, needed: GUARDRAILS });
     }
@@ -296,6 +305,7 @@ mod tests {
             heal_after_ms: 300_000,
             promoted_share: 1.0,
             skip_margin: 0.3,
+            currency: crate::settings::Currency::UNNAMED,
         },
         revision: 7,
     };
@@ -315,6 +325,7 @@ mod tests {
             heal_after_ms: 0,
             promoted_share: 0.2,
             skip_margin: 0.5,
+            currency: "sek".to_owned().try_into().expect("a currency"),
         };
         let versioned = VersionedSettings { settings, revision: 7 };
         assert_eq!(find(&holding(encode(settings)), DEFAULT.settings).expect("decodes"), Some(versioned));

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::{Node, SettingsChangeError};
 use crate::{
+    blocked::BlockError,
     campaigns::{ReadError, WriteError},
     feature,
     peer::v1::ShardSummary,
@@ -47,6 +48,8 @@ pub struct BackedUp {
     pub next_incarnation: u32,
     /// Number of campaigns.
     pub campaigns: u64,
+    /// The tracks that were blocked in that cluster.
+    pub blocked_tracks: Vec<andante_api::v1::BlockedTrack>,
 }
 
 /// Why a step of a restore failed. Each step may be repeated.
@@ -165,10 +168,18 @@ impl Node {
                 heal_after_ms: settings.heal_after_ms,
                 promoted_share: settings.promoted_share.min(backup.settings.promoted_share),
                 skip_margin: settings.skip_margin.min(backup.settings.skip_margin),
+                currency: [backup.settings.currency, settings.currency]
+                    .into_iter()
+                    .find(|named| *named != Default::default())
+                    .unwrap_or_default(),
                 ..backup.settings
             };
         };
         self.change_cluster_settings(apply, None, deadline).await?;
+        self.campaigns.blocked().block(&backup.blocked_tracks, deadline).await.map_err(|error| match error {
+            BlockError::Setting(error) => RestoreError::Directory(error),
+            other => RestoreError::NotRestorable(other.to_string()),
+        })?;
         let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation });
         let shards = (0..self.info.shards).map(ShardId);
         try_join_all(shards.map(|shard| self.campaigns.restore(shard, &backup.backup_id, begin.clone(), deadline)))
@@ -193,17 +204,26 @@ impl Node {
             let reason = "the node's disk is nearly full: add space".into();
             return Err(WriteError::Full { reason }.into());
         }
+        let level = feature::level(&self.host.directory().borrow());
         let mut shards: BTreeMap<ShardId, RestoreCampaigns> = BTreeMap::new();
         for bytes in campaigns {
             let campaign = CampaignBackup::decode(&bytes[..]).ok();
             let name = campaign.as_ref().and_then(|c| c.campaign.as_ref()?.spec.as_ref()).map(|spec| &spec.name);
             let shard = name.map(|name| self.host.shard_of(campaign_key(name)));
+            let is_newer = |campaign: &Campaign| {
+                let needed = campaign.spec.as_ref().and_then(feature::needed_by);
+                needed.is_some() || campaign.creator.is_some() || !campaign.archive.is_empty()
+            };
+            if level < feature::HISTORY && campaign.iter().flat_map(|backup| &backup.campaign).any(is_newer) {
+                let why = format!("this backup needs a cluster of feature level {}", feature::HISTORY);
+                return Err(RestoreError::NotRestorable(why));
+            }
             match shard.zip(campaign) {
                 Some((shard, campaign)) => shards.entry(shard).or_default().campaigns.push(campaign),
                 None => return Err(RestoreError::NotRestorable("a campaign can't be decoded".into())),
             }
         }
-        if !final_ledgers.is_empty() && feature::level(&self.host.directory().borrow()) < feature::RESTORED_LEDGERS {
+        if !final_ledgers.is_empty() && level < feature::RESTORED_LEDGERS {
             let why = format!("final ledgers need a cluster of feature level {}", feature::RESTORED_LEDGERS);
             return Err(RestoreError::NotRestorable(why));
         }

@@ -21,7 +21,7 @@ use andante_campaign::{
     proto::{Kind, Outcome},
     quote::{Quote, QuoteError, cluster_tag},
     score::Intent,
-    token::Origin,
+    token::{Origin, TRACK_MASK},
 };
 
 /// The pause between two attempts. An allowance takes about one tick to arrive.
@@ -149,6 +149,10 @@ impl Router {
     fn claim_here(&self, quote: &Quote, terms: Terms) -> Result<Claimed, ClaimRefused> {
         let shard =
             self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
+        let (surface, arm, track) = (quote.surface, quote.arm, track_key(quote.track_id));
+        if self.topology.blocked.hashes().contains(&track) {
+            return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
+        }
         // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
         let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
         let Some(cell) = self.cell_of(quote).filter(|cell| cell.incarnation == quote.incarnation) else {
@@ -157,7 +161,10 @@ impl Router {
             return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });
         };
         let awaits_allowance = || {
-            shard.book().stored(cell.key).is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me))
+            shard
+                .book()
+                .stored(cell.key)
+                .is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me, query.now_ms))
         };
         let taken = cell.claim(&query, quote.revision, awaits_allowance)?;
         if terms.hold_out
@@ -171,11 +178,15 @@ impl Router {
                 kind: Kind::NotUsed.into(),
                 listener: quote.listener,
                 hold_out: true,
+                track: track & TRACK_MASK,
+                surface: surface.into(),
+                market: u16::from_be_bytes(quote.market).into(),
+                arm: arm.into(),
+                issued_s: u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX),
                 ..Outcome::default()
             };
             proposer.post(vec![release], Instant::now() + HOLD_OUT_TIMEOUT);
         }
-        let (surface, arm, track) = (quote.surface, quote.arm, track_key(quote.track_id));
         let origin = Origin { surface, arm, track, hold_out: terms.hold_out, ..Origin::default() };
         Ok((self.mint(&query, &cell, taken, origin, terms.hold_ms), String::from(&*cell.view().settings.name)))
     }
@@ -237,9 +248,13 @@ fn refused(status: ClaimStatus) -> v1::ClaimResult {
             "another cluster issued the quote, or this cluster was restored from a backup since"
         }
         ClaimStatus::CampaignChanged => "the campaign was edited after the offer; score again",
-        ClaimStatus::NotRunning => "the campaign is paused, ended or deleted, or its flight is over",
+        ClaimStatus::NotRunning => {
+            "the campaign is paused, ended or deleted, its flight is over, or the track is blocked"
+        }
         ClaimStatus::FrequencyCap => "the listener has reached the campaign's frequency cap",
-        ClaimStatus::NoBudget => "the rest of the campaign's budget has been billed or reserved since the offer",
+        ClaimStatus::NoBudget => {
+            "the rest of the campaign's budget or daily cap has been billed or reserved since the offer"
+        }
         ClaimStatus::Unavailable => "no token could be issued before the deadline",
         ClaimStatus::PromotedShare => "the slate already has the cluster's share of promoted tracks",
     };

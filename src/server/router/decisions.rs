@@ -12,9 +12,12 @@ pub(super) fn decisions<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placi
     let known = known_decisions(scoring, placing);
     let mut decisions = Vec::new();
     for position in 0..scoring.candidates.len() {
-        for Entry { cell } in scoring.entries(position) {
+        let blocked = scoring.blocked.iter().find(|(blocked, _)| *blocked == position);
+        let is_blocked = blocked.is_some();
+        for Entry { cell } in blocked.map_or(scoring.entries(position), |(_, entries)| entries.as_ref()) {
             let candidate = position as u32;
-            let (reason, score) = known.get(&(candidate, cell.key)).copied().unwrap_or((DecisionReason::Unknown, 0.0));
+            let unknown = if is_blocked { DecisionReason::TrackBlocked } else { DecisionReason::Unknown };
+            let (reason, score) = known.get(&(candidate, cell.key)).copied().unwrap_or((unknown, 0.0));
             // The catalog may still list a campaign for a track that it no longer contains.
             if reason == DecisionReason::Unspecified {
                 continue;
@@ -27,7 +30,7 @@ pub(super) fn decisions<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placi
                 reason: reason.into(),
                 detail: detail(reason).into(),
                 score,
-                price_micros: view.settings.price_micros,
+                price_micros: view.settings.money(view.settings.price_micros),
                 relevance_needed: cell.relevance_needed(&scoring.query, scoring.candidates.tracks[position]),
             });
         }
@@ -77,6 +80,8 @@ fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::NoSlot => "candidates with higher scores filled the slots or the promoted share",
         DecisionReason::HeldBack => "the track is held back, because listeners skip it far more often than is usual",
         DecisionReason::ListenerLimit => "the campaign's frequency cap cannot count another listener",
+        DecisionReason::TrackBlocked => "the track is blocked in all campaigns",
+        DecisionReason::DailyCap => "the campaign has reached its daily cap",
         DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",
     }
 }

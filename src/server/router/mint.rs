@@ -50,6 +50,12 @@ impl Router {
             listener: query.listener,
             details,
         });
-        Token { bytes, expires_ms, price_micros: if origin.hold_out { 0 } else { taken.price_micros } }
+        let price_micros = match taken.price_micros {
+            _ if origin.hold_out => 0,
+            // Only this price can belong to a campaign that counts plays.
+            1 => cell.view().settings.money(1),
+            price_micros => price_micros,
+        };
+        Token { bytes, expires_ms, price_micros }
     }
 }

@@ -19,7 +19,7 @@ use andante_api::{
 };
 use andante_campaign::{
     proto::{self, Kind},
-    token::{TRACK_MASK, TokenDetails, TokenError},
+    token::{Origin, TRACK_MASK, TokenDetails, TokenError},
 };
 
 /// The events of one request for one shard: their positions, and the outcomes to settle.
@@ -51,9 +51,9 @@ impl Router {
                 Ok(token) => {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
-                    let (track, surface) = match token.details {
-                        TokenDetails::V1 { .. } => (0, 0),
-                        TokenDetails::V2(origin) => (origin.track & TRACK_MASK, origin.surface.into()),
+                    let origin = match token.details {
+                        TokenDetails::V1 { .. } => Origin::default(),
+                        TokenDetails::V2(origin) => origin,
                     };
                     let outcome = proto::Outcome {
                         campaign: token.campaign,
@@ -65,8 +65,11 @@ impl Router {
                         listener: token.listener,
                         last: event.last,
                         hold_out: token.is_hold_out(),
-                        track,
-                        surface,
+                        track: origin.track & TRACK_MASK,
+                        surface: origin.surface.into(),
+                        market: u16::from_be_bytes(origin.market).into(),
+                        arm: origin.arm.into(),
+                        issued_s: origin.issued_s,
                         usual_skips_permille: 0,
                     };
                     group.outcomes.push(feature::outcome(level, outcome));

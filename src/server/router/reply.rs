@@ -74,7 +74,7 @@ impl Router {
                 score: winner.score,
                 campaign: String::from(&*settings.name),
                 owner: String::from(&*settings.owner),
-                price_micros: winner.price_micros,
+                price_micros: settings.money(winner.price_micros),
                 quote: quote.sign(&keys, cluster),
             });
             true

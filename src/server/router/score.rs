@@ -52,8 +52,10 @@ pub(super) struct Scoring<'a, L> {
     pub(super) query: ScoreQuery,
     pub(super) surface: Surface,
     pub(super) candidates: Candidates<'a>,
-    /// The campaigns of each candidate. A repeat has none.
+    /// The campaigns of each candidate. A repeat or a blocked track has none.
     lists: Vec<Option<L>>,
+    /// With `explain`, the position and the campaigns of each blocked candidate.
+    pub(super) blocked: Vec<(usize, TrackEntries)>,
     pub(super) coverage: ShardCoverage,
     /// With `explain`, the candidate, the campaign and the reason of each bid that a cell did not make.
     pub(super) refusals: Vec<(u32, u64, DecisionReason)>,
@@ -92,10 +94,10 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
 impl<'a> Scoring<'a, &TrackEntries> {
     /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
     fn partial(self, found: Found) -> LocalScore<'a> {
-        let Self { request, query, surface, candidates, lists, coverage, refusals } = self;
+        let Self { request, query, surface, candidates, lists, blocked, coverage, refusals } = self;
         let lists = lists.into_iter().map(|list| list.cloned()).collect();
         LocalScore::Partial(Box::new((
-            Scoring { request, query, surface, candidates, lists, coverage, refusals },
+            Scoring { request, query, surface, candidates, lists, blocked, coverage, refusals },
             found,
         )))
     }
@@ -124,6 +126,13 @@ impl Router {
         }
         let mut lists: Vec<_> = candidates.tracks.iter().map(|track| catalog.entries(*track)).collect();
         candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
+        let (blocked_tracks, mut blocked) = (self.topology.blocked.hashes(), Vec::new());
+        if !blocked_tracks.is_empty() {
+            for (position, (list, track)) in lists.iter_mut().zip(candidates.tracks).enumerate() {
+                let entries = list.take_if(|_| blocked_tracks.contains(track)).filter(|_| request.explain);
+                blocked.extend(entries.map(|entries| (position, entries.clone())));
+            }
+        }
         let promoted = lists.iter().flatten().count();
         if self.topology.catalog.campaigns() > CACHED_CAMPAIGNS {
             let mut cells = Vec::with_capacity(promoted);
@@ -131,7 +140,8 @@ impl Router {
             Cell::preload(&cells);
         }
         let mut offers = Vec::with_capacity(promoted);
-        let mut scoring = Scoring { request, query, surface, candidates, lists, coverage, refusals: Vec::new() };
+        let mut scoring =
+            Scoring { request, query, surface, candidates, lists, blocked, coverage, refusals: Vec::new() };
         scoring.collect_bids(&mut offers, |coverage, shard| {
             let route =
                 || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };

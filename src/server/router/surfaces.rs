@@ -19,9 +19,12 @@ use tokio::{
     time::{Duration, Instant, timeout_at},
 };
 
-use crate::{directory_setting, peer::v1::SurfaceList};
+use crate::{
+    directory_setting,
+    records::SurfaceList,
+    surface_list::{SETTING, names},
+};
 
-const SETTING: &str = "surfaces";
 /// The most surfaces with a number. Callers have a few dozen, and this many fit into one setting.
 const SURFACES_MAX: usize = 1_024;
 /// Requests wait for a number until this long after the node has asked for it.
@@ -118,11 +121,6 @@ impl Surfaces {
     pub(super) fn stop(&self) {
         self.writer.abort();
     }
-}
-
-fn names(directory: &Directory) -> Vec<String> {
-    let stored = directory.settings.get(SETTING).map(|setting| SurfaceList::decode(&*setting.value));
-    stored.and_then(Result::ok).unwrap_or_default().names
 }
 
 /// Appends the names that are new and that fit.

@@ -38,7 +38,37 @@ pub(super) const DEFAULT: ClusterSettings = ClusterSettings {
     heal_after_ms: 300_000,
     promoted_share: 1.0,
     skip_margin: 0.3,
+    currency: Currency::UNNAMED,
 };
+
+/// The ISO 4217 code of the cluster's currency, if an operator has named it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Currency(Option<[u8; 3]>);
+
+impl Currency {
+    /// The currency of a cluster whose operator has not named one.
+    pub const UNNAMED: Self = Self(None);
+}
+
+/// Reads three letters in any case. An empty text is [`Currency::UNNAMED`].
+impl TryFrom<String> for Currency {
+    type Error = &'static str;
+
+    fn try_from(code: String) -> Result<Self, Self::Error> {
+        match *code.to_ascii_uppercase().as_bytes() {
+            [] => Ok(Self::UNNAMED),
+            [a, b, c] if code.bytes().all(|letter| letter.is_ascii_alphabetic()) => Ok(Self(Some([a, b, c]))),
+            _ => Err("must be a code of three letters, such as EUR or USD"),
+        }
+    }
+}
+
+impl From<Currency> for String {
+    fn from(currency: Currency) -> Self {
+        currency.0.into_iter().flatten().map(char::from).collect()
+    }
+}
 
 documented! {
     /// Settings on which all nodes of a cluster agree. A shard's leader puts them into its commands, so that replicas
@@ -62,6 +92,8 @@ documented! {
         /// A track is held back if its share of skips exceeds the usual share by more than this. With 0.3, and a usual
         /// share of 0.25, that is from 0.55 on. At 1 no track is held back.
         pub skip_margin: f64,
+        /// The currency of all amounts, such as EUR. Reports show it. A change converts no amount.
+        pub currency: Currency,
     }
 }
 
@@ -72,8 +104,8 @@ impl Default for ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Name and value of each field. The names are the same in the configuration and in the API. Those that end in `_ms`
-    /// are whole numbers, and the others are shares.
+    /// Name and value of each numeric field. The names are the same in the configuration and in the API. Those that end
+    /// in `_ms` are whole numbers, and the others are shares.
     pub fn fields(&self) -> [(&'static str, f64); 6] {
         [
             ("skew_margin_ms", self.skew_margin_ms as f64),
@@ -151,7 +183,8 @@ impl From<ClusterSettings> for v1::ClusterSettings {
     fn from(settings: ClusterSettings) -> Self {
         let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
         let (promoted_share, skip_margin) = (Some(settings.promoted_share), Some(settings.skip_margin));
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
+        let currency = settings.currency.into();
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
     }
 }
 
@@ -161,7 +194,8 @@ impl From<v1::ClusterSettings> for ClusterSettings {
         let v1::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
         let promoted_share = settings.promoted_share.unwrap_or(DEFAULT.promoted_share);
         let skip_margin = settings.skip_margin.unwrap_or(DEFAULT.skip_margin);
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin }
+        let currency = settings.currency.try_into().unwrap_or_default();
+        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
     }
 }
 
@@ -265,6 +299,7 @@ mod tests {
             heal_after_ms: 1,
             promoted_share: 0.0,
             skip_margin: 1.01,
+            currency: Currency::UNNAMED,
         };
         let fields: Vec<_> = bad.problems().into_iter().map(|problem| problem.field).collect();
         assert_eq!(fields, bad.fields().map(|(field, _)| field));

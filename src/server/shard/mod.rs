@@ -303,6 +303,11 @@ impl Shard {
         restore_pacer(campaign, self.weeks.shape(&campaign.spec.markets))
     }
 
+    /// The expected week of traffic in these markets.
+    pub(crate) fn week(&self, markets: &[String]) -> Arc<andante_campaign::traffic::Shape> {
+        self.weeks.shape(markets)
+    }
+
     /// The pacer for the campaign's next actor on this node. If the cell is issuing tokens, its weights are newer than
     /// the checkpoint, and the pacer continues from them.
     pub(crate) fn next_pacer(&self, campaign: &CampaignState) -> Pacer {

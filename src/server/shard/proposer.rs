@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::Shard;
-use crate::{clock::NodeClock, feature, metrics::Metrics};
+use crate::{clock::NodeClock, feature, metrics::Metrics, surface_list::CachedNames};
 use andante_campaign::proto::{self, OutcomeStatus};
 
 /// Jobs waiting per shard; more are refused at once.
@@ -115,7 +115,7 @@ impl Proposer {
         metrics: Arc<Metrics>,
     ) -> (Self, tokio::task::JoinHandle<()>) {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
-        let task = tokio::spawn(run(Target { host, shard, clock, metrics }, jobs));
+        let task = tokio::spawn(run(Target { host, shard, clock, metrics, surfaces: CachedNames::default() }, jobs));
         (Self { queue }, task)
     }
 
@@ -151,6 +151,7 @@ struct Target {
     shard: Arc<Shard>,
     clock: Arc<NodeClock>,
     metrics: Arc<Metrics>,
+    surfaces: CachedNames,
 }
 
 /// Decides when the next entry is proposed. Callers that just got an answer often report again at once. If the entry
@@ -242,7 +243,7 @@ async fn propose(target: &Target, jobs: Vec<Job>) -> (usize, Duration) {
 }
 
 async fn settle_all(target: &Target, mut jobs: Vec<Job>) {
-    let Target { host, shard, clock, metrics } = target;
+    let Target { host, shard, clock, metrics, surfaces } = target;
     let (shard, usual_skips) = (shard.id, &shard.usual_skips);
     let mut retried = false;
     let mut backoff = RETRY;
@@ -252,7 +253,8 @@ async fn settle_all(target: &Target, mut jobs: Vec<Job>) {
         let until = last.checked_sub(REPLY_RESERVE).unwrap_or(last).min(now + TRY_TIMEOUT);
         let mut outcomes: Vec<_> = jobs.iter().flat_map(|job| job.outcomes.iter().copied()).collect();
         usual_skips.lock().stamp(&mut outcomes);
-        let kind = feature::outcomes(feature::level(&host.directory().borrow()), outcomes, clock.now_ms());
+        let directory = host.directory().borrow().clone();
+        let kind = feature::outcomes(feature::level(&directory), outcomes, clock.now_ms(), &surfaces.get(&directory));
         let command = proto::Command { kind: Some(kind) };
         let result = Box::pin(host.submit(shard, Bytes::from(command.encode_to_vec()), until)).await;
         metrics.propose.observe_micros(now.elapsed().as_micros() as u64);

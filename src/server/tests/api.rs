@@ -133,6 +133,11 @@ async fn writes_are_guarded_by_etags_masks_and_states() {
     served.stop().await;
 }
 
+/// The plan advances with the time of each answer.
+fn without_plan(campaign: v1::Campaign) -> v1::Campaign {
+    v1::Campaign { planned_micros: None, ..campaign }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_etag_of_a_deleted_campaign_fits_no_later_one_of_its_name() {
     let served = Served::start().await;
@@ -163,7 +168,7 @@ async fn an_etag_of_a_deleted_campaign_fits_no_later_one_of_its_name() {
     assert_eq!(fields(client.pause_campaign(pause).await), ["etag"]);
     let get = v1::GetCampaignRequest { name, ..Default::default() };
     let there = client.get_campaign(get).await.unwrap().into_inner().campaign;
-    assert_eq!(there, Some(new));
+    assert_eq!(there.map(without_plan), Some(without_plan(new)));
     served.stop().await;
 }
 
@@ -197,7 +202,7 @@ async fn a_write_that_is_repeated_after_its_campaign_went_is_answered_as_gone() 
         assert_eq!(client.delete_campaign(delete.clone()).await.unwrap().into_inner().campaign, None);
         // In the second round a later campaign of that name exists: it must not change.
         let anew = v1::CreateCampaignRequest { request_id: "anew".into(), spec: create.spec.clone() };
-        let there = client.create_campaign(anew).await.unwrap().into_inner().campaign;
+        let there = client.create_campaign(anew).await.unwrap().into_inner().campaign.map(without_plan);
         assert_eq!(later.get_or_insert(there.clone()), &there);
     }
     served.stop().await;
@@ -471,8 +476,9 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
         heal_after_ms: 300_000,
         promoted_share: Some(1.0),
         skip_margin: Some(0.3),
+        currency: String::new(),
     };
-    assert_eq!(read.settings, Some(formed), "those of the node that formed the cluster");
+    assert_eq!(read.settings, Some(formed.clone()), "those of the node that formed the cluster");
 
     let update = |settings, paths: &[&str], etag: &str| v1::UpdateClusterSettingsRequest {
         settings: Some(settings),
@@ -484,10 +490,10 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
         close_grace_ms: 1,
         retry_window_ms: 999,
         heal_after_ms: 4_999,
-        ..formed
+        ..formed.clone()
     };
     let all = ["skew_margin_ms", "close_grace_ms", "retry_window_ms", "heal_after_ms"];
-    let refused = client.update_cluster_settings(update(beyond, &all, "")).await.expect_err("is refused");
+    let refused = client.update_cluster_settings(update(beyond.clone(), &all, "")).await.expect_err("is refused");
     let expected = "settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is 60001 ms";
     assert!(refused.message().contains(expected), "{refused}");
     assert_eq!(
@@ -504,8 +510,8 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
     let wanted = v1::ClusterSettings { skew_margin_ms: 8_000, retry_window_ms: 1, ..Default::default() };
     let change = update(wanted, &["skew_margin_ms", "close_grace_ms"], &read.etag);
     let changed = client.update_cluster_settings(change.clone()).await.expect("changes").into_inner();
-    let expected = v1::ClusterSettings { skew_margin_ms: 8_000, close_grace_ms: 0, ..formed };
-    assert_eq!(changed.settings, Some(expected));
+    let expected = v1::ClusterSettings { skew_margin_ms: 8_000, close_grace_ms: 0, ..formed.clone() };
+    assert_eq!(changed.settings, Some(expected.clone()));
     assert_ne!(changed.etag, read.etag);
     let here = served.node.cluster_settings();
     assert_eq!((here.skew_margin_ms, here.close_grace_ms), (8_000, 0), "in force when it is answered");

@@ -12,4 +12,6 @@ mod leadership;
 mod mutants;
 mod node;
 mod offers;
+mod owners;
 mod partition;
+mod reports;

@@ -25,6 +25,7 @@ pub(crate) use self::{
     shards::{Route, ShardSet, Shards},
 };
 use crate::{
+    blocked::Blocked,
     cell::LocalShard,
     clock::NodeClock,
     metrics::Metrics,
@@ -40,6 +41,7 @@ pub(crate) struct Topology {
     pub(crate) host: Arc<Host>,
     pub(crate) shards: Shards,
     pub(crate) catalog: Arc<Catalog>,
+    pub(crate) blocked: Blocked,
     pub(crate) links: Links,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) metrics: Arc<Metrics>,
@@ -66,7 +68,8 @@ impl Topology {
         let links = Links::new(dial, source, metrics.clone());
         let (me, shards, ready) =
             (host.identity().node_id, Shards::new(shards), tokio::sync::watch::Sender::new(false));
-        Arc::new(Self { me, host, shards, catalog, links, clock, metrics, ready })
+        let blocked = Blocked::start(host.clone());
+        Arc::new(Self { me, host, shards, catalog, blocked, links, clock, metrics, ready })
     }
 
     /// The state that a shard's cells share on this node.

@@ -274,6 +274,7 @@ impl<'a> Replay<'a> {
             relevance_floor: 0.0,
             boost_cap: 1.0,
             expected_billable_share: options.expected_billable_share.unwrap_or(options.billable_share),
+            daily_cap_micros: 0,
         };
         let level = options.forecast_factor.map(|f| f * all.len() as f64 / flight_ms as f64);
         let week = Arc::new(match options.known_week {

@@ -187,7 +187,9 @@ impl Cluster {
     pub(super) fn claim(&self, node: usize, campaign: usize, query: &ScoreQuery) -> Result<Taken, ClaimRefused> {
         let state = self.state(campaign);
         let attempt = |cell: &Cell| {
-            cell.claim(query, state.revision as u32, || cell.awaits_allowance(state, holder(LEADER, 0).node_id))
+            cell.claim(query, state.revision as u32, || {
+                cell.awaits_allowance(state, holder(LEADER, 0).node_id, query.now_ms)
+            })
         };
         match attempt(self.cell(node, campaign)) {
             Err(ClaimRefused::NotYet) if node != LEADER => attempt(self.cell(LEADER, campaign)),
@@ -296,7 +298,7 @@ impl Cluster {
         }
         if !outcomes.is_empty() {
             self.usual_skips.stamp(&mut outcomes);
-            self.apply(feature::outcomes(FEATURE_LEVEL, outcomes, self.now_ms));
+            self.apply(feature::outcomes(FEATURE_LEVEL, outcomes, self.now_ms, &[]));
             self.book.last_effects().played.iter().for_each(|played| self.usual_skips.observe(played));
         }
     }
@@ -308,12 +310,13 @@ impl Cluster {
         let (campaign, shard_time_ms) = (self.book.campaign(key).expect("campaigns stay"), self.book.shard_time_ms());
         let actor = self.actors[position].get_or_insert_with(|| {
             self.epoch += 1;
-            let (time, holder) = (StepTime { now_ms: at.now_ms, shard_time_ms }, holder(LEADER, self.epoch));
+            let (time, holder) =
+                (StepTime { now_ms: at.now_ms, shard_time_ms, today: None }, holder(LEADER, self.epoch));
             let pacer = restore_pacer(campaign, self.week.clone());
             let controller = Controller::new(time, campaign, pacer, holder, self.settings.allowance_life_max_ms);
             Executor::start(cell.clone(), controller, None)
         });
-        let decision = actor.step(at, campaign, shard_time_ms);
+        let decision = actor.step(at, campaign, &self.book);
         self.lost.add(&decision.traffic.lost);
         entry.checkpoints.extend(decision.checkpoint);
         if let Some(status) = decision.status {

@@ -167,6 +167,7 @@ impl server::ServerService for FakeNode {
 #[tonic::async_trait]
 impl campaign::CampaignService for FakeNode {
     type WatchPacingStream = tokio_stream::Empty<Result<v1::WatchPacingResponse, Status>>;
+    type GetReportStream = tokio_stream::Empty<Result<v1::GetReportResponse, Status>>;
 
     async fn import_campaigns(
         &self,
@@ -248,6 +249,41 @@ impl campaign::CampaignService for FakeNode {
         &self,
         _request: Request<v1::DeleteCampaignRequest>,
     ) -> Result<Response<v1::DeleteCampaignResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
+    async fn list_campaign_changes(
+        &self,
+        _request: Request<v1::ListCampaignChangesRequest>,
+    ) -> Result<Response<v1::ListCampaignChangesResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
+    async fn get_report(
+        &self,
+        _request: Request<v1::GetReportRequest>,
+    ) -> Result<Response<Self::GetReportStream>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
+    async fn block_track(
+        &self,
+        _request: Request<v1::BlockTrackRequest>,
+    ) -> Result<Response<v1::BlockTrackResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
+    async fn unblock_track(
+        &self,
+        _request: Request<v1::UnblockTrackRequest>,
+    ) -> Result<Response<v1::UnblockTrackResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
+    async fn list_blocked_tracks(
+        &self,
+        _request: Request<v1::ListBlockedTracksRequest>,
+    ) -> Result<Response<v1::ListBlockedTracksResponse>, Status> {
         Err(Status::unimplemented("not part of the fake"))
     }
 

@@ -52,19 +52,21 @@ enum With {
     Offers,
     /// Requests with slots on each of `--programs` with the same requests on the first.
     Slots,
+    /// Settles on the second of `--programs` with settles on the first, in calls of 1 and of 100 outcomes.
+    Settles,
 }
 
 impl With {
     fn needs_programs(self) -> bool {
-        matches!(self, Self::Offers | Self::Slots)
+        matches!(self, Self::Offers | Self::Slots | Self::Settles)
     }
 }
 
 /// Compares Andante with others, side by side.
 #[derive(Debug, clap::Parser)]
 struct Args {
-    /// The comparisons to run. By default these are `offers` and `slots` if `--programs` is given, and otherwise all
-    /// others.
+    /// The comparisons to run. By default these are `offers`, `slots` and `settles` if `--programs` is given, and
+    /// otherwise all others.
     with: Vec<With>,
     /// Optimised programs to compare. The first one is the baseline. A relative path starts at the root of the
     /// repository.
@@ -110,7 +112,7 @@ fn main() -> anyhow::Result<()> {
     let chosen: Vec<&With> = With::value_variants().iter().filter(is_chosen).collect();
     anyhow::ensure!(
         has_programs || !chosen.iter().any(|with| with.needs_programs()),
-        "`offers` and `slots` need --programs"
+        "`offers`, `slots` and `settles` need --programs"
     );
     // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
     let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -122,6 +124,7 @@ fn main() -> anyhow::Result<()> {
             With::Nodes => runtime.block_on(nodes::compare(&args))?,
             With::Offers => one_thread.block_on(programs::offers(&args))?,
             With::Slots => one_thread.block_on(programs::slots(&args))?,
+            With::Settles => runtime.block_on(settles::compare(&args))?,
         });
     }
     println!("\n{}", figures::table(&rows));

@@ -15,14 +15,38 @@ use tokio::time::timeout;
 use tonic::{Request, transport::Channel};
 
 use super::{
-    cluster::Cluster,
-    figures::Figure,
+    Args,
+    cluster::{Cluster, Setup},
+    figures::{Figure, Row},
     scores::{DEADLINE, connect, load},
 };
 
 /// Campaigns; each gives a token per score request.
 const CAMPAIGNS: usize = 480;
 const HOUR_MS: u64 = 3_600_000;
+
+/// The outcomes in one call, each with more outcomes a second than a node settles in such calls.
+const BATCHES: [(usize, usize); 2] = [(1, 50_000), (100, 700_000)];
+
+/// One node of each of two programs. They take turns, and the order changes with each round.
+pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let nodes = [1, 0].map(|program| Cluster::start(Setup::new(&args.programs[program], 1, 16)));
+    let sides = [Settled::new(&nodes[0]).await?, Settled::new(&nodes[1]).await?];
+    let (mut rows, length) = (Vec::new(), Duration::from_secs(args.seconds.into()));
+    for (batch, per_s_max) in BATCHES {
+        let mut row = Row::new(format!("settles, {batch} in each call"));
+        for round in 0..args.rounds {
+            let mut figures = Vec::new();
+            for side in [round % 2, 1 - round % 2] {
+                figures
+                    .push(sides[side].measure(batch, per_s_max * args.seconds as usize, args.clients, length).await?);
+            }
+            row.add(figures[round % 2], figures[1 - round % 2]);
+        }
+        rows.push(row);
+    }
+    Ok(rows)
+}
 
 /// A cluster with campaigns whose pacing never binds.
 pub(crate) struct Settled {

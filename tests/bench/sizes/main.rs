@@ -4,11 +4,14 @@
 //! hour and 10 GB of memory.
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
+mod archive;
 mod away;
+mod block;
 #[path = "../compare/figures.rs"]
 #[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
 mod figures;
 mod live;
+mod midnight;
 mod rest;
 #[path = "../compare/scores.rs"]
 #[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
@@ -37,6 +40,12 @@ enum Part {
     Live,
     /// One of three nodes has missed a shard of campaigns of 33 KB each: 30,000 make 1 GB, and need 20 GB of memory.
     Away,
+    /// Campaigns with a history of `--days` days: a statement, the start, the disk, and a second node that catches up.
+    Archive,
+    /// Campaigns with a daily cap pass midnight under load. This needs libfaketime.
+    Midnight,
+    /// A track is blocked on one of three nodes, while all of them make offers for it.
+    Block,
 }
 
 /// Measures nodes with so many campaigns.
@@ -54,10 +63,9 @@ struct Args {
     /// Length of each measurement of scores, and of the load before them, in seconds.
     #[arg(long, default_value_t = 40)]
     seconds: u64,
-    /// In the part `away`, the returning node only gets processor time that the others leave, as if it had a machine of
-    /// its own.
-    #[arg(long)]
-    yielding: bool,
+    /// The days on which each campaign of the part `archive` has delivered.
+    #[arg(long, default_value_t = 30)]
+    days: u64,
     /// Cargo says this to benchmarks.
     #[arg(long, hide = true)]
     bench: bool,
@@ -74,6 +82,9 @@ fn main() -> anyhow::Result<()> {
                 Part::Rest => rest::measure(size)?,
                 Part::Live => runtime.block_on(live::measure(size, &args))?,
                 Part::Away => runtime.block_on(away::measure(size, &args))?,
+                Part::Archive => runtime.block_on(archive::measure(size, args.days))?,
+                Part::Midnight => runtime.block_on(midnight::measure(size, &args))?,
+                Part::Block => runtime.block_on(block::measure(size))?,
             };
             println!("{size}: {figures:?}");
             column.extend(figures);

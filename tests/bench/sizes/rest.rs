@@ -46,7 +46,7 @@ pub(crate) fn measure(size: usize) -> anyhow::Result<Column> {
     Ok(column)
 }
 
-fn timed<T>(work: impl FnOnce() -> T) -> String {
+pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> String {
     let begun = Instant::now();
     work();
     format!("{:.1} s", begun.elapsed().as_secs_f64())

@@ -3,24 +3,31 @@
 use std::{
     collections::{HashMap, hash_map::Entry},
     hash::{BuildHasher as _, RandomState},
-    path::Path,
 };
 
 use indicatif::ProgressBar;
 use prost::Message as _;
 
-use super::{Imported, Skipped, WARNINGS_MAX, fail, spool::Spool};
+use super::{Args, Imported, Skipped, WARNINGS_MAX, fail, spool::Spool};
 use crate::{
-    campaign::file,
+    campaign::{file, sheet::Findings},
     json::{self, Given},
     time,
-    wording::FileNames,
 };
 use andante_api::v1::{CampaignState, ImportCampaignsRequest, ImportFailure};
 use andante_server::handlers;
 
 /// Largest file: a million campaigns with some tracks.
 const FILE_BYTES_MAX: u64 = 1 << 30;
+
+/// What a file shows of a campaign beside its settings. An import cannot carry that over to a new campaign.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Past {
+    Paused,
+    /// The rest of its budget pays for no delivery.
+    UsedUp,
+    PartlySpent,
+}
 
 /// The campaigns of a file. Memory keeps a few numbers of each.
 #[derive(Default)]
@@ -31,36 +38,34 @@ pub(super) struct Checked {
     pub(super) spool: Spool,
     /// The line of each.
     pub(super) lines: Vec<u64>,
-    /// Position and name of those to send that are paused in the file.
-    pub(super) paused: Vec<(u64, String)>,
+    /// Position and name of those to send whose past matters if they do not exist.
+    pub(super) pasts: Vec<(u64, String, Past)>,
     /// What is probably meant otherwise; the first of it.
     pub(super) doubts: Vec<String>,
     /// The file is a list that was cut.
     pub(super) is_cut: bool,
-    /// What the file calls the settings.
-    pub(super) file_names: FileNames,
+    pub(super) findings: Findings,
     /// By the hash of a name: the line of its first campaign, and the hash of its settings.
     firsts: HashMap<u64, (u64, u64)>,
     hasher: RandomState,
 }
 
 impl Checked {
-    /// `update`: campaigns that exist get the settings of the file.
-    pub(super) fn read(path: &Path, update: bool, progress: &ProgressBar) -> anyhow::Result<Self> {
+    pub(super) fn read(args: &Args, progress: &ProgressBar) -> anyhow::Result<Self> {
         let (mut checked, mut kept, now_ms) = (Self::default(), Ok(()), time::now_ms());
-        let read = file::each(path, FILE_BYTES_MAX, |campaign| {
+        let read = file::each(&args.file, FILE_BYTES_MAX, &args.reading, |campaign| {
             progress.inc(1);
             if kept.is_ok() {
-                kept = checked.add(campaign, update, now_ms);
+                kept = checked.add(campaign, args, now_ms);
             }
         });
         progress.finish_and_clear();
-        let file_names = read?;
-        kept.map(|()| Self { file_names, ..checked })
+        let findings = read?;
+        kept.map(|()| Self { findings, ..checked })
     }
 
     /// What a list tells as over is never revived, and of two campaigns with one name only the first counts.
-    fn add(&mut self, campaign: Given, update: bool, now_ms: u64) -> anyhow::Result<()> {
+    fn add(&mut self, campaign: Given, args: &Args, now_ms: u64) -> anyhow::Result<()> {
         let (index, line) = (self.lines.len() as u64, campaign.line);
         self.lines.push(line);
         self.is_cut |= campaign.is_cut;
@@ -84,14 +89,18 @@ impl Checked {
                 first.or_insert((line, settings));
             }
         }
-        if campaign.state == Some(CampaignState::Paused) {
-            self.paused.push((index, name.clone()));
-        }
+        let past = match campaign.spent() {
+            _ if campaign.state == Some(CampaignState::Paused) => Some(Past::Paused),
+            [0, ..] => None,
+            [spent, budget, price] if spent.saturating_add(price) > budget => Some(Past::UsedUp),
+            _ => Some(Past::PartlySpent),
+        };
+        self.pasts.extend(past.map(|past| (index, name.clone(), past)));
         if let room @ 1.. = WARNINGS_MAX - self.doubts.len() {
             let doubts = handlers::doubts(&campaign.spec, now_ms).into_iter().take(room);
             self.doubts.extend(doubts.map(|why| format!("line {line}, {name}: {why}")));
         }
-        self.spool.push(index, &request(campaign, update))
+        self.spool.push(index, &request(campaign, args))
     }
 }
 
@@ -106,13 +115,14 @@ fn why_over(campaign: &Given, now_ms: u64) -> Option<String> {
     }
 }
 
-fn request(campaign: Given, update: bool) -> ImportCampaignsRequest {
+fn request(campaign: Given, args: &Args) -> ImportCampaignsRequest {
     let mut paths: Vec<String> = campaign.fields.into_iter().filter(|field| field != "name").collect();
     // An empty mask would mean that all settings are given.
     if paths.is_empty() {
         paths.push("name".to_owned());
     }
-    ImportCampaignsRequest { spec: Some(campaign.spec), given: Some(prost_types::FieldMask { paths }), update }
+    let (given, base) = (Some(prost_types::FieldMask { paths }), campaign.base.filter(|_| !args.overwrite));
+    ImportCampaignsRequest { spec: Some(campaign.spec), given, update: args.update, base }
 }
 
 #[cfg(test)]
@@ -125,12 +135,18 @@ mod tests {
     fn given(line: u64, name: &str, budget_micros: u64, state: Option<CampaignState>) -> Given {
         let spec = CampaignSpec { name: name.into(), budget_micros, end_ms: 1_000, ..Default::default() };
         let fields = vec!["budget_micros".to_owned(), "name".to_owned()];
-        Given { spec, fields, line, state, is_cut: false }
+        Given { spec, fields, line, state, ..Given::default() }
+    }
+
+    fn args() -> Args {
+        use clap::{Args as _, FromArgMatches as _};
+        let matches = Args::augment_args(clap::Command::new("import")).get_matches_from(["import", "plan.csv"]);
+        Args::from_arg_matches(&matches).expect("the arguments are valid")
     }
 
     fn checked(campaigns: impl IntoIterator<Item = Given>, now_ms: u64) -> Checked {
         let mut checked = Checked::default();
-        campaigns.into_iter().for_each(|campaign| checked.add(campaign, false, now_ms).expect("is kept"));
+        campaigns.into_iter().for_each(|campaign| checked.add(campaign, &args(), now_ms).expect("is kept"));
         checked
     }
 
@@ -149,8 +165,8 @@ mod tests {
             given(7, "c", 5, Some(CampaignState::Paused)),
             given(8, "d", 5, None),
         ];
-        let Checked { imported, spool, paused, .. } = checked(campaigns.clone(), 999);
-        assert_eq!((sent(spool), paused), (vec![0, 4, 5], vec![(4, "c".to_owned())]));
+        let Checked { imported, spool, pasts, .. } = checked(campaigns.clone(), 999);
+        assert_eq!((sent(spool), pasts), (vec![0, 4, 5], vec![(4, "c".to_owned(), Past::Paused)]));
         let reason = "the campaign is ENDED in the file, so it was skipped".to_owned();
         assert_eq!(imported.skipped, [Skipped { index: 1, name: "b".into(), reason }]);
         assert_eq!((imported.result.unchanged, imported.result.failed), (1, 1));
@@ -176,9 +192,9 @@ mod tests {
 
     #[test]
     fn the_name_is_only_given_where_nothing_else_is() {
-        let sent = request(given(1, "a", 5, None), true);
+        let sent = request(given(1, "a", 5, None), &args());
         assert_eq!(sent.given.expect("a mask").paths, ["budget_micros"]);
-        let sent = request(Given { fields: vec!["name".to_owned()], ..given(1, "a", 0, None) }, true);
+        let sent = request(Given { fields: vec!["name".to_owned()], ..given(1, "a", 0, None) }, &args());
         assert_eq!(sent.given.expect("a mask").paths, ["name"], "none would stand for all settings");
     }
 }

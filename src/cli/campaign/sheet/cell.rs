@@ -2,6 +2,26 @@
 //!
 //! Spreadsheets run text that begins like a formula, and turn what looks like a number or a date into one: `007` into
 //! 7, `may-5` into a day. An apostrophe before such text prevents both, and is taken off when the cell is read.
+//!
+//! A spreadsheet may also split a row at another separator than the file's. A formula after a comma or a semicolon
+//! within a cell therefore gets an apostrophe too.
+
+use std::borrow::Cow;
+
+/// Makes Excel read UTF-8.
+pub(crate) const MARK: char = '\u{feff}';
+
+/// What separates cells, and whole numbers from decimals: spreadsheets expect both as their country writes them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Dialect {
+    pub(crate) separator: char,
+    pub(crate) decimal: char,
+}
+
+impl Dialect {
+    pub(crate) const COMMAS: Self = Self { separator: ',', decimal: '.' };
+    pub(crate) const SEMICOLONS: Self = Self { separator: ';', decimal: ',' };
+}
 
 /// What formulas begin with, in Latin and in full width.
 const FORMULAS: [char; 10] = ['=', '+', '-', '@', '\t', '\r', '\u{ff1d}', '\u{ff0b}', '\u{ff0d}', '\u{ff20}'];
@@ -23,15 +43,44 @@ const MONTHS: [&str; 12] = [
 const ERRORS: [&str; 7] = ["#DIV/0!", "#N/A", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!"];
 
 /// The text as a cell that spreadsheets leave as it is.
-pub(super) fn write(text: &str) -> String {
-    if is_changed(text) { format!("'{text}") } else { text.to_owned() }
+pub(crate) fn write(text: &str) -> String {
+    let guarded = with_inner_formulas(text, |formula| format!("'{formula}"));
+    if is_changed(text) { format!("'{guarded}") } else { guarded.into_owned() }
+}
+
+/// A row of cells that [`write`] has made or that hold no user's text.
+pub(crate) fn line(cells: Vec<String>, Dialect { separator, .. }: Dialect) -> String {
+    let quoted = |cell: String| match cell.contains([separator, '"', '\n', '\r']) {
+        true => format!("\"{}\"", cell.replace('"', "\"\"")),
+        false => cell,
+    };
+    cells.into_iter().map(quoted).collect::<Vec<_>>().join(&separator.to_string())
+}
+
+/// Rewrites each part after a separator that begins with a formula, with or without apostrophes before it.
+fn with_inner_formulas(text: &str, rewrite: impl Fn(&str) -> String) -> Cow<'_, str> {
+    if !text.contains([',', ';']) {
+        return text.into();
+    }
+    let mut parts = text.split_inclusive([',', ';']);
+    let first = parts.next().unwrap_or_default().to_owned();
+    let rewritten = parts.fold(first, |text, part| {
+        let start = part.trim_start_matches([' ', '"']);
+        let is_formula = start.trim_start_matches('\'').starts_with(FORMULAS);
+        if is_formula { text + &part[..part.len() - start.len()] + &rewrite(start) } else { text + part }
+    });
+    rewritten.into()
 }
 
 /// The text that a cell stands for.
 ///
 /// # Errors
 /// The spreadsheet has lost it; the message says what to do there.
-pub(super) fn read(cell: &str) -> Result<&str, String> {
+pub(super) fn read(cell: &str) -> Result<Cow<'_, str>, String> {
+    Ok(with_inner_formulas(unguarded(cell)?, |formula| formula.strip_prefix('\'').unwrap_or(formula).to_owned()))
+}
+
+fn unguarded(cell: &str) -> Result<&str, String> {
     if let Some(text) = cell.strip_prefix('\'').filter(|text| is_changed(text)) {
         return Ok(text);
     }
@@ -84,7 +133,7 @@ fn is_shortened(cell: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{unguarded as read, *};
 
     #[test]
     fn any_text_survives_a_cell() {

@@ -3,7 +3,12 @@
 //! A spreadsheet turns what it knows as a date into one of its own, and saves it in the order of its country, in local
 //! time and without seconds. With the zone behind it a time stays text, and comes back as it was.
 
+use andante_server::calendar;
+
 use crate::time;
+
+/// Dates with the English name of the month, such as `5 Sep 2027`.
+const MONTH_NAME_FORMATS: [&str; 5] = ["%d %b %Y", "%d %B %Y", "%d-%b-%Y", "%b %d, %Y", "%B %d, %Y"];
 
 /// `2026-01-05 08:00 UTC`.
 pub(super) fn write(ms: u64) -> String {
@@ -14,48 +19,86 @@ pub(super) fn write(ms: u64) -> String {
     }
 }
 
-/// Reads a time as it was written here, by people, or by a spreadsheet. `is_utc`: the column says so. `is_end`: a day
-/// alone could be the last one or the first one after it.
-pub(super) fn read(cell: &str, is_utc: bool, is_end: bool) -> Result<u64, String> {
+/// A time from a cell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Read {
+    pub(super) at_ms: u64,
+    /// Whether the cell has only a day.
+    pub(super) is_day: bool,
+    /// Whether the cell alone does not show which number is the day and which is the month.
+    pub(super) is_order_inferred: bool,
+}
+
+/// Reads a time as it was written here, by people, or by a spreadsheet. `zone` applies if the cell names none, and is
+/// empty if it is not known. A day without a time begins at its start, or with `is_end` ends at its end. `is_day_first`
+/// is called for a date that could have either order.
+pub(super) fn read(
+    cell: &str,
+    zone: &str,
+    is_end: bool,
+    is_day_first: impl FnOnce() -> Option<bool>,
+) -> Result<Read, String> {
     let why_none = match time::parse(cell) {
-        Ok(ms) => return Ok(ms),
+        Ok(at_ms) => return Ok(Read { at_ms, is_day: false, is_order_inferred: false }),
         Err(why) => why,
     };
-    let zone = [" UTC", " GMT"].iter().find(|zone| cell.to_ascii_uppercase().ends_with(**zone));
-    let text = zone.map_or(cell, |zone| cell[..cell.len() - zone.len()].trim_end());
-    let (day, clock) = text.split_once(' ').unwrap_or((text, ""));
-    let Some(day) = date(day) else {
+    let utc = [" UTC", " GMT"].iter().find(|utc| cell.to_ascii_uppercase().ends_with(**utc));
+    let (text, zone) = utc.map_or((cell, zone), |utc| (cell[..cell.len() - utc.len()].trim_end(), "UTC"));
+    let named = MONTH_NAME_FORMATS.iter().find_map(|format| jiff::civil::Date::strptime(format, text).ok());
+    let named = named.filter(|date| date.year() >= 1_000).map(|date| date.to_string());
+    let text = named.as_deref().unwrap_or(text);
+    let (day, clock) = text.split_once([' ', 'T']).unwrap_or((text, ""));
+    let Some(date) = date(day) else {
         return Err(if is_serial(cell) {
-            format!(
-                "{cell} is a spreadsheet's day number, not a time. Format the column as text and write a time like \
-                 2026-01-05 08:00 UTC"
-            )
+            format!("{cell} is a spreadsheet's day number, not a time. Format the column as a date, like 2026-01-05")
         } else {
             why_none
         });
     };
-    let day = day.map_err(|why| format!("{cell:?} {why}"))?;
-    let clock = match clock {
-        "" if is_end => {
-            let Ok(next) = day.parse().and_then(jiff::civil::Date::tomorrow) else { return Err(why_none) };
-            return Err(format!(
-                "{cell:?} has no time of day. To make it the campaign's last day, write {next} 00:00 UTC. To stop \
-                 before that day, write {day} 00:00 UTC"
-            ));
-        }
-        "" => "00:00".to_owned(),
-        clock => hours(clock.trim()).ok_or(why_none)?,
+    let (day, is_order_inferred) = match date.map_err(|why| format!("{cell:?} {why}"))? {
+        Date::Known { day, .. } => (day, false),
+        Date::Either { day_first, month_first } => match is_day_first() {
+            Some(is_day_first) => (if is_day_first { day_first } else { month_first }, true),
+            None => {
+                return Err(format!(
+                    "{cell:?} could mean {day_first} or {month_first}. Write the year first, like 2026-01-05"
+                ));
+            }
+        },
     };
-    if zone.is_none() && !is_utc {
+    let is_day = clock.is_empty();
+    let clock = if is_day { "00:00".to_owned() } else { hours(clock.trim()).ok_or(&*why_none)? };
+    if zone.is_empty() {
         return Err(format!(
-            "{cell:?} has no time zone: write {day} {clock} UTC, or add _utc to the name of the column"
+            "{cell:?} has no time zone. Import the file with --time-zone, such as --time-zone Europe/Stockholm, or add a \
+             column time_zone"
         ));
     }
-    time::parse(&format!("{day}T{clock}Z"))
+    let at_ms = if is_day {
+        let days = calendar::period(&day, 0).map_err(|_| format!("{cell:?} is not a date"))?;
+        calendar::start_ms(&calendar::zone(zone)?, days.start() + u32::from(is_end))
+    } else {
+        time::parse(&format!("{day}T{clock}[{zone}]"))?
+    };
+    Ok(Read { at_ms, is_day, is_order_inferred })
 }
 
-/// A date in the order of any country as `2026-01-05`. `None`: it is none.
-fn date(text: &str) -> Option<Result<String, String>> {
+/// Whether a cell shows that its writer puts the day before the month. It is `None` if the cell does not show it.
+pub(super) fn is_day_first(cell: &str) -> Option<bool> {
+    match date(cell.split(' ').next()?)?.ok()? {
+        Date::Known { is_day_first, .. } => is_day_first,
+        Date::Either { .. } => None,
+    }
+}
+
+/// The day of a date, written like `2026-01-05`.
+enum Date {
+    Known { day: String, is_day_first: Option<bool> },
+    Either { day_first: String, month_first: String },
+}
+
+/// Reads a date in the order of any country. `None`: it is none.
+fn date(text: &str) -> Option<Result<Date, &'static str>> {
     let separator = text.chars().find(|c| matches!(c, '-' | '/' | '.'))?;
     let parts: Vec<&str> = text.split(separator).collect();
     let [first, second, third] = parts[..] else { return None };
@@ -63,16 +106,15 @@ fn date(text: &str) -> Option<Result<String, String>> {
     let [one, other, _] = numbers[..] else { return None };
     let ordered = |year: &str, month: &str, day: &str| format!("{year}-{month:0>2}-{day:0>2}");
     let (day_first, month_first) = (ordered(third, second, first), ordered(third, first, second));
-    Some(match (first.len(), third.len()) {
-        (4, _) => Ok(ordered(first, second, third)),
+    Some(Ok(match (first.len(), third.len()) {
+        (4, _) => Date::Known { day: ordered(first, second, third), is_day_first: None },
         // Where dots are used the day comes first.
-        (_, 4) if separator == '.' || one > 12 || one == other => Ok(day_first),
-        (_, 4) if other > 12 => Ok(month_first),
-        (_, 4) => {
-            Err(format!("could mean {day_first} or {month_first}. Write the year first, like 2026-01-05 08:00 UTC"))
-        }
-        _ => Err("has no four-digit year. Write a time like 2026-01-05 08:00 UTC".to_owned()),
-    })
+        (_, 4) if separator == '.' || one == other => Date::Known { day: day_first, is_day_first: None },
+        (_, 4) if one > 12 => Date::Known { day: day_first, is_day_first: Some(true) },
+        (_, 4) if other > 12 => Date::Known { day: month_first, is_day_first: Some(false) },
+        (_, 4) => Date::Either { day_first, month_first },
+        _ => return Some(Err("has no four-digit year. Write a date like 2026-01-05")),
+    }))
 }
 
 /// A time of day like `8:00`, `08:00:30` or `8:00 PM`, with an hour from 00 to 23. `None`: it is none.
@@ -101,6 +143,30 @@ mod tests {
 
     /// 2026-01-05T08:00:00Z.
     const TIME_MS: u64 = 1_767_600_000_000;
+
+    fn read(cell: &str, is_utc: bool, is_end: bool) -> Result<u64, String> {
+        super::read(cell, if is_utc { "UTC" } else { "" }, is_end, || None).map(|read| read.at_ms)
+    }
+
+    #[test]
+    fn a_last_day_is_included_and_a_zone_applies_where_the_cell_has_none() {
+        let in_stockholm = |cell, is_end| {
+            super::read(cell, "Europe/Stockholm", is_end, || Some(true)).map(|read| time::show(read.at_ms))
+        };
+        for (cell, is_end, expected) in [
+            ("2027-03-28", false, "2027-03-27T23:00:00Z"),
+            ("2027-03-28", true, "2027-03-28T22:00:00Z"),
+            ("05/01/2027 08:00", true, "2027-01-05T07:00:00Z"),
+            ("2027-01-05T08:00:00", true, "2027-01-05T07:00:00Z"),
+            ("2027-01-31 UTC", true, "2027-02-01T00:00:00Z"),
+            ("5 Jan 2027", false, "2027-01-04T23:00:00Z"),
+            ("January 5, 2027", true, "2027-01-05T23:00:00Z"),
+        ] {
+            assert_eq!(in_stockholm(cell, is_end).as_deref(), Ok(expected), "{cell}");
+        }
+        assert!(in_stockholm("2027-03-28 02:30", false).is_err_and(|why| why.contains("clocks change")));
+        assert!(in_stockholm("2027-02-30", false).is_err_and(|why| why.contains("is not a date")));
+    }
 
     #[test]
     fn times_come_back_to_the_millisecond() {
@@ -143,8 +209,8 @@ mod tests {
             ("1/5/2026 8:00 AM", "could mean 2026-05-01 or 2026-01-05"),
             ("05-01-2026", "could mean 2026-01-05 or 2026-05-01"),
             ("25/01/26 08:00", "no four-digit year"),
-            ("2026-01-05 08:00", "write 2026-01-05 08:00 UTC, or add _utc"),
-            ("2026-01-31 UTC", "last day, write 2026-02-01 00:00 UTC"),
+            ("2026-01-05 08:00", "has no time zone. Import the file with --time-zone"),
+            ("2026-01-31", "has no time zone"),
             ("46027.3333", "day number"),
             ("46027", "day number"),
             ("next week", "is not a time"),

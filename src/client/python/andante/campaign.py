@@ -18,7 +18,8 @@ State = Literal["active", "paused", "ended", "deleting"]
 class CampaignSettings(TypedDict, total=False):
     """The settings of a campaign. A new campaign needs `owner`, `track_ids`, `end`, `budget` and `price`.
 
-    `start` and `end` are times with a time zone, or distances from now.
+    `goal_plays` can take the place of `budget` and `price`. `start` and `end` are times with a time zone, or distances
+    from now.
     """
 
     owner: str
@@ -39,6 +40,11 @@ class CampaignSettings(TypedDict, total=False):
     frequency_cap: int
     frequency_window: timedelta
     expected_billable_share: float
+    display_name: str
+    daily_cap: Money
+    time_zone: str
+    goal_plays: int
+    daily_cap_plays: int
 
 
 @dataclass(frozen=True)
@@ -102,11 +108,19 @@ class Campaign:
     updated: datetime
     deleted: datetime | None
     warnings: list[str]
+    display_name: str = ""
+    daily_cap: Decimal = Decimal(0)
+    time_zone: str = ""
+    goal_plays: int = 0
+    daily_cap_plays: int = 0
 
 
 @dataclass(frozen=True)
 class Pacing:
-    """A campaign's actual and planned spend at one moment. `mu` is the pacing threshold."""
+    """A campaign's actual and planned spend at one moment. `mu` is the pacing threshold.
+
+    With `counts_plays`, the campaign has a goal in plays, and the amounts are numbers of plays.
+    """
 
     now: datetime
     settled: Decimal
@@ -120,6 +134,7 @@ class Pacing:
     state: str
     phase: str
     explanation: str
+    counts_plays: bool = False
 
 
 def _unchanged(field: str, value: object) -> object:
@@ -158,6 +173,11 @@ FIELDS: dict[str, tuple[str, Callable[[str, Any], object]]] = {
     "frequency_cap": ("frequency_cap", _unchanged),
     "frequency_window": ("frequency_window_ms", duration_to_ms),
     "expected_billable_share": ("expected_billable_share", _unchanged),
+    "display_name": ("display_name", _unchanged),
+    "daily_cap": ("daily_cap_micros", money_to_micros),
+    "time_zone": ("time_zone", _unchanged),
+    "goal_plays": ("goal_plays", _unchanged),
+    "daily_cap_plays": ("daily_cap_plays", _unchanged),
 }
 
 
@@ -228,24 +248,31 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         updated=time_from_ms(campaign.updated_ms),
         deleted=time_from_ms(campaign.deleted_ms) if campaign.deleted_ms else None,
         warnings=list(warnings),
+        display_name=spec.display_name,
+        daily_cap=from_micros(spec.daily_cap_micros),
+        time_zone=spec.time_zone,
+        goal_plays=spec.goal_plays,
+        daily_cap_plays=spec.daily_cap_plays,
     )
 
 
 def pacing_from_message(pacing: WatchPacingResponse) -> Pacing:
     """Converts one message of WatchPacing."""
+    amount: Callable[[int], Decimal] = Decimal if pacing.counts_plays else from_micros
     return Pacing(
         now=time_from_ms(pacing.now_ms),
-        settled=from_micros(pacing.settled_micros),
-        open=from_micros(pacing.open_micros),
-        planned=from_micros(pacing.planned_micros),
-        budget=from_micros(pacing.budget_micros),
-        stranded=from_micros(pacing.stranded_micros),
+        settled=amount(pacing.settled_micros),
+        open=amount(pacing.open_micros),
+        planned=amount(pacing.planned_micros),
+        budget=amount(pacing.budget_micros),
+        stranded=amount(pacing.stranded_micros),
         mu=pacing.mu,
         billable_share=pacing.billable_share,
         claimed_share=pacing.claimed_share,
         state=_word(CampaignState, pacing.state),
         phase=_word(CampaignPhase, pacing.phase),
         explanation=pacing.explanation,
+        counts_plays=pacing.counts_plays,
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, cast
@@ -25,6 +25,7 @@ from andante.nodes import Nodes
 from andante.retry import FIRST_PAUSE_S, Effect, repeat
 from andante.units import duration_to_ms
 from andante.v1 import campaign_pb2 as messages
+from andante.v1 import report_pb2
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 
 if TYPE_CHECKING:
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 DEADLINE_S = 10.0
 IMPORT_DEADLINE_S = 600.0
+REPORT_DEADLINE_S = 120.0
 
 
 class CampaignCalls:
@@ -162,6 +164,31 @@ class CampaignCalls:
         """
         reply = await self._call("ExplainCampaign", messages.ExplainCampaignRequest(name=name), Effect.NONE, deadline_s)
         return cast("messages.ExplainCampaignResponse", reply)
+
+    async def get_report(
+        self,
+        period: str = "",
+        *,
+        by: Sequence[str] = ("owner",),
+        owner: str = "",
+        campaign: str = "",
+        time_zone: str = "",
+        deadline_s: float = REPORT_DEADLINE_S,
+    ) -> report_pb2.GetReportResponse:
+        """Returns spend, plan and outcomes with all rows, for a period such as `yesterday` or `2027-03`.
+
+        `by` has `owner`, `campaign` or both, and at most one of `day`, `hour`, `track`, `surface`, `market` and `arm`.
+        """
+        names = [by] if isinstance(by, str) else by
+        group_by = [report_pb2.ReportDimension.Value(f"REPORT_DIMENSION_{name.upper()}") for name in names]
+        request = report_pb2.GetReportRequest(
+            group_by=group_by, period=period, time_zone=time_zone, owner=owner, campaign=campaign
+        )
+        report = report_pb2.GetReportResponse()
+        async with aclosing(await self._call("GetReport", request, Effect.NONE, deadline_s)) as parts:
+            async for part in parts:
+                report.MergeFrom(part)
+        return report
 
     async def watch_pacing(
         self, name: str, *, interval: timedelta = timedelta(seconds=1), deadline_s: float = DEADLINE_S

@@ -94,6 +94,7 @@ class Client:
     delete_campaign = _blocking(CampaignCalls.delete_campaign)
     import_campaigns = _blocking(CampaignCalls.import_campaigns)
     explain_campaign = _blocking(CampaignCalls.explain_campaign)
+    get_report = _blocking(CampaignCalls.get_report)
     watch_pacing = _iterating(CampaignCalls.watch_pacing)
 
     @overload

@@ -26,6 +26,9 @@ pub struct AccessToken {
     /// When the token expires, in UTC milliseconds. 0 means that it never expires.
     #[prost(uint64, tag = "6")]
     pub expires_ms: u64,
+    /// The owners whose campaigns the token is limited to, sorted. Empty means all owners. Feature level 4.
+    #[prost(string, repeated, tag = "7")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What a token allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -40,6 +43,8 @@ pub enum Role {
     Campaign = 3,
     /// May do everything, including managing the cluster and its keys.
     Operator = 4,
+    /// May read and watch campaigns. Feature level 4.
+    Reader = 5,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -53,6 +58,7 @@ impl Role {
             Self::Outcome => "ROLE_OUTCOME",
             Self::Campaign => "ROLE_CAMPAIGN",
             Self::Operator => "ROLE_OPERATOR",
+            Self::Reader => "ROLE_READER",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -63,6 +69,7 @@ impl Role {
             "ROLE_OUTCOME" => Some(Self::Outcome),
             "ROLE_CAMPAIGN" => Some(Self::Campaign),
             "ROLE_OPERATOR" => Some(Self::Operator),
+            "ROLE_READER" => Some(Self::Reader),
             _ => None,
         }
     }

@@ -125,6 +125,7 @@ impl Stage {
                 n: 10,
                 holder: Some(OTHER),
                 issue_until_ms: now_ms + 5_000,
+                day: None,
             }];
             self.apply(command::Kind::Tick(andante_campaign::proto::Tick { now_ms, grants, ..Default::default() }))
                 .await;
@@ -232,7 +233,7 @@ async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed
     // Its last token has expired 25 s ago.
     let now_ms = stage.clock.now_ms() - 40_000;
     let (holder, issue_until_ms) = (Some(OTHER), now_ms + 5_000);
-    let grants = vec![Grant { campaign: key, incarnation, number: 1, n: 10, holder, issue_until_ms }];
+    let grants = vec![Grant { campaign: key, incarnation, number: 1, n: 10, holder, issue_until_ms, day: None }];
     stage.apply(command::Kind::Tick(andante_campaign::proto::Tick { now_ms, grants, ..Default::default() })).await;
     assert_eq!(stage.open_micros(key), 10 * PRICE_MICROS);
     stage.lead(1).await;

@@ -3,6 +3,7 @@
 use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition};
 use andante_campaign::{
     book::CampaignState,
+    day::Today,
     explain::{Diagnosis, LostReason},
     proto::{Counters, Kind, State},
 };
@@ -14,6 +15,10 @@ pub(super) struct Facts<'a> {
     pub(super) campaign: &'a CampaignState,
     pub(super) pacing: &'a PacingView,
     pub(super) is_leader: bool,
+    /// The current day, if the campaign has a daily cap or a time zone.
+    pub(super) today: Option<Today>,
+    /// The blocks of the campaign's tracks.
+    pub(super) blocked: Vec<andante_api::v1::BlockedTrack>,
     /// Why the cluster cannot run the campaign.
     pub(super) trouble: Option<&'static str>,
     /// The actor's diagnosis, if the campaign is running and has had traffic lately.
@@ -73,6 +78,8 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
             format!("The rest of the budget pays for {}.", counted(left, "play")),
             "Raise the budget to deliver more.",
         ),
+        of_daily_cap(facts),
+        of_blocked_tracks(facts),
         check(
             Condition::ClusterWorks,
             facts.trouble.is_some(),
@@ -80,6 +87,32 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
             "Tell the cluster's operator if this lasts for more than a few seconds.",
         ),
     ]
+}
+
+fn of_daily_cap(facts: &Facts) -> DeliveryCheck {
+    let spec = &facts.campaign.spec;
+    let Some(today) = facts.today.filter(|_| spec.daily_cap_micros > 0) else {
+        return check(Condition::DailyCap, false, "It has no daily cap.", "");
+    };
+    let left = spec.daily_cap_micros.saturating_sub(today.settled_micros) / spec.price_micros;
+    let next_day = length(today.day.ends_ms.saturating_sub(facts.pacing.now_ms));
+    let finding =
+        format!("The rest of the daily cap pays for {}. The next day begins in {next_day}.", counted(left, "play"));
+    check(Condition::DailyCap, left == 0, finding, "Wait for the next day, or raise the daily cap.")
+}
+
+fn of_blocked_tracks(facts: &Facts) -> DeliveryCheck {
+    let (blocked, tracks) = (facts.blocked.len(), facts.campaign.spec.tracks.len());
+    let finding = facts.blocked.first().map_or("None of its tracks is blocked.".to_owned(), |first| {
+        let of_all = format!("{blocked} of {}", counted(tracks as u64, "track"));
+        format!("Blocks stop {of_all}. The reason for {:?} is {:?}.", first.track_id, first.reason)
+    });
+    check(
+        Condition::TracksAllowed,
+        blocked == tracks,
+        finding,
+        "Promote other tracks, or ask for the block to be lifted.",
+    )
 }
 
 /// Checks the requests up to the first condition that none of them meets.

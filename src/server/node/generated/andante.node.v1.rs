@@ -425,7 +425,7 @@ pub struct MarketWeekWriter {
 }
 /// All settings, each within its limits. A change writes all of them. A new field therefore needs a
 /// feature level, so that no older node can drop it.
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterSettings {
     /// Clocks may differ by this much.
     #[prost(uint64, tag = "1")]
@@ -445,4 +445,15 @@ pub struct ClusterSettings {
     /// The excess of skips above which a track is held back. Each node uses its own while this is not set. Feature level 4.
     #[prost(double, optional, tag = "6")]
     pub skip_margin: ::core::option::Option<f64>,
+    /// The ISO 4217 code of the currency, or empty. Feature level 4.
+    #[prost(string, tag = "7")]
+    pub currency: ::prost::alloc::string::String,
+}
+/// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
+/// Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurfaceList {
+    /// The first name has the number 1. Names are only appended, so a number never changes its meaning.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

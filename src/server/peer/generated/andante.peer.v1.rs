@@ -143,7 +143,7 @@ pub struct Taken {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6")]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
@@ -163,7 +163,85 @@ pub mod read_campaigns_request {
         /// The checklist of the campaign with this name. Feature level 4.
         #[prost(string, tag = "4")]
         Checklist(::prost::alloc::string::String),
+        /// The change log of a campaign. Feature level 4.
+        #[prost(message, tag = "5")]
+        Changes(super::ReadChanges),
+        /// A part of a report. Feature level 4.
+        #[prost(message, tag = "6")]
+        Report(super::ReadReport),
     }
+}
+/// Selects the latest campaigns with a name, including removed ones.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadChanges {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// If this is not empty, only the campaigns of these owners count.
+    #[prost(string, repeated, tag = "2")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Selects the campaigns of one shard for a report, and says how to group their history.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadReport {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// Only campaigns with names after this one are read.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// If this is set, only the campaigns with this name are read.
+    #[prost(string, tag = "3")]
+    pub campaign: ::prost::alloc::string::String,
+    /// If this is not empty, only the rows of these owners count.
+    #[prost(string, repeated, tag = "4")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether rows are grouped by owner.
+    #[prost(bool, tag = "5")]
+    pub by_owner: bool,
+    /// Whether rows are grouped by campaign.
+    #[prost(bool, tag = "6")]
+    pub by_campaign: bool,
+    /// The other dimension, as a number of andante.v1.ReportDimension, or 0.
+    #[prost(int32, tag = "7")]
+    pub detail: i32,
+    /// The days to include. It is unset for all time.
+    #[prost(message, optional, tag = "8")]
+    pub days: ::core::option::Option<Days>,
+    /// The time up to which plans count, in UTC milliseconds.
+    #[prost(uint64, tag = "9")]
+    pub now_ms: u64,
+}
+/// A range of dates, as days since 1970. Both ends are included.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Days {
+    /// The first day.
+    #[prost(uint32, tag = "1")]
+    pub first: u32,
+    /// The last day.
+    #[prost(uint32, tag = "2")]
+    pub last: u32,
+}
+/// The rows of some campaigns of one shard.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportPart {
+    /// An encoded andante.v1.GetReportResponse. Its summary has only `undated_micros`, and in `final_from_ms` the latest
+    /// expiry of an open allowance of the period.
+    #[prost(bytes = "vec", tag = "1")]
+    pub report: ::prost::alloc::vec::Vec<u8>,
+    /// The last name that was read, if more may follow.
+    #[prost(string, optional, tag = "2")]
+    pub until: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// A campaign with its latest changes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangesPart {
+    /// The campaign.
+    #[prost(message, optional, tag = "1")]
+    pub campaign: ::core::option::Option<::andante_campaign::proto::Campaign>,
+    /// Its latest changes, oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<::andante_campaign::proto::Change>,
 }
 /// Which campaigns to list.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -189,6 +267,12 @@ pub struct ListCampaigns {
     /// Only those in this state; unspecified: all.
     #[prost(enumeration = "::andante_campaign::proto::State", tag = "7")]
     pub state: i32,
+    /// If this is not empty, only those of these owners. Feature level 4.
+    #[prost(string, repeated, tag = "8")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only those with this track; empty: all. Feature level 4.
+    #[prost(string, tag = "9")]
+    pub track: ::prost::alloc::string::String,
 }
 /// What was read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -205,6 +289,12 @@ pub struct ReadCampaignsResponse {
     /// An encoded andante.v1.ExplainCampaignResponse, if the request asked for it and the campaign exists. Feature level 4.
     #[prost(bytes = "vec", optional, tag = "4")]
     pub checklist: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// The change logs, oldest first, if the request asked for them. Feature level 4.
+    #[prost(message, repeated, tag = "5")]
+    pub changes: ::prost::alloc::vec::Vec<ChangesPart>,
+    /// A part of a report, if the request asked for it. Feature level 4.
+    #[prost(message, optional, tag = "6")]
+    pub report: ::core::option::Option<ReportPart>,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -218,6 +308,9 @@ pub struct CampaignView {
     /// Why it does not deliver as planned; empty if it does.
     #[prost(string, tag = "3")]
     pub explanation: ::prost::alloc::string::String,
+    /// What should have been billed by now. Feature level 4.
+    #[prost(uint64, optional, tag = "4")]
+    pub planned_micros: ::core::option::Option<u64>,
 }
 /// Pacing of a campaign.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -333,6 +426,9 @@ pub struct ListedCampaign {
     /// The qualities of its tracks, as the sending node knows them. Feature level 4.
     #[prost(message, repeated, tag = "19")]
     pub qualities: ::prost::alloc::vec::Vec<TrackQuality>,
+    /// Whether its budget is a number of plays. Feature level 4.
+    #[prost(bool, tag = "20")]
+    pub counts_plays: bool,
 }
 /// The quality of a track, if it is not neutral.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -577,6 +673,9 @@ pub struct CellAnswer {
     /// The qualities of the campaign's tracks. Feature level 4.
     #[prost(message, repeated, tag = "6")]
     pub qualities: ::prost::alloc::vec::Vec<TrackQuality>,
+    /// If the daily cap leaves nothing for another allowance, this is when the next day begins. Feature level 4.
+    #[prost(uint64, tag = "7")]
+    pub capped_until_ms: u64,
 }
 /// An allowance that was applied for a holder.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -726,14 +825,6 @@ pub struct Settled {
     /// The amount of each outcome whose status is BILLED, in order. Nodes before feature level 4 leave it empty.
     #[prost(uint64, repeated, tag = "3")]
     pub billed_micros: ::prost::alloc::vec::Vec<u64>,
-}
-/// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
-/// Feature level 4.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SurfaceList {
-    /// The first name has the number 1. Names are only appended, so a number never changes its meaning.
-    #[prost(string, repeated, tag = "1")]
-    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The state of a campaign's actor. Despite its name, this has nothing to do with who pays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -7,7 +7,7 @@ use andante_testkit::served::{Served, fields, spec};
 /// A record that gives some settings.
 fn record(spec: v1::CampaignSpec, given: &[&str], update: bool) -> v1::ImportCampaignsRequest {
     let paths = given.iter().map(|path| (*path).to_owned()).collect();
-    v1::ImportCampaignsRequest { spec: Some(spec), given: Some(prost_types::FieldMask { paths }), update }
+    v1::ImportCampaignsRequest { spec: Some(spec), given: Some(prost_types::FieldMask { paths }), update, base: None }
 }
 
 async fn import(served: &Served, records: Vec<v1::ImportCampaignsRequest>) -> v1::ImportCampaignsResponse {

@@ -86,7 +86,7 @@ impl Twin {
             }
             let number = self.campaign().next_allowance;
             let issue_until_ms = now_ms + LIFE_MS;
-            let grant = Grant { campaign: self.key, incarnation, number, n, holder, issue_until_ms };
+            let grant = Grant { campaign: self.key, incarnation, number, n, holder, issue_until_ms, day: None };
             match self.tick(Tick { now_ms, grants: vec![grant], ..Tick::default() })[..] {
                 [GrantStatus::Granted] => {}
                 [GrantStatus::TooManyOpen] => return Err(Refusal::TooManyOpen),

@@ -1,0 +1,54 @@
+//! Invariant 8: the history of a campaign adds up to its ledger, by day and by every other dimension.
+
+use andante_campaign::{
+    book::Book,
+    history::{Dimension, History},
+};
+use andante_cluster::ShardId;
+
+use super::{Found, Oracle};
+use crate::world::World;
+
+/// Histories equal ledgers, also those of removed campaigns.
+pub(super) struct Histories;
+
+fn check(history: &History) -> Found {
+    let ledger = (history.campaign.settled_micros, history.campaign.counters.unwrap_or_default().billed);
+    if let Some(opening) = &history.opening {
+        return Err(format!(
+            "{:?} is in its opening row, although the cluster has always kept histories",
+            opening.tally
+        ));
+    }
+    for dimension in Dimension::COMPLETE {
+        let tallies: Vec<_> = match dimension {
+            Dimension::Day => history.periods(dimension).map(|day| day.tally).collect(),
+            _ => history.totals(dimension).into_iter().map(|(_, tally)| tally).collect(),
+        };
+        let sum = tallies.iter().fold((0, 0), |(micros, billed), tally| (micros + tally.micros, billed + tally.billed));
+        if (sum.0.cast_unsigned(), sum.1.cast_unsigned()) != ledger {
+            return Err(format!("its micros and billings are {sum:?} by {dimension:?}, but {ledger:?} in its ledger"));
+        }
+    }
+    Ok(())
+}
+
+fn check_all(node: usize, shard: ShardId, book: &Book) -> Found {
+    book.histories_after("", usize::MAX).0.iter().try_for_each(|stored| {
+        check(&stored.read().0).map_err(|what| format!("node-{}, {shard}, {}: {what}", node + 1, stored.name))
+    })
+}
+
+impl Oracle for Histories {
+    fn name(&self) -> &'static str {
+        "histories"
+    }
+
+    fn restored(&mut self, node: usize, shard: ShardId, book: &Book) -> Found {
+        check_all(node, shard, book)
+    }
+
+    fn audit(&mut self, world: &World) -> Found {
+        world.replicas().into_iter().try_for_each(|(position, shard)| check_all(position, shard.id, &shard.book()))
+    }
+}

@@ -1,0 +1,217 @@
+//! Enters outcomes, changes and removals in the histories of campaigns, and reads those histories.
+
+use std::{ops::Bound, sync::Arc};
+
+use andante_machine::mutant;
+use prost::Message as _;
+
+use super::{
+    super::{
+        history::{
+            Dimension, History, Tally,
+            recent::{Entry, Recent, add_to_past},
+            rows::{RowKey, Rows},
+        },
+        limits::{CHANGE_LOG_BYTES_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
+        proto::{Caller, Campaign, Change, ChangeLog, FieldChange, PastHistory, Plan, RecentHistory, Spec, State},
+        token::{TRACK_MASK, track_key},
+    },
+    Book, CampaignState, StoredCampaign,
+    archive::{CHECKED, CampaignId, Records, Section},
+};
+
+/// The history of a campaign at one moment, not yet decoded. Cloning it copies only references.
+#[derive(Debug, Clone)]
+pub struct StoredHistory {
+    /// The name of the campaign.
+    pub name: Arc<str>,
+    /// The campaign, unless it was removed.
+    campaign: Option<StoredCampaign>,
+    records: Records,
+}
+
+impl StoredHistory {
+    /// Decodes the history. The second result is the campaign's complete state, unless it was removed.
+    pub fn read(&self) -> (History, Option<Arc<CampaignState>>) {
+        let state = self.campaign.as_ref().map(StoredCampaign::state);
+        (read(state.as_deref(), &self.records).expect(CHECKED), state)
+    }
+}
+
+/// Decodes the history of a campaign. Without a `state`, the records must belong to a removed campaign.
+pub(super) fn read(state: Option<&CampaignState>, records: &Records) -> Result<History, String> {
+    let mut past: PastHistory = records.decode(Section::Past)?;
+    let campaign = match (state, past.removed.take()) {
+        (Some(state), None) => state.to_proto(),
+        (None, Some(removed)) => removed,
+        _ => return Err("its history must have its final state exactly if it was removed".into()),
+    };
+    let ChangeLog { changes } = records.decode(Section::Changes)?;
+    History::new(campaign, past, records.recent()?, changes)
+}
+
+impl Book {
+    /// The histories of all campaigns that have or had this name, oldest first.
+    pub fn histories_of(&self, name: &str) -> Vec<StoredHistory> {
+        self.histories_within(Bound::Included(name), Some(name))
+    }
+
+    /// The histories of the next names after `after` in order, for at most `limit` existing and about as many removed
+    /// campaigns. The second result is the last of these names, if more may follow.
+    pub fn histories_after(&self, after: &str, limit: usize) -> (Vec<StoredHistory>, Option<Arc<str>>) {
+        let from = Bound::Excluded(after);
+        let existing = self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(name, _)| name);
+        let removed = self.removed.within(from, None).map(|(name, _)| name);
+        let last = limit.max(1) - 1;
+        let until = existing.skip(last).take(1).chain(removed.skip(last).take(1)).min().cloned();
+        (self.histories_within(from, until.as_deref()), until)
+    }
+
+    fn histories_within(&self, from: Bound<&str>, until: Option<&str>) -> Vec<StoredHistory> {
+        let removed = self.removed.within(from, until);
+        let removed = removed.map(|(name, id)| StoredHistory {
+            name: name.clone(),
+            campaign: None,
+            records: self.archive.records(id),
+        });
+        let existing = self.by_name.range::<str, _>((from, until.map_or(Bound::Unbounded, Bound::Included)));
+        let existing = existing.map(|(name, at)| {
+            let campaign = self.slot(*at).stored();
+            let records = self.archive.records((campaign.key(), campaign.incarnation()));
+            StoredHistory { name: name.clone(), campaign: Some(campaign), records }
+        });
+        let mut histories: Vec<StoredHistory> = removed.chain(existing).collect();
+        histories.sort_by(|one, other| one.name.cmp(&other.name));
+        histories
+    }
+
+    /// The money that was billed for a campaign's tokens of this day.
+    pub fn settled_on(&self, campaign: &CampaignState, day: u32) -> u64 {
+        let records = self.archive.records(campaign.id());
+        let Some(recent) = records.recent().expect(CHECKED).filter(|_| !mutant!(CapForgetsBillings)) else { return 0 };
+        let past = (day <= recent.past_until_day).then(|| {
+            let past: PastHistory = records.decode(Section::Past).expect(CHECKED);
+            Rows::decode(&past.rows).expect(CHECKED).micros_on(day)
+        });
+        recent.rows.micros_on(day).saturating_add(past.unwrap_or(0))
+    }
+
+    /// Enters an outcome that the campaign's ledger and counters already contain. A campaign without a history begins
+    /// one at `begins_ms`. If that is `None`, the outcome becomes part of a later opening row.
+    pub(super) fn record_outcome(&mut self, at: u32, entry: Entry<'_>, begins_ms: Option<u64>) {
+        let state = self.slots[at as usize].as_ref().expect("indexes point at campaigns").unpacked();
+        let id = state.id();
+        match (self.archive.recent_mut(id).map(|recent| recent.add(&state.spec.owner, &entry)), begins_ms) {
+            (Some(Some(older)), _) => {
+                self.change_past(id, |past| add_to_past(past, &older, entry.hour).expect(CHECKED))
+            }
+            (None, Some(now_ms)) => {
+                let state = state.clone();
+                self.begin_history(&state, state.tally() - entry.tally, now_ms);
+                self.record_outcome(at, entry, None);
+            }
+            (Some(None), _) | (None, None) => {}
+        }
+    }
+
+    /// Begins a campaign's history with this opening row, unless it has one.
+    fn begin_history(&mut self, state: &CampaignState, opening: Tally, now_ms: u64) {
+        if self.archive.records(state.id()).has(Section::Recent) {
+            return;
+        }
+        self.archive.put(state.id(), Section::Recent, &RecentHistory::default());
+        if !opening.is_empty() {
+            let mut rows = Rows::default();
+            rows.add(RowKey::new(Dimension::Opening, 0), opening);
+            self.change_past(state.id(), |past| {
+                (past.opening_owner, past.opening, past.opening_ms) = (state.spec.owner.clone(), rows.encode(), now_ms);
+            });
+        }
+    }
+
+    fn change_past(&mut self, id: CampaignId, change: impl FnOnce(&mut PastHistory)) {
+        let mut past = self.archive.records(id).decode(Section::Past).expect(CHECKED);
+        change(&mut past);
+        self.archive.put(id, Section::Past, &past);
+    }
+
+    /// Enters a change of settings or state in the change log. `before` is the campaign without the change.
+    pub(super) fn record_change(&mut self, at: u32, before: &CampaignState, caller: &Caller) {
+        let after = self.state(at).clone();
+        let (id, at_ms) = (after.id(), after.updated_ms);
+        if !before.tally().is_empty() {
+            // The opening row must name the owner before the change.
+            self.begin_history(before, before.tally(), at_ms);
+        }
+        if before.next_allowance > 1 && !Arc::ptr_eq(&before.spec, &after.spec) {
+            self.remember_dropped_tracks(id, &before.spec, &after.spec);
+        }
+        let fields = if before.state == after.state {
+            caller.changes.clone()
+        } else {
+            let name = |state: State| state.as_str_name().trim_start_matches("STATE_").to_owned();
+            vec![FieldChange {
+                field: "state".into(),
+                before: name(before.state),
+                after: name(after.state),
+                before_hash: 0,
+            }]
+        };
+        let plan = Plan::of(&before.to_proto());
+        let mut log: ChangeLog = self.archive.records(id).decode(Section::Changes).expect(CHECKED);
+        log.changes.push(Change { at_ms, revision: after.revision, author: caller.author.clone(), fields, plan });
+        let mut bytes = 0;
+        let fits = |change: &&Change| {
+            bytes += change.encoded_len();
+            bytes <= CHANGE_LOG_BYTES_MAX
+        };
+        let kept = log.changes.iter().rev().take_while(fits).count();
+        log.changes.drain(..log.changes.len() - kept);
+        self.archive.put(id, Section::Changes, &log);
+    }
+
+    /// Keeps the ids of the tracks that an update removes, because rows have only their hashes. Tokens of these tracks
+    /// may still be reported, so a track needs no row yet.
+    fn remember_dropped_tracks(&mut self, id: CampaignId, before: &Spec, after: &Spec) {
+        let is_dropped = |track: &String| after.tracks.binary_search(track).is_err();
+        if !before.tracks.iter().any(is_dropped) {
+            return;
+        }
+        let recent = self.archive.records(id).recent().expect(CHECKED).unwrap_or_default();
+        self.change_past(id, |past| {
+            let former = &mut past.former_tracks;
+            former.retain(is_dropped);
+            former.extend(before.tracks.iter().filter(|track| is_dropped(track)).cloned());
+            // There are at most this many rows, so only names without a row are given up.
+            let mut surplus = former.len().saturating_sub(2 * TRACKS_REMEMBERED);
+            former.retain(|track| {
+                let is_kept = surplus == 0 || has_row(&recent, track);
+                surplus -= usize::from(!is_kept);
+                is_kept
+            });
+        });
+    }
+
+    /// Keeps the history of a campaign that is being removed, if it has one.
+    pub(super) fn record_removal(&mut self, state: &CampaignState) {
+        let records = self.archive.records(state.id());
+        if records.is_empty() {
+            return;
+        }
+        let recent = records.recent().expect(CHECKED).unwrap_or_default();
+        let mut spec = Spec { labels: Default::default(), ..(*state.spec).clone() };
+        spec.tracks.retain(|track| has_row(&recent, track));
+        // Shard time does not advance while nothing is due, so the delete request may be later.
+        let deleted_ms = state.updated_ms.max(self.shard_time_ms).clamp(1, TIME_MAX_MS);
+        let removed = Campaign { spec: Some(spec), deleted_ms, requests: Vec::new(), ..state.to_proto() };
+        self.removed.add(&removed, &mut self.archive);
+        self.change_past(state.id(), |past| {
+            past.former_tracks.retain(|track| has_row(&recent, track));
+            past.removed = Some(removed);
+        });
+    }
+}
+
+fn has_row(recent: &Recent, track: &str) -> bool {
+    recent.rows.contains(RowKey::new(Dimension::Track, track_key(track) & TRACK_MASK))
+}

@@ -1,0 +1,166 @@
+//! A campaign's history: its money and outcomes by hour, day, track, surface, market and arm, and its changes.
+//!
+//! The totals are kept for one dimension at a time. The days, and the rows of each other dimension except the hours,
+//! add up to the ledger together with the opening row. That row has the outcomes from before feature level 4.
+//!
+//! A history consists of three records in the book's archive:
+//!
+//! | record | content | changes |
+//! |---|---|---|
+//! | `RecentHistory` | the totals, and the latest hours and days | with every outcome |
+//! | `PastHistory` | earlier hours and days, the opening row, and the campaign once it is removed | about once an hour |
+//! | `ChangeLog` | who changed what, and the plan before each change | with every change |
+//!
+//! This file reads them. `rows` encodes rows, and `recent` adds an outcome.
+
+pub(crate) mod recent;
+pub(crate) mod rows;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use andante_machine::mutant;
+
+pub use self::rows::{Dimension, Tally};
+use self::{
+    recent::Recent,
+    rows::{OTHER, RowKey, Rows},
+};
+use crate::{
+    pacing::Settings,
+    proto::{Campaign, Change, PastHistory, Plan, State},
+    token::{TRACK_MASK, track_key},
+};
+
+/// The history of one campaign, which may have been removed.
+#[derive(Debug, Clone)]
+pub struct History {
+    /// The campaign with its settings and its ledger. `deleted_ms` is set if it was removed.
+    pub campaign: Campaign,
+    /// The outcomes from before the history began.
+    pub opening: Option<Opening>,
+    /// The latest changes, oldest first.
+    pub changes: Vec<Change>,
+    rows: Rows,
+    recent: Arc<Recent>,
+    former_tracks: Vec<String>,
+}
+
+/// The outcomes that a campaign had before its history began. They belong to no day, track, surface, market or arm.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Opening {
+    /// The campaign's owner at that time.
+    pub owner: String,
+    /// The money and the outcomes.
+    pub tally: Tally,
+    /// When the history began. It is `None` if that has not happened yet.
+    pub until_ms: Option<u64>,
+}
+
+/// The outcomes of one owner in one hour or on one day.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Period<'a> {
+    /// The hour or the date, counted from 1970.
+    pub number: u32,
+    /// The owner who was billed.
+    pub owner: &'a str,
+    /// The money and the outcomes.
+    pub tally: Tally,
+}
+
+/// What a row of totals belongs to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Member {
+    /// The track, surface, market or arm with this name.
+    Named(String),
+    /// Tokens that do not say it, such as those of version 1.
+    Unknown,
+    /// Everything beyond the dimension's limit of rows.
+    Other,
+}
+
+impl History {
+    /// Combines a campaign with its records. A campaign without `recent` has no history yet, so all its outcomes are in
+    /// the opening row.
+    pub(crate) fn new(
+        campaign: Campaign,
+        past: PastHistory,
+        recent: Option<Arc<Recent>>,
+        changes: Vec<Change>,
+    ) -> Result<Self, String> {
+        let opening = match recent {
+            Some(_) => {
+                let tally = Rows::decode(&past.opening)?.sum(Dimension::Opening);
+                Opening { owner: past.opening_owner, tally, until_ms: Some(past.opening_ms) }
+            }
+            None => Opening {
+                owner: campaign.spec.as_ref().map(|spec| spec.owner.clone()).unwrap_or_default(),
+                tally: Tally::of(campaign.settled_micros, &campaign.counters.unwrap_or_default()),
+                until_ms: None,
+            },
+        };
+        let (recent, mut rows) = (recent.unwrap_or_default(), Rows::decode(&past.rows)?);
+        rows.merge(&recent.rows);
+        let opening = Some(opening).filter(|opening| !opening.tally.is_empty());
+        Ok(Self { campaign, opening, changes, rows, recent, former_tracks: past.former_tracks })
+    }
+
+    /// The rows of [`Dimension::Hour`] or [`Dimension::Day`].
+    pub fn periods(&self, dimension: Dimension) -> impl Iterator<Item = Period<'_>> {
+        self.rows.of(dimension).iter().map(|&(key, tally)| {
+            let owner = self.recent.owners.get(key.owner()).map_or("", String::as_str);
+            Period { number: key.period(), owner, tally }
+        })
+    }
+
+    /// The totals by track, surface, market or arm.
+    pub fn totals(&self, dimension: Dimension) -> Vec<(Member, Tally)> {
+        let tracks = self.campaign.spec.iter().flat_map(|spec| &spec.tracks).chain(&self.former_tracks);
+        let tracks = tracks.filter(|_| dimension == Dimension::Track);
+        let tracks: BTreeMap<u64, &String> = tracks.map(|track| (track_key(track) & TRACK_MASK, track)).collect();
+        let member = |key: RowKey| {
+            let name = match (dimension, key.id()) {
+                (_, OTHER) => return Member::Other,
+                (Dimension::Arm, arm) => Some(arm.to_string()),
+                (_, 0) => None,
+                (Dimension::Track, track) => tracks.get(&track).map(ToString::to_string),
+                (Dimension::Surface, position) => self.recent.surfaces.get(position as usize - 1).cloned(),
+                (_, market) => String::from_utf8((market as u16).to_be_bytes().into()).ok(),
+            };
+            name.map_or(Member::Unknown, Member::Named)
+        };
+        self.rows.of(dimension).iter().map(|&(key, tally)| (member(key), tally)).collect()
+    }
+
+    /// The spending plans that are still known, each with the time at which a change ended it.
+    pub fn plans(&self) -> Vec<(Plan, u64)> {
+        let earlier = self.changes.iter().filter_map(|change| Some((change.plan.clone()?, change.at_ms)));
+        earlier.chain(Plan::of(&self.campaign).map(|plan| (plan, u64::MAX))).collect()
+    }
+
+    /// Checks that the history adds up to the ledger (invariant 8).
+    ///
+    /// # Errors
+    /// The dimension that does not.
+    pub fn check(&self) -> Result<(), String> {
+        let ledger = Tally::of(self.campaign.settled_micros, &self.campaign.counters.unwrap_or_default());
+        for dimension in Dimension::COMPLETE {
+            let mut sum = self.rows.sum(dimension);
+            sum += self.opening.as_ref().map_or(Tally::default(), |opening| opening.tally);
+            if (sum.micros, sum.billed) != (ledger.micros, ledger.billed) && !mutant!(PastHistoryOverwritten) {
+                return Err(format!("its history by {dimension:?} has {sum:?}, but its ledger has {ledger:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Plan {
+    /// The plan that a campaign follows now. It has none unless it is active.
+    pub fn of(campaign: &Campaign) -> Option<Self> {
+        let spec = campaign.spec.as_ref().filter(|_| campaign.state() == State::Active)?;
+        let (plan_from_ms, plan_from_micros) = (campaign.plan_from_ms, campaign.plan_from_micros);
+        let settings = Settings { plan_from_ms, plan_from_micros, ..Settings::from(spec) };
+        let (from_ms, micros) = (settings.plan_starts_ms(), settings.plan_micros());
+        Some(Self { owner: spec.owner.clone(), from_ms, end_ms: spec.end_ms, micros })
+    }
+}

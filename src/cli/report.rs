@@ -1,0 +1,201 @@
+//! `andante report`. This file asks for a report and writes it for programs, and `view` shows it to people.
+
+mod view;
+
+use std::{io::Cursor, process::ExitCode};
+
+use andante_api::v1::{GetReportRequest, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+use serde::Serialize;
+
+use super::{
+    campaign::sheet::cell::{self, Dialect, MARK},
+    connect::Common,
+    json,
+    look::{bar, money},
+    output::Output,
+    time, typed,
+};
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante report yesterday
+  andante report 2027-03 --statement --owner northlight --format csv
+  andante report this-month --by day --campaign spring-ep
+  andante report --by track --owner northlight")]
+pub(super) struct Args {
+    /// The days to include: today, yesterday, this-month, last-month, a day such as 2027-03-14, a month such as
+    /// 2027-03, a year, or a range such as 2027-03-01..2027-03-15. Default: all time.
+    #[arg(value_parser = typed::filter)]
+    period: Option<String>,
+    /// What to group by. You can combine owner and campaign with each other and with one other dimension.
+    #[arg(long, value_enum, value_delimiter = ',', ignore_case = true, default_value = "owner")]
+    by: Vec<ReportDimension>,
+    /// Print a statement of the period. It lists each owner's billed campaigns with their sum, and says whether it is
+    /// final.
+    #[arg(long, requires = "period", conflicts_with_all = ["by", "campaign"])]
+    statement: bool,
+    /// Include only the spend of this owner.
+    #[arg(long, value_parser = typed::filter)]
+    owner: Option<String>,
+    /// Include only the campaign with this name.
+    #[arg(long, value_name = "NAME", value_parser = typed::filter)]
+    campaign: Option<String>,
+    /// The time zone that decides which date `today` and `yesterday` are. Default: this machine's.
+    #[arg(long, value_name = "ZONE", value_parser = typed::time_zone)]
+    time_zone: Option<String>,
+    /// The format of the output.
+    #[arg(long, value_enum, ignore_case = true, default_value = "table")]
+    format: Format,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Format {
+    /// A table for people.
+    Table,
+    /// CSV with commas between cells and amounts like 5.00.
+    Csv,
+    /// CSV with semicolons between cells and amounts like 5,00, which spreadsheets expect in many countries.
+    CsvSemicolon,
+    /// JSON with amounts in micros, as with --json.
+    Json,
+}
+
+/// A report with what it was grouped by.
+#[derive(Debug, Serialize)]
+struct Report {
+    group_by: Vec<ReportDimension>,
+    #[serde(flatten)]
+    summary: ReportSummary,
+    rows: Vec<ReportRow>,
+}
+
+impl Args {
+    pub(super) fn json(&self) -> bool {
+        self.common.json || self.format == Format::Json
+    }
+}
+
+pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let output = Output::new(args.json());
+    let mut group_by = if args.statement { vec![ReportDimension::Owner, ReportDimension::Campaign] } else { args.by };
+    group_by.sort();
+    group_by.dedup();
+    let has_filter = args.owner.is_some() || args.campaign.is_some();
+    let own_zone = || typed::time_zone(jiff::tz::TimeZone::try_system().ok()?.iana_name()?).ok();
+    let request = GetReportRequest {
+        group_by: group_by.iter().map(|dimension| i32::from(*dimension)).collect(),
+        period: args.period.unwrap_or_default(),
+        time_zone: args.time_zone.or_else(own_zone).unwrap_or_default(),
+        owner: args.owner.unwrap_or_default(),
+        campaign: args.campaign.unwrap_or_default(),
+    };
+    let waiting = bar(output.is_json(), None, "{spinner} reading the campaigns {elapsed}");
+    waiting.enable_steady_tick(std::time::Duration::from_millis(200));
+    let answer = args.common.client()?.get_report(request).await;
+    waiting.finish_and_clear();
+    let answer = answer?;
+    let mut report = Report { group_by, summary: answer.summary.unwrap_or_default(), rows: answer.rows };
+    if has_filter && report.rows.is_empty() {
+        output
+            .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner or the campaign");
+    }
+    if args.statement {
+        // A statement has only what was billed, so that its rows add up to its total.
+        let billed = |figures: &mut Option<ReportFigures>| {
+            let ReportFigures { spent_micros, billed, .. } = figures.unwrap_or_default();
+            figures.replace(ReportFigures { spent_micros, billed, ..ReportFigures::default() });
+            spent_micros > 0
+        };
+        report.rows.retain_mut(|row| billed(&mut row.figures));
+        billed(&mut report.summary.total);
+    }
+    let dialect = match args.format {
+        Format::Csv if !output.is_json() => Dialect::COMMAS,
+        Format::CsvSemicolon if !output.is_json() => Dialect::SEMICOLONS,
+        _ => {
+            return output
+                .result(&report, if args.statement { view::statement } else { view::table })
+                .map(|()| ExitCode::SUCCESS);
+        }
+    };
+    Output::copy(&mut Cursor::new(csv(&report, dialect, args.statement)))?;
+    view::remarks(&report.summary).into_iter().for_each(|remark| output.note(remark));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The cell of a row for one of the dimensions that the report is grouped by.
+fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
+    match (dimension, row.kind()) {
+        (ReportDimension::Owner, _) => &row.owner,
+        (ReportDimension::Campaign, _) => &row.campaign,
+        (_, ReportRowKind::Opening) => "(opening)",
+        (_, ReportRowKind::Other) => "(other)",
+        (_, ReportRowKind::Unknown) => "(unknown)",
+        (_, ReportRowKind::Named | ReportRowKind::Unspecified) => &row.key,
+    }
+}
+
+/// The rows without a total, so that a spreadsheet can sum them. Each row of a statement also has the period and its
+/// finality.
+fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
+    const COUNTS: [&str; 10] = [
+        "billed",
+        "goal_plays",
+        "planned_plays",
+        "impressions",
+        "streams",
+        "short_streams",
+        "skips",
+        "saves",
+        "held_out",
+        "held_out_streams",
+    ];
+    let Report { group_by, summary, rows } = report;
+    let has_campaigns = group_by.contains(&ReportDimension::Campaign);
+    let mut header: Vec<String> = group_by.iter().map(json::name).collect();
+    header.extend(["display_name", "deleted"].into_iter().filter(|_| has_campaigns).map(str::to_owned));
+    let figures = ["currency", "spent", "planned"].into_iter().chain(COUNTS);
+    let of_statement = ["currency", "spent", "billed", "first_day", "last_day", "is_final", "final_from"];
+    header.extend(
+        if is_statement { of_statement.into() } else { Vec::from_iter(figures) }.into_iter().map(str::to_owned),
+    );
+    let mut text = format!("{MARK}{}\n", cell::line(header, dialect));
+    for row in rows {
+        let f = row.figures.unwrap_or_default();
+        let cell_of = |dimension: &ReportDimension| match dimension {
+            // These cells hold no user's text, and a spreadsheet should read them as dates and numbers.
+            ReportDimension::Day | ReportDimension::Hour | ReportDimension::Arm => group(row, *dimension).to_owned(),
+            _ => cell::write(group(row, *dimension)),
+        };
+        let mut cells: Vec<String> = group_by.iter().map(cell_of).collect();
+        cells.extend([cell::write(&row.display_name), row.deleted.to_string()].into_iter().filter(|_| has_campaigns));
+        cells.push(summary.currency.clone());
+        let amount = |micros| money(micros).replace('.', &dialect.decimal.to_string());
+        cells.push(amount(f.spent_micros));
+        let counts: [u64; COUNTS.len()] = [
+            f.billed,
+            f.goal_plays,
+            f.planned_plays,
+            f.impressions,
+            f.streams,
+            f.short_streams,
+            f.skips,
+            f.saves,
+            f.held_out,
+            f.held_out_streams,
+        ];
+        if is_statement {
+            let ReportSummary { first_day, last_day, is_final, final_from_ms, .. } = summary;
+            cells.extend([f.billed.to_string(), first_day.clone(), last_day.clone()]);
+            cells.extend([is_final.to_string(), time::show(*final_from_ms)]);
+        } else {
+            cells.push(amount(f.planned_micros));
+            cells.extend(counts.map(|count| count.to_string()));
+        }
+        text += &cell::line(cells, dialect);
+        text.push('\n');
+    }
+    text
+}

@@ -1,0 +1,151 @@
+//! Reports and statements as tables for people.
+
+use andante_api::v1::{ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+
+use super::{Report, group};
+use crate::{
+    json,
+    look::{self, in_line, money},
+    time,
+};
+
+/// The length of the bar of the row with the most deliveries.
+const BAR_CHARS: u64 = 20;
+
+/// A column of figures.
+struct Column {
+    title: &'static str,
+    /// Whether a report with this total needs the column.
+    is_needed: fn(&ReportFigures) -> bool,
+    /// The cell for some figures. The second argument is the number of decimals of amounts.
+    cell: fn(&ReportFigures, usize) -> String,
+}
+
+const COLUMNS: [Column; 11] = [
+    Column { title: "spent", is_needed: |_| true, cell: |f, decimals| look::money_in_column(f.spent_micros, decimals) },
+    Column {
+        title: "planned",
+        is_needed: |f| f.planned_micros > 0,
+        cell: |f, decimals| look::money_in_column(f.planned_micros, decimals),
+    },
+    Column {
+        title: "of plan",
+        is_needed: |f| f.planned_micros > 0,
+        cell: |f, _| look::of_plan(f.spent_micros, f.planned_micros),
+    },
+    Column { title: "billed", is_needed: |_| true, cell: |f, _| f.billed.to_string() },
+    Column {
+        title: "goal plays",
+        is_needed: |f| f.goal_plays + f.planned_plays > 0,
+        cell: |f, _| f.goal_plays.to_string(),
+    },
+    Column { title: "planned plays", is_needed: |f| f.planned_plays > 0, cell: |f, _| f.planned_plays.to_string() },
+    Column { title: "impressions", is_needed: |f| f.impressions > 0, cell: |f, _| f.impressions.to_string() },
+    Column { title: "streams", is_needed: |_| true, cell: |f, _| f.streams.to_string() },
+    Column { title: "skips", is_needed: |_| true, cell: |f, _| f.skips.to_string() },
+    Column { title: "saves", is_needed: |_| true, cell: |f, _| f.saves.to_string() },
+    Column { title: "held out", is_needed: |f| f.held_out > 0, cell: |f, _| f.held_out.to_string() },
+];
+
+pub(super) fn table(report: &Report) -> String {
+    let Report { group_by, summary, rows } = report;
+    let total = summary.total.unwrap_or_default();
+    let columns: Vec<&Column> = COLUMNS.iter().filter(|column| (column.is_needed)(&total)).collect();
+    let titles = group_by.iter().map(json::name).chain(columns.iter().map(|column| column.title.to_owned()));
+    let mut table = look::table(titles.chain([String::new()]).collect::<Vec<_>>());
+    let decimals = look::decimals(rows.iter().flat_map(|row| row.figures).map(|figures| figures.spent_micros));
+    // The bars compare money, unless the report has none.
+    let size = |figures: &ReportFigures| if total.spent_micros > 0 { figures.spent_micros } else { figures.goal_plays };
+    let largest = rows.iter().flat_map(|row| &row.figures).map(size).max().unwrap_or(0).max(1);
+    let cells = |figures: ReportFigures| columns.iter().map(move |column| (column.cell)(&figures, decimals));
+    for row in rows {
+        let figures = row.figures.unwrap_or_default();
+        let groups = group_by.iter().map(|dimension| match dimension {
+            ReportDimension::Campaign => campaign(row),
+            other => in_line(group(row, *other)).into_owned(),
+        });
+        let bar = "█".repeat((u128::from(size(&figures)) * u128::from(BAR_CHARS)).div_ceil(largest.into()) as usize);
+        table.add_row(groups.chain(cells(figures)).chain([bar]).collect::<Vec<_>>());
+    }
+    if rows.len() != 1 {
+        let label = (0..group_by.len()).map(|position| if position == 0 { "total".to_owned() } else { String::new() });
+        table.add_row(label.chain(cells(total)).collect::<Vec<_>>());
+    }
+    look::align_right(&mut table, group_by.len()..group_by.len() + columns.len());
+    let all_time = if group_by.contains(&ReportDimension::Hour) { "in the last 48 hours" } else { "so far" };
+    let mut lines = vec![format!("Spend {}", heading(summary, all_time)), table.to_string()];
+    if rows.iter().any(|row| row.kind() == ReportRowKind::Opening) {
+        lines.push("The row (opening) has what was billed before the cluster began to keep a history.".into());
+    }
+    lines.extend(remarks(summary));
+    lines.join("\n")
+}
+
+pub(super) fn statement(report: &Report) -> String {
+    let Report { summary, rows, .. } = report;
+    let mut parts = Vec::new();
+    for rows in rows.chunk_by(|one, other| one.owner == other.owner) {
+        let figures: Vec<ReportFigures> = rows.iter().map(|row| row.figures.unwrap_or_default()).collect();
+        let decimals = look::decimals(figures.iter().map(|figures| figures.spent_micros));
+        let mut table = look::table(["campaign", "billed", "amount"]);
+        for (row, figures) in rows.iter().zip(&figures) {
+            table.add_row([
+                campaign(row),
+                figures.billed.to_string(),
+                look::money_in_column(figures.spent_micros, decimals),
+            ]);
+        }
+        let sum = |value: fn(&ReportFigures) -> u64| figures.iter().map(value).fold(0, u64::saturating_add);
+        let amount = look::money_in_column(sum(|figures| figures.spent_micros), decimals);
+        table.add_row(["total".to_owned(), sum(|figures| figures.billed).to_string(), amount]);
+        look::align_right(&mut table, 1..3);
+        parts.push(format!("Statement for {} {}\n{table}\n", in_line(&rows[0].owner), heading(summary, "")));
+    }
+    if parts.is_empty() {
+        parts.push(format!("Nothing was billed {}.", heading(summary, "")));
+    }
+    parts.extend(remarks(summary));
+    parts.join("\n")
+}
+
+/// What a reader must know before relying on the figures.
+pub(super) fn remarks(summary: &ReportSummary) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if summary.is_final {
+        remarks.push("The amounts are final.".to_owned());
+    } else if summary.final_from_ms > 0 {
+        remarks.push(format!(
+            "The amounts can still change. They are final from {} on.",
+            time::show(summary.final_from_ms)
+        ));
+    }
+    if summary.undated_micros > 0 {
+        remarks.push(format!(
+            "Campaigns of this period also billed {} before the cluster began to keep a history. That money belongs to no day, \
+             so it is not included.",
+            money(summary.undated_micros)
+        ));
+    }
+    if summary.currency.is_empty() {
+        remarks.push(
+            "The currency has no name yet. An operator sets it with `andante cluster settings --set currency=EUR`."
+                .into(),
+        );
+    }
+    remarks
+}
+
+/// The period and the currency, such as `on 2027-03-14, in EUR`. `all_time` stands in if there is no period.
+fn heading(ReportSummary { currency, first_day, last_day, .. }: &ReportSummary, all_time: &str) -> String {
+    let period = match first_day.as_str() {
+        "" => all_time.to_owned(),
+        day if day == last_day => format!("on {day}"),
+        _ => format!("from {first_day} to {last_day}"),
+    };
+    if currency.is_empty() { period } else { format!("{period}, in {currency}") }
+}
+
+fn campaign(row: &ReportRow) -> String {
+    let title = if row.display_name.is_empty() { String::new() } else { format!(" ({})", in_line(&row.display_name)) };
+    format!("{}{title}{}", row.campaign, if row.deleted { ", deleted" } else { "" })
+}

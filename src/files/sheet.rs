@@ -1,0 +1,126 @@
+//! Files as spreadsheets save them. Besides all that [`text`](crate::text) reads, these are Excel's workbooks and its
+//! plain CSV, which is in Windows-1252.
+
+mod workbook;
+
+use std::{
+    io::{BufRead as _, BufReader, Read as _},
+    path::Path,
+};
+
+use encoding_rs::WINDOWS_1252;
+
+use crate::text::{self, FileError, Input, LINE_BYTES_MAX, ZIP};
+
+/// The first bytes of an `.xls` file, and of a workbook with a password.
+const COMPOUND_FILE: [u8; 4] = [0xd0, 0xcf, 0x11, 0xe0];
+/// The bytes to which Windows-1252 assigns no letter.
+const UNASSIGNED: [u8; 5] = [0x81, 0x8d, 0x8f, 0x90, 0x9d];
+/// Western languages never have this many letters outside ASCII in a row, but Cyrillic and Asian encodings do.
+const FOREIGN_RUN: usize = 4;
+
+/// The content of a file as text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sheet {
+    /// The text, with `\n` at line ends. A workbook's sheet is a CSV table whose line numbers are its row numbers.
+    pub text: String,
+    /// What the reader decided about the file, as a sentence for the user.
+    pub note: Option<String>,
+}
+
+/// Reads a file, or standard input for `-`. `name` selects a workbook's sheet, and the default is its first visible one
+/// with content. `bytes_max` is the limit of the text.
+///
+/// # Errors
+/// See [`FileError`].
+pub fn read(path: &Path, bytes_max: u64, name: Option<&str>) -> Result<Sheet, FileError> {
+    let no_text = |detail: String| FileError::NoText { path: path.to_owned(), detail };
+    let (head, input) = text::open(path, bytes_max)?;
+    if head == ZIP {
+        return workbook::read(input, bytes_max, name).map_err(no_text);
+    }
+    if head == COMPOUND_FILE {
+        let why = "this is an old Excel file or a workbook with a password. Save it as .xlsx without a password";
+        return Err(no_text(why.into()));
+    }
+    if name.is_some() {
+        return Err(no_text("this is not a workbook, so it has no sheets to choose from".into()));
+    }
+    let bytes = lines(path, input, bytes_max)?;
+    if str::from_utf8(&bytes).is_ok() || !is_windows_1252(&bytes) {
+        return Ok(Sheet { text: text::text(bytes).map_err(no_text)?, note: None });
+    }
+    let decoded = WINDOWS_1252.decode_without_bom_handling(&bytes).0.into_owned();
+    let note = "the file is not UTF-8, so it was read as Windows-1252, the encoding of Excel's plain CSV";
+    Ok(Sheet { text: text::text(decoded.into_bytes()).map_err(no_text)?, note: Some(note.into()) })
+}
+
+/// Reads the input. A table with an overlong line is refused at that line. JSON may have all its content in one line.
+fn lines(path: &Path, input: Input<'_>, bytes_max: u64) -> Result<Vec<u8>, FileError> {
+    let unreadable = |cause| FileError::Unreadable { path: path.to_owned(), cause };
+    let mut input = BufReader::new(text::utf8(input).map_err(unreadable)?);
+    let (mut bytes, mut line, mut is_json) = (Vec::new(), 1, None);
+    loop {
+        let read = input.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut bytes).map_err(unreadable)?;
+        let added = &bytes[bytes.len() - read..];
+        is_json = is_json.or_else(|| added.trim_ascii_start().first().map(|first| b"{[".contains(first)));
+        if bytes.len() as u64 > bytes_max {
+            return Err(FileError::TooLarge { path: path.to_owned(), bytes_max });
+        }
+        // The caller refuses binary data.
+        if read == 0 || added.contains(&0) {
+            return Ok(bytes);
+        }
+        if added.ends_with(b"\n") {
+            line += 1;
+        } else if read > LINE_BYTES_MAX && is_json != Some(true) {
+            let detail = format!("line {line}: the line is longer than {LINE_BYTES_MAX} bytes");
+            return Err(FileError::NoText { path: path.to_owned(), detail });
+        }
+    }
+}
+
+/// Whether bytes that are not UTF-8 look like Western text. A file that is partly UTF-8 does not.
+fn is_windows_1252(bytes: &[u8]) -> bool {
+    !bytes.iter().any(|byte| UNASSIGNED.contains(byte))
+        && !bytes.windows(FOREIGN_RUN).any(|run| run.iter().all(|byte| !byte.is_ascii()))
+        && bytes.utf8_chunks().all(|chunk| chunk.valid().is_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    pub(super) fn read_bytes(bytes: &[u8], name: Option<&str>) -> Result<Sheet, String> {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        std::fs::write(&file, bytes).expect("it can be written");
+        read(file.path(), 4 << 20, name).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn western_text_is_read_with_a_note_and_other_encodings_are_refused() {
+        let sheet = read_bytes(b"name,owner\r\nc,Sj\xf6bris \x80\r\n", None).expect("it is Windows-1252");
+        assert_eq!(sheet.text, "name,owner\nc,Sjöbris €\n");
+        assert!(sheet.note.is_some_and(|note| note.contains("Windows-1252")));
+        assert_eq!(read_bytes("name\nSjö\n".as_bytes(), None).map(|sheet| sheet.note), Ok(None));
+        // Windows-1251, Shift JIS, and two files with different encodings that were joined.
+        for bytes in
+            [&b"name\n\xcc\xe5\xeb\xee\xe4\xe8\xff\n"[..], b"name\n\x89\xb9\x8a\x79\x81\x40\n", b"Sj\xc3\xb6\nSj\xf6\n"]
+        {
+            let error = read_bytes(bytes, None).expect_err("the encoding is not known");
+            assert!(error.contains("line 2: the text is neither UTF-8 nor UTF-16"), "{error}");
+        }
+    }
+
+    #[test]
+    fn oversized_files_and_lines_are_refused_by_their_size() {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file");
+        std::fs::write(&file, "name,owner\n").expect("it can be written");
+        file.as_file().set_len(2 << 30).expect("it can be extended");
+        assert!(matches!(read(file.path(), 1 << 30, None), Err(FileError::TooLarge { .. })));
+        let long = "x".repeat(2 * LINE_BYTES_MAX);
+        let error = read_bytes(format!("name\n{long}").as_bytes(), None).expect_err("the line is too long");
+        assert!(error.ends_with("line 2: the line is longer than 1048576 bytes"), "{error}");
+        assert!(read_bytes(format!("\n[\"{long}\"]").as_bytes(), None).is_ok(), "JSON has no limit on lines");
+    }
+}

@@ -1,0 +1,211 @@
+//! Turns one sheet of an `.xlsx` workbook into a CSV table.
+
+use std::io::{self, Cursor, Read as _};
+
+use calamine::{DataRef, ExcelDateTime, Reader as _, SheetVisible, Xlsx};
+use zip::ZipArchive;
+
+use super::Sheet;
+use crate::text::Input;
+
+/// The largest workbook, and the largest size of its unpacked parts. That is enough for some 300,000 campaigns.
+const PACKED_BYTES_MAX: u64 = 64 << 20;
+const UNPACKED_BYTES_MAX: u64 = 256 << 20;
+/// The rows that a sheet can have, and the columns that are read of it.
+const ROWS_MAX: u32 = 1 << 20;
+const COLUMNS_MAX: u32 = 256;
+/// A spreadsheet keeps this many digits of a number. Further digits of a double are rounding noise.
+const DIGITS: usize = 15;
+
+type Workbook = Xlsx<Cursor<Vec<u8>>>;
+
+pub(super) fn read(input: Input<'_>, bytes_max: u64, wanted: Option<&str>) -> Result<Sheet, String> {
+    let mut bytes = Vec::new();
+    input.take(PACKED_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if bytes.len() as u64 > PACKED_BYTES_MAX || !unpacks_within_limit(&bytes).map_err(unreadable)? {
+        return Err(format!(
+            "the workbook is larger than {PACKED_BYTES_MAX} bytes, or than {UNPACKED_BYTES_MAX} bytes when it is unpacked. \
+             Save the sheet as \"CSV UTF-8\""
+        ));
+    }
+    let mut workbook: Workbook = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
+    let sheets =
+        workbook.sheets_metadata().iter().filter(|sheet| wanted.is_some() || sheet.visible == SheetVisible::Visible);
+    let names: Vec<String> = sheets.map(|sheet| sheet.name.clone()).collect();
+    let mut chosen =
+        names.iter().filter(|name| wanted.is_none_or(|wanted| wanted.to_lowercase() == name.to_lowercase()));
+    let mut tables = chosen.by_ref().map(|name| table(&mut workbook, name, bytes_max).map(|text| (name, text)));
+    let Some((name, text)) = tables.find(|table| !matches!(table, Ok((_, text)) if text.is_empty())).transpose()?
+    else {
+        let sheet = wanted.map_or("sheet".to_owned(), |wanted| format!("sheet {wanted:?}"));
+        return Err(format!("the workbook has no {sheet} with content. Its sheets are {names:?}"));
+    };
+    let note = (wanted.is_none() && names.len() > 1)
+        .then(|| format!("of the workbook's sheets {names:?}, only {name:?} was read. --sheet selects another one"));
+    Ok(Sheet { text, note })
+}
+
+fn unreadable(error: impl ToString) -> String {
+    format!(
+        "the file is an archive, but not a readable .xlsx workbook ({}). Save it as .xlsx or CSV",
+        error.to_string()
+    )
+}
+
+/// Unpacks all parts without keeping them, because the sizes that an archive states may be wrong.
+fn unpacks_within_limit(bytes: &[u8]) -> io::Result<bool> {
+    let mut archive = ZipArchive::new(Cursor::new(bytes))?;
+    if archive.decompressed_size().is_some_and(|stated| stated > UNPACKED_BYTES_MAX.into()) {
+        return Ok(false);
+    }
+    let mut left = UNPACKED_BYTES_MAX + 1;
+    for position in 0..archive.len() {
+        left -= io::copy(&mut archive.by_index(position)?.take(left), &mut io::sink())?;
+    }
+    Ok(left > 0)
+}
+
+/// The sheet as CSV. It is empty if the sheet has no content.
+fn table(workbook: &mut Workbook, name: &str, bytes_max: u64) -> Result<String, String> {
+    let mut cells = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
+    // Each row so far, with the column in which it ends.
+    let (mut rows, mut bytes): (Vec<(String, u32)>, u64) = (Vec::new(), 0);
+    let too_large = || format!("the sheet {name:?} is larger than {bytes_max} bytes");
+    while let Some(cell) = cells.next_cell_with_formula().map_err(unreadable)? {
+        // A program may have written a formula without its result. Such a cell must not count as empty.
+        let formula = cell.formula.filter(|_| cell.value == DataRef::Empty);
+        let ((row, column), text) =
+            (cell.pos, formula.map_or_else(|| text(&cell.value), |formula| format!("={formula}")));
+        if text.is_empty() {
+            continue;
+        }
+        if row >= ROWS_MAX || column >= COLUMNS_MAX {
+            return Err(format!(
+                "row {}: the sheet has content beyond its first {COLUMNS_MAX} columns",
+                u64::from(row) + 1
+            ));
+        }
+        rows.resize(rows.len().max(row as usize + 1), Default::default());
+        let (line, ends) = &mut rows[row as usize];
+        let gap = column.checked_sub(*ends).filter(|gap| *gap > 0 || line.is_empty());
+        line.extend(std::iter::repeat_n(',', gap.ok_or_else(|| unreadable("its cells are out of order"))? as usize));
+        // A line break separates the entries of a list, and a semicolon does the same without shifting the line
+        // numbers.
+        line.push_str(&format!("\"{}\"", text.trim().replace('"', "\"\"").replace('\r', "").replace('\n', "; ")));
+        *ends = column;
+        bytes += text.len() as u64;
+        if bytes > bytes_max {
+            return Err(too_large());
+        }
+    }
+    let last = rows.iter().map(|(_, ends)| *ends).max().unwrap_or(0);
+    let padding = |line: &str, ends: u32| ",".repeat(if line.is_empty() { 0 } else { (last - ends) as usize });
+    Ok(rows.into_iter().map(|(line, ends)| format!("{line}{}\n", padding(&line, ends))).collect())
+}
+
+/// A cell's value, written so that it can be read in only one way.
+fn text(value: &DataRef<'_>) -> String {
+    match value {
+        DataRef::Empty => String::new(),
+        DataRef::String(text) | DataRef::DurationIso(text) => text.clone(),
+        DataRef::SharedString(text) => (*text).to_owned(),
+        DataRef::DateTimeIso(text) => text.trim_end_matches("T00:00:00").replace('T', " "),
+        DataRef::Bool(truth) => truth.to_string(),
+        DataRef::Int(number) => number.to_string(),
+        DataRef::Float(number) => decimal(*number),
+        DataRef::DateTime(time) => moment(time),
+        DataRef::Error(error) => error.to_string(),
+    }
+}
+
+fn decimal(number: f64) -> String {
+    if number.abs() >= 10_f64.powi(DIGITS as i32) {
+        // Readers know this form as a number whose last digits are lost.
+        return format!("{number:E}").replace('E', "E+");
+    }
+    let text = format!("{number:.*e}", DIGITS - 1).parse().unwrap_or(number).to_string();
+    // With exactly three decimals, the point could be read as a separator of thousands.
+    if text.split_once('.').is_some_and(|(_, decimals)| decimals.len() == 3) { text + "0" } else { text }
+}
+
+/// A date, a date with a time, or a length of time in milliseconds.
+fn moment(time: &ExcelDateTime) -> String {
+    if time.is_duration() || time.as_f64() < 1.0 {
+        return format!("{:.0}", time.as_f64() * 86_400_000.0);
+    }
+    match time.to_ymd_hms_milli() {
+        (year, month, day, 0, 0, 0, _) => format!("{year}-{month:02}-{day:02}"),
+        (year, month, day, hour, minute, second, _) => {
+            format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use zip::{ZipWriter, write::SimpleFileOptions};
+
+    use super::{super::tests::read_bytes, *};
+
+    /// A workbook with these sheets, each given by its name and its rows in XML. Style 1 is a date.
+    fn workbook(sheets: &[(&str, &str)]) -> Vec<u8> {
+        let each = |entry: fn(usize, &str) -> String| -> String {
+            sheets.iter().enumerate().map(|(at, (name, _))| entry(at + 1, name)).collect()
+        };
+        let listed = each(|at, name| format!(r#"<sheet name="{name}" sheetId="{at}" r:id="s{at}"/>"#));
+        let links =
+            each(|at, _| format!(r#"<Relationship Id="s{at}" Type="x/worksheet" Target="worksheets/{at}.xml"/>"#));
+        let root = r#"<Relationships><Relationship Id="w" Type="x/relationships/officeDocument" Target="xl/workbook.xml"/></Relationships>"#;
+        let styles = r#"<styleSheet><cellXfs><xf numFmtId="0"/><xf numFmtId="14"/></cellXfs></styleSheet>"#;
+        let mut parts = vec![
+            ("_rels/.rels".to_owned(), root.to_owned()),
+            ("xl/workbook.xml".to_owned(), format!("<workbook><sheets>{listed}</sheets></workbook>")),
+            ("xl/_rels/workbook.xml.rels".to_owned(), format!("<Relationships>{links}</Relationships>")),
+            ("xl/styles.xml".to_owned(), styles.to_owned()),
+        ];
+        for (at, (_, rows)) in sheets.iter().enumerate() {
+            parts.push((
+                format!("xl/worksheets/{}.xml", at + 1),
+                format!("<worksheet><sheetData>{rows}</sheetData></worksheet>"),
+            ));
+        }
+        let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+        for (name, content) in parts {
+            archive.start_file(name, SimpleFileOptions::default()).expect("a part begins");
+            archive.write_all(content.as_bytes()).expect("it is written");
+        }
+        archive.finish().expect("it ends").into_inner()
+    }
+
+    #[test]
+    fn a_sheet_becomes_a_table_with_the_same_row_numbers() {
+        let rows = r#"<row r="2"><c r="B2" t="inlineStr"><is><t>12" vinyl&#10;b</t></is></c><c r="D2" s="1"><v>46477</v></c></row>
+            <row r="3"><c r="A3"><v>1.125</v></c><c r="B3"><v>0.30000000000000004</v></c><c r="C3" s="1"><v>46477.5</v></c></row>
+            <row r="4"><c r="A4"><v>1234567890123456789</v></c><c r="B4" t="e"><v>#REF!</v></c>
+            <c r="C4"><f>A3/30</f><v/></c><c r="D4" t="str"><f>""</f><v></v></c></row>"#;
+        let bytes = workbook(&[("Empty", ""), ("Plan", rows), ("Other", r#"<row r="1"><c r="A1"><v>7</v></c></row>"#)]);
+        let sheet = read_bytes(&bytes, None).expect("it is a workbook");
+        let expected = [
+            "",
+            r#","12"" vinyl; b",,"2027-03-31""#,
+            r#""1.1250","0.3","2027-03-31 12:00:00","#,
+            r##""1.2345678901234568E+18","#REF!","=A3/30","##,
+        ];
+        assert_eq!(sheet.text.lines().collect::<Vec<_>>(), expected);
+        assert!(sheet.note.is_some_and(|note| note.contains("only \"Plan\" was read")));
+        assert_eq!(read_bytes(&bytes, Some("other")), Ok(Sheet { text: "\"7\"\n".into(), note: None }));
+        let error = read_bytes(&bytes, Some("March")).expect_err("there is no such sheet");
+        assert!(error.contains(r#"Its sheets are ["Empty", "Plan", "Other"]"#), "{error}");
+    }
+
+    #[test]
+    fn other_archives_and_cut_workbooks_are_refused_with_the_cause() {
+        let bytes = workbook(&[("Plan", "")]);
+        let error = read_bytes(&bytes[..bytes.len() / 2], None).expect_err("it is incomplete");
+        assert!(error.contains("not a readable .xlsx workbook"), "{error}");
+        let error = read_bytes(b"\xd0\xcf\x11\xe0\xa1\xb1", None).expect_err("it is an .xls file");
+        assert!(error.contains("old Excel file"), "{error}");
+    }
+}

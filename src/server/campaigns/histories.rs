@@ -1,0 +1,120 @@
+//! Reads the change log of a campaign, and collects a report from all shards.
+//!
+//! A shard answers in parts of a few hundred campaigns, so that no read holds up other work for long. Each campaign is
+//! read as of one moment after the call began.
+
+use andante_api::v1::GetReportResponse;
+use andante_campaign::proto::Caller;
+use andante_cluster::ShardId;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::{Campaigns, Read, ReadError, reads::unavailable, report::Report};
+use crate::peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart};
+
+/// The names that one part covers at most. That is a few milliseconds of work.
+const PART_NAMES: usize = 500;
+/// A part ends after the name with which it reaches this many rows, so that it fits into a message.
+const PART_ROWS: usize = 2_500;
+/// The campaigns of one name whose change logs are read.
+const LOGS_MAX: usize = 10;
+/// The shards that are read at the same time.
+const SHARDS_AT_ONCE: usize = 4;
+/// The most rows of a report. A spreadsheet holds about as many.
+const ROWS_MAX: usize = 1_000_000;
+
+/// Why there is no report.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReportError {
+    #[error("the report would have more than {ROWS_MAX} rows. Choose an owner, a shorter period or fewer groups")]
+    TooLarge,
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+impl Campaigns {
+    /// The latest campaigns with this name that the caller may see, oldest first, each with its changes.
+    pub(crate) async fn changes(
+        &self,
+        name: &str,
+        caller: &Caller,
+        deadline: Instant,
+    ) -> Result<Vec<ChangesPart>, ReadError> {
+        let query = ReadChanges { name: name.to_owned(), owners: caller.owners.clone() };
+        let (read, remote) = (Read::Changes(query.clone()), |response: ReadCampaignsResponse| Some(response.changes));
+        let logs = self.read_one(self.shard_of(name), &read, deadline, || Some(self.changes_here(&query)), remote);
+        Ok(Box::pin(logs).await?.unwrap_or_default())
+    }
+
+    pub(super) fn changes_here(&self, query: &ReadChanges) -> Vec<ChangesPart> {
+        let Some(shard) = self.topology.shards.get(self.shard_of(&query.name)) else { return Vec::new() };
+        let histories = shard.book().histories_of(&query.name);
+        let is_covered = |owner: &String| query.owners.is_empty() || query.owners.contains(owner);
+        let histories = histories.iter().rev().map(|stored| stored.read().0);
+        let histories = histories.filter(|history| history.campaign.spec.iter().any(|spec| is_covered(&spec.owner)));
+        let logs = histories.map(|history| ChangesPart { campaign: Some(history.campaign), changes: history.changes });
+        let mut logs: Vec<ChangesPart> = logs.take(LOGS_MAX).collect();
+        logs.reverse();
+        logs
+    }
+
+    /// Makes a report. The fields `shard` and `after` of the query are ignored. The summary of the result is that of a
+    /// [`ReportPart`], with the total.
+    pub(crate) async fn report(&self, query: ReadReport, deadline: Instant) -> Result<GetReportResponse, ReportError> {
+        let shards: Vec<u32> = match &*query.campaign {
+            "" => (0..self.topology.shards.count() as u32).collect(),
+            name => vec![self.shard_of(name).0],
+        };
+        let report = Mutex::new(Report::default());
+        let read =
+            |shard| self.add_shard(ReadReport { shard, after: String::new(), ..query.clone() }, &report, deadline);
+        stream::iter(shards).map(read).buffer_unordered(SHARDS_AT_ONCE).try_collect::<()>().await?;
+        Ok(report.into_inner().finish(&query))
+    }
+
+    async fn add_shard(
+        &self,
+        mut query: ReadReport,
+        report: &Mutex<Report>,
+        deadline: Instant,
+    ) -> Result<(), ReportError> {
+        let shard = ShardId(query.shard);
+        loop {
+            let (read, remote) = (Read::Report(query.clone()), |response: ReadCampaignsResponse| response.report);
+            let part = Box::pin(self.read_one(shard, &read, deadline, || self.report_here(&query), remote)).await?;
+            let part = part.and_then(|part| Some((GetReportResponse::decode(&part.report[..]).ok()?, part.until)));
+            let (rows, until) =
+                part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the report")))?;
+            if report.lock().merge(rows) > ROWS_MAX {
+                return Err(ReportError::TooLarge);
+            }
+            match until {
+                Some(until) => query.after = until,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// A part of a report from the local replica. It is `None` if that replica has just been removed.
+    pub(super) fn report_here(&self, query: &ReadReport) -> Option<ReportPart> {
+        let shard = self.topology.shards.get(ShardId(query.shard))?;
+        let (histories, until) = match &*query.campaign {
+            "" => shard.book().histories_after(&query.after, PART_NAMES),
+            name => (shard.book().histories_of(name), None),
+        };
+        let (mut report, mut until) = (Report::default(), until.map(|name| name.to_string()));
+        for (position, stored) in histories.iter().enumerate() {
+            let (history, state) = stored.read();
+            let week = shard.week(history.campaign.spec.as_ref().map_or(&[], |spec| &spec.markets));
+            report.add(query, &history, state.as_deref(), &week);
+            if report.len() >= PART_ROWS && histories.get(position + 1).is_some_and(|next| next.name != stored.name) {
+                until = Some(stored.name.to_string());
+                break;
+            }
+        }
+        let report = report.into_part().encode_to_vec();
+        self.topology.host.has_replica(shard.id).then_some(ReportPart { report, until })
+    }
+}

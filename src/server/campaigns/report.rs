@@ -1,0 +1,284 @@
+//! Turns the histories of campaigns into the rows of a report. Nothing here reads a node's state.
+
+use std::{cmp::Reverse, collections::BTreeMap, ops::RangeInclusive};
+
+use andante_api::v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+use andante_campaign::{
+    book::CampaignState,
+    history::{Dimension, History, Member, Tally},
+    limits::HISTORY_HOURS,
+    proto::{Plan, Spec},
+    traffic::{HOUR_MS, Shape},
+};
+
+use crate::{calendar, peer::v1::ReadReport};
+
+/// The owner, the campaign, the kind and the key of a row.
+type Group = (String, String, ReportRowKind, String);
+
+/// The rows of a report so far.
+#[derive(Default)]
+pub(super) struct Report {
+    rows: BTreeMap<Group, Sum>,
+    undated_micros: u64,
+    /// The latest expiry of an open allowance of the period, or 0.
+    open_until_ms: u64,
+}
+
+/// What has been added up for one group.
+struct Sum {
+    display_name: String,
+    /// Whether all campaigns of the row have been deleted.
+    deleted: bool,
+    figures: ReportFigures,
+}
+
+/// Adds the rows of one campaign to a report.
+struct Rows<'a> {
+    report: &'a mut Report,
+    query: &'a ReadReport,
+    history: &'a History,
+    spec: &'a Spec,
+    week: &'a Shape,
+}
+
+impl Report {
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// Adds a campaign. `state` is `None` if it was removed, and `week` is the expected shape of its traffic.
+    pub(super) fn add(&mut self, query: &ReadReport, history: &History, state: Option<&CampaignState>, week: &Shape) {
+        let Some(spec) = &history.campaign.spec else { return };
+        let mut rows = Rows { report: self, query, history, spec, week };
+        match detail(query) {
+            ReportDimension::Hour => rows.add_hours(),
+            ReportDimension::Track => rows.add_totals(Dimension::Track),
+            ReportDimension::Surface => rows.add_totals(Dimension::Surface),
+            ReportDimension::Market => rows.add_totals(Dimension::Market),
+            ReportDimension::Arm => rows.add_totals(Dimension::Arm),
+            _ => rows.add_days(),
+        }
+        if let Some(days) = query.days.filter(|_| rows.covers(&spec.owner) && !spec.counts_plays) {
+            let open = state.iter().flat_map(|state| state.open.values());
+            let open = open.filter(|open| open.day_of(0) <= days.last && open.day_of(u64::MAX) >= days.first);
+            self.open_until_ms = open.map(|open| open.promised_until_ms()).fold(self.open_until_ms, u64::max);
+        }
+    }
+
+    /// Adds a result of [`Report::into_part`], and returns the number of rows.
+    pub(super) fn merge(&mut self, part: GetReportResponse) -> usize {
+        let summary = part.summary.unwrap_or_default();
+        self.undated_micros = self.undated_micros.saturating_add(summary.undated_micros);
+        self.open_until_ms = self.open_until_ms.max(summary.final_from_ms);
+        for row in part.rows {
+            let kind = row.kind();
+            let ReportRow { owner, campaign, display_name, deleted, key, figures, .. } = row;
+            self.add_row(
+                (owner, campaign, kind, key),
+                Sum { display_name, deleted, figures: figures.unwrap_or_default() },
+            );
+        }
+        self.len()
+    }
+
+    fn add_row(&mut self, group: Group, added: Sum) {
+        let empty = || Sum { display_name: String::new(), deleted: true, figures: ReportFigures::default() };
+        let sum = self.rows.entry(group).or_insert_with(empty);
+        sum.display_name = added.display_name;
+        sum.deleted &= added.deleted;
+        add_figures(&mut sum.figures, &added.figures);
+    }
+
+    /// The rows in the order of their groups, as [`ReportPart`](crate::peer::v1::ReportPart) has them.
+    pub(super) fn into_part(self) -> GetReportResponse {
+        let row = |((owner, campaign, kind, key), Sum { display_name, deleted, figures }): (Group, Sum)| ReportRow {
+            owner,
+            campaign,
+            display_name,
+            deleted,
+            kind: kind.into(),
+            key,
+            figures: Some(figures),
+        };
+        let summary = ReportSummary {
+            undated_micros: self.undated_micros,
+            final_from_ms: self.open_until_ms,
+            ..Default::default()
+        };
+        GetReportResponse { summary: Some(summary), rows: self.rows.into_iter().map(row).collect() }
+    }
+
+    /// The rows in their final order, with their total.
+    pub(super) fn finish(self, query: &ReadReport) -> GetReportResponse {
+        let mut report = self.into_part();
+        let mut total = ReportFigures::default();
+        report.rows.iter().flat_map(|row| &row.figures).for_each(|figures| add_figures(&mut total, figures));
+        report.summary.get_or_insert_default().total = Some(total);
+        if !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day | ReportDimension::Hour) {
+            let rank = |row: &ReportRow| {
+                let figures = row.figures.unwrap_or_default();
+                (row.kind() != ReportRowKind::Named, Reverse(figures.billed + figures.goal_plays))
+            };
+            let groups =
+                report.rows.chunk_by_mut(|one, other| (&one.owner, &one.campaign) == (&other.owner, &other.campaign));
+            groups.for_each(|rows| rows.sort_by_key(rank));
+        }
+        report
+    }
+}
+
+impl Rows<'_> {
+    fn covers(&self, owner: &str) -> bool {
+        self.query.owners.is_empty() || self.query.owners.iter().any(|own| own == owner)
+    }
+
+    /// Adds outcomes and planned spend to the row of this owner and key.
+    fn add(&mut self, owner: &str, (kind, key): (ReportRowKind, String), tally: Tally, planned: u64) {
+        if !self.covers(owner) || tally.is_empty() && planned == 0 {
+            return;
+        }
+        let (ReadReport { by_owner, by_campaign, .. }, spec) = (self.query, self.spec);
+        let text = |is_shown: bool, text: &str| if is_shown { text.to_owned() } else { String::new() };
+        let group = (text(*by_owner, owner), text(*by_campaign, &spec.name), kind, key);
+        // A former owner keeps its own rows, but does not see what has become of the campaign.
+        let is_described = *by_campaign && self.covers(&spec.owner);
+        let deleted = is_described && self.history.campaign.deleted_ms > 0;
+        let figures = figures(tally, planned, spec.counts_plays);
+        self.report.add_row(group, Sum { display_name: text(is_described, &spec.display_name), deleted, figures });
+    }
+
+    fn add_opening(&mut self) {
+        let Some(opening) = &self.history.opening else { return };
+        let has_key = detail(self.query) != ReportDimension::Unspecified;
+        let kind = if has_key { ReportRowKind::Opening } else { ReportRowKind::Named };
+        self.add(&opening.owner, (kind, String::new()), opening.tally, 0);
+    }
+
+    fn add_totals(&mut self, dimension: Dimension) {
+        if !self.covers(&self.spec.owner) {
+            return;
+        }
+        for (member, tally) in self.history.totals(dimension) {
+            let key = match member {
+                Member::Named(name) => (ReportRowKind::Named, name),
+                Member::Other => (ReportRowKind::Other, String::new()),
+                Member::Unknown => (ReportRowKind::Unknown, String::new()),
+            };
+            self.add(&self.spec.owner, key, tally, 0);
+        }
+        let opening = self.history.opening.as_ref().map(|opening| opening.tally).unwrap_or_default();
+        self.add(&self.spec.owner, (ReportRowKind::Opening, String::new()), opening, 0);
+    }
+
+    fn add_hours(&mut self) {
+        let last = self.query.now_ms / HOUR_MS;
+        let hours = last.saturating_sub(HISTORY_HOURS - 1)..=last;
+        let key = |hour: u64| {
+            let starts = prost_types::Timestamp { seconds: (hour * 3_600).cast_signed(), nanos: 0 };
+            (ReportRowKind::Named, starts.to_string())
+        };
+        for row in self.history.periods(Dimension::Hour).filter(|row| hours.contains(&row.number.into())) {
+            self.add(row.owner, key(row.number.into()), row.tally, 0);
+        }
+        for (plan, until_ms) in self.plans() {
+            for hour in (plan.from_ms / HOUR_MS).max(*hours.start())..=until_ms / HOUR_MS {
+                let planned = self.planned(&plan, hour * HOUR_MS, until_ms.min((hour + 1) * HOUR_MS));
+                self.add(&plan.owner, key(hour), Tally::default(), planned);
+            }
+        }
+    }
+
+    /// Adds the days of the period, each in its own row or all in one.
+    fn add_days(&mut self) {
+        let days: RangeInclusive<u32> = self.query.days.map_or(0..=u32::MAX - 1, |days| days.first..=days.last);
+        let (zone, is_by_day) =
+            (calendar::stored_zone(&self.spec.time_zone), detail(self.query) == ReportDimension::Day);
+        let key = |day| (ReportRowKind::Named, if is_by_day { calendar::date(day).to_string() } else { String::new() });
+        let rows: Vec<_> = self.history.periods(Dimension::Day).filter(|row| days.contains(&row.number)).collect();
+        for rows in rows.chunk_by(|one, other| !is_by_day && one.owner == other.owner) {
+            let mut tally = Tally::default();
+            rows.iter().for_each(|row| tally += row.tally);
+            self.add(rows[0].owner, key(rows[0].number), tally, 0);
+        }
+        for (plan, until_ms) in self.plans() {
+            let first = calendar::day_at(&zone, plan.from_ms).max(*days.start());
+            let last = calendar::day_at(&zone, until_ms).min(*days.end());
+            let step = if is_by_day { 1 } else { last.saturating_sub(first) + 1 };
+            for day in (first..=last).step_by(step as usize) {
+                let [starts_ms, ends_ms] = [day, day + step].map(|day| calendar::start_ms(&zone, day));
+                let planned = self.planned(&plan, starts_ms, ends_ms.min(until_ms));
+                self.add(&plan.owner, key(day), Tally::default(), planned);
+            }
+        }
+        let Some(opening) = self.history.opening.as_ref().filter(|opening| self.covers(&opening.owner)) else { return };
+        let campaign = &self.history.campaign;
+        let ran_until_ms = opening.until_ms.unwrap_or(self.query.now_ms).min(self.spec.end_ms);
+        let ran = calendar::day_at(&zone, campaign.created_ms)..=calendar::day_at(&zone, ran_until_ms);
+        if self.query.days.is_none() {
+            self.add_opening();
+        } else if ran.start() <= days.end() && days.start() <= ran.end() {
+            self.report.undated_micros = self.report.undated_micros.saturating_add(count(opening.tally.micros));
+        }
+    }
+
+    /// The plans that have begun, each with the time up to which it counts.
+    fn plans(&self) -> Vec<(Plan, u64)> {
+        let until = |(plan, ended_ms): (Plan, u64)| {
+            let until_ms = ended_ms.min(plan.end_ms).min(self.query.now_ms);
+            (plan.from_ms < until_ms).then_some((plan, until_ms))
+        };
+        self.history.plans().into_iter().filter_map(until).collect()
+    }
+
+    /// What a plan spends between two times. The amounts of adjoining times add up exactly.
+    fn planned(&self, plan: &Plan, from_ms: u64, until_ms: u64) -> u64 {
+        let whole = self.week.mass(plan.from_ms, plan.end_ms);
+        let due = |at_ms: u64| (plan.micros as f64 * (self.week.mass(plan.from_ms, at_ms) / whole).min(1.0)) as u64;
+        if whole > 0.0 { due(until_ms).saturating_sub(due(from_ms)) } else { 0 }
+    }
+}
+
+fn detail(query: &ReadReport) -> ReportDimension {
+    ReportDimension::try_from(query.detail).unwrap_or_default()
+}
+
+/// A count of a row. A skip that was counted before the history began and taken back afterwards can make it negative.
+fn count(signed: i64) -> u64 {
+    u64::try_from(signed).unwrap_or(0)
+}
+
+fn figures(tally: Tally, planned: u64, counts_plays: bool) -> ReportFigures {
+    let outcomes = ReportFigures {
+        impressions: count(tally.impressions),
+        streams: count(tally.streams),
+        short_streams: count(tally.short_streams),
+        skips: count(tally.skips),
+        saves: count(tally.saves),
+        held_out: count(tally.held_out),
+        held_out_streams: count(tally.held_out_streams),
+        ..ReportFigures::default()
+    };
+    if counts_plays {
+        ReportFigures { goal_plays: count(tally.billed), planned_plays: planned, ..outcomes }
+    } else {
+        ReportFigures {
+            spent_micros: count(tally.micros),
+            billed: count(tally.billed),
+            planned_micros: planned,
+            ..outcomes
+        }
+    }
+}
+
+fn add_figures(sum: &mut ReportFigures, added: &ReportFigures) {
+    macro_rules! add {
+        ($($field:ident)+) => {
+            *sum = ReportFigures { $($field: sum.$field.saturating_add(added.$field)),+ }
+        };
+    }
+    add!(
+        spent_micros planned_micros billed goal_plays planned_plays impressions streams short_streams skips saves held_out
+        held_out_streams
+    );
+}

@@ -1,0 +1,110 @@
+//! `GetReport`: checks the request, and sends the rows in parts.
+
+use std::sync::Arc;
+
+use andante_api::v1::{self, ReportDimension};
+use andante_campaign::{
+    day::DAY_MS,
+    limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, OWNER_BYTES_MAX},
+    proto::Caller,
+    spec::is_name,
+};
+use futures::{Stream, stream};
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::{call::Api, error::ApiError};
+use crate::{
+    calendar,
+    campaigns::ReportError,
+    feature,
+    peer::v1::{Days, ReadReport},
+    settings::SKEW_MARGIN_MAX_MS,
+};
+
+/// The rows of one message. With the longest names they have about 2 MB.
+const MESSAGE_ROWS: usize = 3_000;
+/// How long after a date has ended in UTC its tokens can still bill. The date ends 12 hours later in the westernmost
+/// time zone, an allowance may last beyond midnight, and its tokens then have their hold time.
+const FINAL_AFTER_MS: u64 = DAY_MS / 2 + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS + SKEW_MARGIN_MAX_MS;
+
+pub(super) async fn run(
+    api: &Api,
+    request: &v1::GetReportRequest,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<impl Stream<Item = Result<v1::GetReportResponse, Status>> + Send + use<>, ApiError> {
+    let now_ms = api.node.agreed_ms();
+    let query = query(request, caller, now_ms)?;
+    api.require_level(feature::HISTORY, "reports")?;
+    let permit = Arc::clone(&api.reports).try_acquire_owned().map_err(|_| ApiError::Overloaded("reports"))?;
+    let days = query.days;
+    let report = api.node.campaigns().report(query, deadline).await.map_err(|error| match error {
+        ReportError::TooLarge => ApiError::TooMany(error.to_string()),
+        ReportError::Read(error) => error.into(),
+    })?;
+    let mut summary = report.summary.unwrap_or_default();
+    summary.currency = api.node.cluster_settings().currency.into();
+    if let Some(Days { first, last }) = days {
+        let (open_until_ms, over_ms) = (summary.final_from_ms, (u64::from(last) + 1) * DAY_MS + FINAL_AFTER_MS);
+        [summary.first_day, summary.last_day] = [first, last].map(|day| calendar::date(day).to_string());
+        summary.is_final = now_ms >= over_ms && open_until_ms == 0;
+        summary.final_from_ms = over_ms.max(open_until_ms + SKEW_MARGIN_MAX_MS);
+    }
+    let (mut summary, mut rows) = (Some(summary), report.rows.into_iter());
+    Ok(stream::iter(std::iter::from_fn(move || {
+        // The report counts against the limit for as long as its rows are in memory.
+        let _held = &permit;
+        let message =
+            v1::GetReportResponse { summary: summary.take(), rows: rows.by_ref().take(MESSAGE_ROWS).collect() };
+        (message.summary.is_some() || !message.rows.is_empty()).then_some(Ok(message))
+    })))
+}
+
+/// Checks a request, and limits it to the owners that the caller may see.
+fn query(request: &v1::GetReportRequest, caller: &Caller, now_ms: u64) -> Result<ReadReport, ApiError> {
+    let v1::GetReportRequest { group_by, period, time_zone, owner, campaign } = request;
+    let mut query =
+        ReadReport { campaign: campaign.clone(), owners: caller.owners.clone(), now_ms, ..Default::default() };
+    let mut detail = None;
+    for (position, number) in group_by.iter().enumerate() {
+        match ReportDimension::try_from(*number).unwrap_or_default() {
+            ReportDimension::Unspecified => {
+                return Err(ApiError::invalid(format!("group_by[{position}]"), "must be a known dimension"));
+            }
+            ReportDimension::Owner => query.by_owner = true,
+            ReportDimension::Campaign => query.by_campaign = true,
+            other if detail.replace(other).is_none_or(|earlier| earlier == other) => query.detail = other.into(),
+            _ => {
+                let why = "can have only one of day, hour, track, surface, market and arm, because the history keeps \
+                           each of them by itself";
+                return Err(ApiError::invalid("group_by", why));
+            }
+        }
+    }
+    let zone = calendar::zone(time_zone).map_err(|why| ApiError::invalid("time_zone", why))?;
+    if !period.is_empty() {
+        let days = calendar::period(period, calendar::day_at(&zone, now_ms))
+            .map_err(|why| ApiError::invalid("period", why))?;
+        query.days = Some(Days { first: *days.start(), last: *days.end() });
+        let covered = match detail {
+            None | Some(ReportDimension::Day) => None,
+            Some(ReportDimension::Hour) => Some("a report by hour always covers the last 48 hours"),
+            Some(_) => Some("totals by track, surface, market and arm always cover the whole flight"),
+        };
+        if let Some(covered) = covered {
+            return Err(ApiError::invalid("period", format!("must be left out, because {covered}")));
+        }
+    }
+    if !campaign.is_empty() && !is_name(campaign) {
+        return Err(ApiError::invalid("campaign", "must be the name of a campaign, as the list of campaigns shows it"));
+    }
+    if owner.len() > OWNER_BYTES_MAX {
+        return Err(ApiError::invalid("owner", format!("must be at most {OWNER_BYTES_MAX} bytes long")));
+    }
+    if !owner.is_empty() {
+        super::campaign::check_owner("owner", owner, caller)?;
+        query.owners = vec![owner.clone()];
+    }
+    Ok(query)
+}

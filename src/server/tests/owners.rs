@@ -1,0 +1,280 @@
+//! Access tokens that are bound to owners, or that can only read.
+
+use std::fmt::Debug;
+
+use andante_api::v1::{self, ReportDimension, Role};
+use andante_server::{access::OPERATOR_TOKEN_FILE, rpc::Method};
+use andante_testkit::{
+    served::{Served, Setup, TIMEOUT, score_request, spec},
+    trio::streamed,
+};
+use prost::Message;
+use tokio::time::Instant;
+use tonic::{Code, Status, client::Grpc};
+use tonic_prost::ProstCodec;
+use tonic_types::StatusExt as _;
+
+/// Every text that only the rival's campaigns have contains this word.
+const SECRET: &str = "secret";
+/// The name of a campaign of the rival, of one that it has deleted, and of none.
+const NAMES: [&str; 3] = ["name-1", "name-2", "name-3"];
+
+struct Caller<'a> {
+    served: &'a Served,
+    token: String,
+}
+
+impl<'a> Caller<'a> {
+    fn operator(served: &'a Served) -> Self {
+        let token = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
+        Self { served, token: token.trim().to_owned() }
+    }
+
+    /// Makes a call of any kind with one message, and returns the first message of the answer.
+    async fn call<Q: Message + 'static, R: Message + Default + 'static>(
+        &self,
+        method: Method,
+        message: Q,
+    ) -> Result<R, Status> {
+        let (mut grpc, mut request) = (Grpc::new(self.served.channel.clone()), tonic::Request::new(message));
+        request.metadata_mut().insert("authorization", format!("Bearer {}", self.token).parse().expect("is ASCII"));
+        grpc.ready().await.expect("connects");
+        let answer =
+            grpc.server_streaming(request, method.path().parse().expect("a path"), ProstCodec::<Q, R>::default());
+        Ok(answer.await?.into_inner().message().await?.expect("an answer has a message"))
+    }
+
+    /// All that a call shows, as text.
+    async fn sees<R: Message + Default + Debug + 'static>(
+        &self,
+        method: Method,
+        message: impl Message + 'static,
+    ) -> String {
+        match self.call::<_, R>(method, message).await {
+            Ok(answer) => format!("{answer:?}"),
+            Err(status) => format!("{:?} {} {:?}", status.code(), status.message(), status.get_error_details()),
+        }
+    }
+
+    async fn with_token(&self, role: Role, owners: &[&str]) -> Result<Self, Status> {
+        let (roles, owners) = (vec![role.into()], owners.iter().map(|owner| (*owner).to_owned()).collect());
+        let request = v1::CreateTokenRequest { name: "label".into(), roles, owners, ttl_ms: 0 };
+        let created: v1::CreateTokenResponse = self.call(Method::CreateToken, request).await?;
+        Ok(Self { served: self.served, token: created.token })
+    }
+
+    async fn create(&self, spec: v1::CampaignSpec) {
+        let request = v1::CreateCampaignRequest { request_id: "create".into(), spec: Some(spec) };
+        self.call::<_, ()>(Method::CreateCampaign, request).await.expect("creates");
+    }
+
+    /// Asks about the campaign with this name, or for all campaigns. This match has no default, so a new RPC does not
+    /// compile until it is covered.
+    async fn probe(&self, method: Method, name: &str) -> Option<String> {
+        use Method::*;
+        let (name, request_id, etag) = (name.to_owned(), "create".to_owned(), String::new());
+        let own = Some(v1::CampaignSpec {
+            name: name.clone(),
+            end_ms: 4_000_000_000_000,
+            start_ms: 3_999_999_000_000,
+            ..spec("own")
+        });
+        let imported = v1::ImportCampaignsRequest { spec: own.clone(), update: true, ..Default::default() };
+        Some(match method {
+            GetCampaign => {
+                let get = |deleted| {
+                    self.sees::<v1::GetCampaignResponse>(method, v1::GetCampaignRequest { name: name.clone(), deleted })
+                };
+                get(false).await + &get(true).await
+            }
+            ListCampaigns => {
+                let list = |owner: &str, track: &str| {
+                    let request =
+                        v1::ListCampaignsRequest { owner: owner.into(), track_id: track.into(), ..Default::default() };
+                    self.sees::<v1::ListCampaignsResponse>(method, request)
+                };
+                list("", "").await + &list(SECRET, "").await + &list("", SECRET).await
+            }
+            UpdateCampaign => {
+                let update_mask = Some(prost_types::FieldMask { paths: vec!["owner".into()] });
+                let request = v1::UpdateCampaignRequest { spec: own, update_mask, ..Default::default() };
+                let repeated = v1::UpdateCampaignRequest { request_id, ..request.clone() };
+                self.sees::<v1::UpdateCampaignResponse>(method, request).await
+                    + &self.sees::<v1::UpdateCampaignResponse>(method, repeated).await
+            }
+            // The four requests have the same fields, and so have their answers.
+            PauseCampaign | ResumeCampaign | EndCampaign | DeleteCampaign => {
+                self.sees::<v1::PauseCampaignResponse>(method, v1::PauseCampaignRequest { name, etag, request_id })
+                    .await
+            }
+            ExplainCampaign => {
+                self.sees::<v1::ExplainCampaignResponse>(method, v1::ExplainCampaignRequest { name }).await
+            }
+            WatchPacing => {
+                self.sees::<v1::WatchPacingResponse>(method, v1::WatchPacingRequest { name, ..Default::default() })
+                    .await
+            }
+            ListCampaignChanges => {
+                self.sees::<v1::ListCampaignChangesResponse>(method, v1::ListCampaignChangesRequest { name }).await
+            }
+            GetReport => {
+                let mut seen = String::new();
+                for detail in
+                    [ReportDimension::Day, ReportDimension::Hour, ReportDimension::Track, ReportDimension::Market]
+                {
+                    for (campaign, owner) in [("", ""), (&*name, ""), ("", SECRET)] {
+                        let group_by =
+                            [ReportDimension::Owner, ReportDimension::Campaign, detail].map(Into::into).into();
+                        let request = v1::GetReportRequest {
+                            group_by,
+                            campaign: campaign.into(),
+                            owner: owner.into(),
+                            ..Default::default()
+                        };
+                        seen += &self.sees::<v1::GetReportResponse>(method, request).await;
+                    }
+                }
+                seen
+            }
+            CreateCampaign => {
+                self.sees::<v1::CreateCampaignResponse>(method, v1::CreateCampaignRequest { request_id, spec: own })
+                    .await
+            }
+            ImportCampaigns => self.sees::<v1::ImportCampaignsResponse>(method, imported).await,
+            CheckImport => {
+                self.sees::<v1::CheckImportResponse>(method, v1::CheckImportRequest { campaigns: vec![imported] }).await
+            }
+            GetServerInfo => {
+                let info: v1::GetServerInfoResponse = self.call(method, ()).await.expect("every token may ask");
+                format!("{:?}", v1::GetServerInfoResponse { now_ms: 0, ..info })
+            }
+            Score
+            | Claim
+            | Report
+            | BlockTrack
+            | UnblockTrack
+            | ListBlockedTracks
+            | ConfirmClock
+            | GetClusterStatus
+            | GetClusterSettings
+            | UpdateClusterSettings
+            | PlanOperation
+            | StartOperation
+            | GetOperation
+            | ListOperations
+            | UpdateOperation
+            | Explain
+            | FinalizeUpgrade
+            | CreateToken
+            | ListTokens
+            | RevokeToken
+            | CreateJoinToken
+            | GetAuthority
+            | RotateTokenKeys
+            | DescribeCluster
+            | ReadShard
+            | BeginRestore
+            | RestoreCampaigns
+            | FinishRestore
+            | ReportBackups => return None,
+        })
+    }
+}
+
+/// A node with a rival's campaign that has billed, and one that the rival has deleted.
+async fn with_rival() -> Served {
+    let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
+    let (operator, router, deadline) = (Caller::operator(&served), served.node.router(), Instant::now() + TIMEOUT);
+    let rival = |name: &str| v1::CampaignSpec { owner: SECRET.into(), track_ids: vec![SECRET.into()], ..spec(name) };
+    operator.create(rival(NAMES[1])).await;
+    let delete = v1::DeleteCampaignRequest { name: NAMES[1].into(), request_id: "delete".into(), ..Default::default() };
+    operator.call::<_, ()>(Method::DeleteCampaign, delete).await.expect("deletes");
+    operator.create(rival(NAMES[0])).await;
+    let placement = loop {
+        assert!(Instant::now() < deadline, "there was no placement");
+        if let Some(placement) = router.score(&score_request(SECRET, 1), deadline).await.placements.pop() {
+            break placement;
+        }
+        tokio::task::yield_now().await;
+    };
+    router.report(&streamed(&placement.token), deadline).await;
+    served
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_rpc_shows_a_bound_token_more_of_another_owner_than_that_a_name_is_taken() {
+    let served = with_rival().await;
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &["label", "imprint"]).await.expect("creates");
+    let creates =
+        |method: &Method| matches!(method, Method::CreateCampaign | Method::ImportCampaigns | Method::CheckImport);
+    let (creating, others): (Vec<Method>, Vec<Method>) = Method::ALL.iter().copied().partition(creates);
+    for method in others {
+        let Some(absent) = label.probe(method, NAMES[2]).await else {
+            assert_eq!(
+                label.call::<_, ()>(method, ()).await.expect_err("is refused").code(),
+                Code::PermissionDenied,
+                "{method:?}"
+            );
+            continue;
+        };
+        assert!(!absent.contains(SECRET) && !absent.contains("PermissionDenied"), "{method:?}: {absent}");
+        for name in &NAMES[..2] {
+            let seen = label.probe(method, name).await.expect("is open");
+            assert_eq!(seen.replace(name, NAMES[2]), absent, "{method:?} of {name}");
+        }
+        if !method.writes() && method != Method::GetServerInfo {
+            assert_ne!(
+                operator.probe(method, NAMES[0]).await,
+                label.probe(method, NAMES[0]).await,
+                "{method:?} finds nothing"
+            );
+        }
+    }
+    for method in creating {
+        let seen = label.probe(method, NAMES[0]).await.expect("is open");
+        assert!(
+            seen.contains("a campaign of this name exists") || seen.contains("this name is taken"),
+            "{method:?}: {seen}"
+        );
+        assert!(!seen.contains(SECRET) && !seen.contains("etag") && !seen.contains("differ"), "{method:?}: {seen}");
+    }
+    let changes = v1::ListCampaignChangesRequest { name: NAMES[0].into() };
+    let log: v1::ListCampaignChangesResponse =
+        operator.call(Method::ListCampaignChanges, changes).await.expect("lists");
+    assert_eq!((log.changes.len(), log.omitted), (1, 0), "the rival's campaign is unchanged");
+
+    // The label takes the name of the deleted campaign, and learns nothing about its predecessor.
+    label.create(v1::CampaignSpec { owner: "imprint".into(), ..spec(NAMES[1]) }).await;
+    for method in [Method::GetCampaign, Method::ListCampaigns, Method::ListCampaignChanges, Method::GetReport] {
+        let seen = label.probe(method, NAMES[1]).await.expect("is open");
+        assert!(!seen.contains(SECRET) && !seen.contains("first-operator"), "{method:?}: {seen}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_sees_campaigns_and_can_change_nothing() {
+    let served = with_rival().await;
+    let operator = Caller::operator(&served);
+    for owners in [&[][..], &[SECRET]] {
+        let reader = operator.with_token(Role::Reader, owners).await.expect("creates");
+        for method in [Method::GetCampaign, Method::ListCampaigns, Method::GetReport] {
+            assert!(reader.probe(method, NAMES[0]).await.expect("is open").contains(SECRET), "{method:?}");
+        }
+        for method in Method::ALL.iter().filter(|method| method.writes()) {
+            assert_eq!(
+                reader.call::<_, ()>(*method, ()).await.expect_err("is refused").code(),
+                Code::PermissionDenied,
+                "{method:?}"
+            );
+        }
+    }
+    for role in [Role::Score, Role::Outcome, Role::Operator] {
+        assert_eq!(
+            operator.with_token(role, &[SECRET]).await.err().map(|status| status.code()),
+            Some(Code::InvalidArgument)
+        );
+    }
+    served.stop().await;
+}

@@ -1,0 +1,112 @@
+//! A label's work on the command line: plans, exports, reports and blocked tracks.
+
+use std::fs;
+
+use andante_testkit::cluster::{Cluster, Setup, until};
+use serde_json::{Value, json};
+
+const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
+
+struct Desk(Cluster);
+
+impl Desk {
+    fn new() -> Self {
+        Self(Cluster::start(Setup::new(ANDANTE, 1, 2)))
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.dir().join(name).display().to_string()
+    }
+
+    fn run(&self, line: &str) -> String {
+        String::from_utf8(self.0.command(0, &line.split(' ').collect::<Vec<_>>()).stdout).expect("text")
+    }
+
+    fn json(&self, line: &str) -> Value {
+        self.0.json(0, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Imports a file with this content, and returns the exit code with all output.
+    fn import(&self, content: impl AsRef<[u8]>, options: &[&str]) -> (Option<i32>, String) {
+        let path = self.path("import.csv");
+        fs::write(&path, content).expect("writes");
+        let output = self.0.try_command(0, &[&["campaign", "import", &path], options].concat());
+        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+    }
+
+    fn setting(&self, campaign: &str, field: &str) -> Value {
+        self.json(&format!("campaign get {campaign}"))["campaign"]["spec"][field].clone()
+    }
+
+    fn bill(&self, track: &str) {
+        let score = format!("score --listener anna --market SE --candidate {track}:1 --slots 1");
+        let token = until("a placement", || Some(self.json(&score)["placements"][0]["token"].as_str()?.to_owned()));
+        assert!(self.run(&format!("outcome --kind stream --stream-ms 60000 --json -- {token}")).contains("BILLED"));
+    }
+}
+
+#[test]
+fn an_old_export_applies_only_its_edits_and_the_exit_code_says_whether_anything_changed() {
+    let desk = Desk::new();
+    let plan = b"name;owner;tracks;end;budget;price\na;Sj\xf6bris;t-1;+9d;900,00 \x80;0,02\nb;o;t-2;+9d;800,00;0,02\n";
+    desk.run("cluster settings --set currency=sek");
+    let (code, said) = desk.import(plan, &[]);
+    assert!(code == Some(2) && said.contains("amounts are in €, but the cluster's currency is SEK"), "{said}");
+    desk.run("cluster settings --set currency=EUR");
+    assert_eq!(desk.import(plan, &[]).0, Some(0));
+    assert_eq!(desk.setting("a", "owner"), "Sjöbris");
+
+    let export = desk.run("campaign export");
+    desk.run("campaign update a --budget 100.00");
+    assert_eq!(desk.import(&export, &["--update"]).0, Some(0));
+    assert_eq!(desk.setting("a", "budget_micros"), 100_000_000, "the cut stays");
+    let conflicting = export.replace("900.00", "950.00");
+    let (code, said) = desk.import(&conflicting, &["--update"]);
+    assert!(code == Some(4) && said.contains("100.00") && said.contains("950.00"), "{said}");
+    assert_eq!(desk.import(conflicting.replace("800.00", "850.00"), &["--update"]).0, Some(8));
+    assert_eq!(desk.import(&conflicting, &["--update", "--overwrite"]).0, Some(0));
+
+    let log = desk.json("campaign changes a");
+    let entry =
+        |change: &Value| json!([change["imported"], change["changes"][0]["before"], change["changes"][0]["after"]]);
+    let entries: Vec<Value> = log["changes"].as_array().expect("a list").iter().map(entry).collect();
+    let expected = json!([[true, null, null], [false, "900000000", "100000000"], [true, "100000000", "950000000"]]);
+    assert_eq!(json!(entries), expected);
+
+    desk.run("campaign delete a");
+    let (code, said) = desk.import(&export, &["--update"]);
+    assert!(code == Some(4) && said.contains("was deleted after the file was exported"), "{said}");
+    desk.run("campaign create a --owner o --track other --end +1d --budget 1.00 --price 0.02");
+    assert_eq!((desk.import(&export, &["--update"]).0, desk.setting("a", "owner")), (Some(4), json!("o")));
+    assert_eq!(desk.json("campaign changes a")["changes"][3]["changes"][0]["after"], "DELETING");
+}
+
+#[test]
+fn reports_changes_and_blocks_survive_a_backup_and_a_used_up_campaign_is_not_imported_again() {
+    let desk = Desk::new();
+    desk.run("cluster settings --set currency=EUR");
+    for name in ["kept", "gone"] {
+        desk.run(&format!("campaign create {name} --owner =o --track {name} --end +1h --budget 0.02 --price 0.02"));
+        desk.bill(name);
+    }
+    let export = desk.run("campaign export");
+    desk.run("campaign delete gone --yes");
+    desk.run("track block kept --reason dispute");
+    let money = |desk: &Desk| {
+        let statement = desk.run("report yesterday..today --statement --format csv");
+        statement.lines().skip(1).map(|line| line.split(',').take(6).collect::<Vec<_>>().join(",")).collect::<Vec<_>>()
+    };
+    until("the deleted campaign to be removed", || money(&desk)[0].contains("true").then_some(()));
+    assert_eq!(money(&desk), ["'=o,gone,,true,EUR,0.02", "'=o,kept,,false,EUR,0.02"]);
+    let backup = desk.path("backup");
+    desk.run(&format!("backup create {backup}"));
+
+    let restored = Desk::new();
+    restored.run(&format!("backup restore {backup}"));
+    assert_eq!(money(&restored), money(&desk));
+    for line in ["campaign changes gone", "track blocked"] {
+        assert_eq!(restored.json(line), desk.json(line), "{line}");
+    }
+    let (code, said) = Desk::new().import(export, &[]);
+    assert!(code == Some(0) && said.starts_with("0 created, 0 unchanged, 0 failed, 2 skipped"), "{said}");
+}
