@@ -42,10 +42,6 @@ pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
     let lines = statement().iter().filter(|byte| **byte == b'\n').count();
     column.push(("statement", seconds(begun)));
     ensure!(lines == size + 1, "the statement has {lines} lines");
-    column.push((
-        "report by owner and day",
-        timed(|| cluster.command(0, &["report", "this-month", "--by", "owner,day"])),
-    ));
     column.push(("stop", timed(|| cluster.terminate(0))));
     let begun = Instant::now();
     cluster.run(0);
@@ -56,6 +52,9 @@ pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
         column.push((what, mb(disk_bytes(&cluster.members[0].data_dir.join(folder))?)));
     }
     let (second, begun) = (cluster.add(), Instant::now());
+    let (first, token) = (cluster.members[0].peer.to_string(), cluster.json(0, &["access", "join-token"]));
+    cluster.members[second].args.extend(["--join".into(), first]);
+    cluster.members[second].env.push(("ANDANTE_JOIN_TOKEN", token["join_token"].as_str().unwrap_or_default().into()));
     cluster.run(second);
     until(|| cluster.members[second].ready() && cluster.is_in_step(second)).await?;
     column.push(("a second node is in step after", seconds(begun)));
@@ -117,7 +116,7 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
     book.back_up().campaigns().next().expect("the campaign was created")
 }
 
-/// Restores copies of the templates under different names.
+/// Restores copies of the templates with names and tracks of their own.
 async fn restore(cluster: &Cluster, templates: &[CampaignBackup], size: usize) -> anyhow::Result<()> {
     let (client, backup_id) = (Client::production(ClientConfig::new(cluster.addresses()))?, vec![1; 16]);
     let (settings, campaigns) = (client.cluster_settings().await?.settings, size as u64);
@@ -128,7 +127,9 @@ async fn restore(cluster: &Cluster, templates: &[CampaignBackup], size: usize) -
         let (mut backup, name) = (templates[number % templates.len()].clone(), format!("release-{number:07}"));
         let campaign = backup.campaign.get_or_insert_default();
         campaign.key = campaign_key(&name);
-        campaign.spec.get_or_insert_default().name = name;
+        let spec = campaign.spec.get_or_insert_default();
+        spec.tracks = (0..spec.tracks.len()).map(|track| format!("{name}-{track}")).collect();
+        spec.name = name;
         backup.encode_to_vec()
     };
     let send = async |first: usize| {
