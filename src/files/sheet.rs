@@ -16,7 +16,7 @@ use crate::text::{self, FileError, Input, LINE_BYTES_MAX, ZIP};
 const COMPOUND_FILE: [u8; 4] = [0xd0, 0xcf, 0x11, 0xe0];
 /// The bytes to which Windows-1252 assigns no letter.
 const UNASSIGNED: [u8; 5] = [0x81, 0x8d, 0x8f, 0x90, 0x9d];
-/// Western languages never have this many letters outside ASCII in a row, but Cyrillic and Asian encodings do.
+/// This many bytes outside ASCII in a row suggest a Cyrillic or Asian encoding, so the text is not read as Windows-1252.
 const FOREIGN_RUN: usize = 4;
 
 /// The content of a file as text.

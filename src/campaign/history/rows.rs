@@ -263,13 +263,12 @@ mod tests {
         }
 
         #[test]
-        fn whatever_decodes_is_sorted_and_can_be_summed(
+        fn whatever_decodes_is_sorted_and_can_be_encoded_again(
             numbers in prop::collection::vec(prop_oneof![0..4_u64, any::<u64>()], 0..30),
         ) {
             if let Ok(rows) = Rows::decode(&numbers) {
                 prop_assert!(rows.0.is_sorted_by(|one, other| one.0 < other.0));
-                prop_assert!(rows.of(Dimension::Opening).len() <= rows.0.len());
-                rows.sum(Dimension::Opening);
+                prop_assert_eq!(Rows::decode(&rows.encode()), Ok(rows));
             }
         }
     }

@@ -87,7 +87,7 @@ impl Pacer {
         self.plans().map(|plan| plan.needed_plays_per_ms()).fold(f64::INFINITY, f64::min)
     }
 
-    /// The limit on the wins of each cell until the next step.
+    /// Limits how many bids each node may win for the campaign until the pacer's next step.
     pub(super) fn throttle(&self) -> Throttle {
         let stricter = |one: Throttle, other: Throttle| if other.credit < one.credit { other } else { one };
         self.plans().map(|plan| plan.throttle()).fold(Throttle::OPEN, stricter)
@@ -183,7 +183,7 @@ impl Plan<'_> {
         Course { plays, due: plays * part, done: plays - self.pacer.plays(self.left_micros()) }
     }
 
-    /// The limit on the wins of each cell until the next step.
+    /// Limits how many bids each node may win for the campaign until the pacer's next step.
     fn throttle(&self) -> Throttle {
         if self.pacer.plays(self.settings.budget_micros as f64) >= UNTHROTTLED_PLAYS {
             return Throttle::OPEN;

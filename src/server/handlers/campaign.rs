@@ -194,7 +194,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         api.answer(Method::ExplainCampaign, request.metadata(), "", |deadline| async move {
             validate::name(name).map_err(ApiError::Invalid)?;
             api.require_level(feature::CHECKLISTS, "checklists of campaigns")?;
-            // The first read keeps a caller from waking, or timing, the actor of another owner's campaign.
+            // The owner is checked first, so that no checklist is computed for another owner's campaign.
             let found = api.node.campaigns().find(name, deadline).await?.seen_by(&caller);
             let version = found.campaign.as_ref().map(|view| view.campaign.incarnation);
             let checklist = match version {

@@ -25,7 +25,7 @@ pub(super) struct Read {
     pub(super) at_ms: u64,
     /// Whether the cell has only a day.
     pub(super) is_day: bool,
-    /// Whether the cell alone does not show which number is the day and which is the month.
+    /// Whether other cells had to show the order of day and month, as for `05/01/2027`.
     pub(super) is_order_inferred: bool,
 }
 
