@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Status, Streaming};
 
-use super::{Client, attempts::Attempts, channel::Service, error::CallError, retry::Kind};
+use super::{Client, attempts::Attempts, channel::Service, error::CallError, retry::Kind, unsupported};
 use andante_api::v1::{
     self, Campaign, CampaignSpec, access_service_client::AccessServiceClient as Access,
     campaign_service_client::CampaignServiceClient as Campaigns,
@@ -105,6 +105,17 @@ impl Client {
             Ok(tonic::Response::new(report))
         };
         self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await
+    }
+
+    /// Estimates the streams that promotion has added. The cluster must use feature level 4 or later.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn lift(&self, request: v1::GetLiftRequest) -> Result<v1::GetLiftResponse, CallError> {
+        let send = |service, request| async move { Campaigns::new(service).get_lift(request).await };
+        let answer = self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await;
+        answer.map_err(|error| unsupported::explain_method(error, "lift estimates"))
     }
 
     /// One campaign with its ledger.
@@ -303,7 +314,21 @@ impl Client {
         create_join_token(Once, CreateJoinTokenRequest) -> CreateJoinTokenResponse;
         /// The authority that signs the nodes' certificates.
         get_authority(Read, GetAuthorityRequest) -> GetAuthorityResponse;
-        /// Starts a rotation of the keys that sign delivery tokens.
-        rotate_token_keys(Once, RotateTokenKeysRequest) -> RotateTokenKeysResponse;
+    }
+
+    /// Starts a rotation of the keys that sign placement tokens. With `drop_old`, it drops all earlier keys at once.
+    ///
+    /// # Errors
+    /// See [`CallError`]. If the node is too old for `drop_old`, the call is refused with the reason UNSUPPORTED,
+    /// although the node has started an ordinary rotation.
+    #[boxed]
+    pub async fn rotate_token_keys(
+        &self,
+        request: v1::RotateTokenKeysRequest,
+    ) -> Result<v1::RotateTokenKeysResponse, CallError> {
+        let send = |service, request| async move { Access::new(service).rotate_token_keys(request).await };
+        let reply = self.call(Kind::Once, self.deadlines.campaigns, &request, send).await?;
+        unsupported::reject_kept_keys(&request, &reply)?;
+        Ok(reply)
     }
 }

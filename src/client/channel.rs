@@ -22,8 +22,11 @@ use super::{
 
 /// A node that does not accept a connection within this time counts as unreachable.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// HTTP/2 windows, for many small replies in flight.
-const WINDOW_BYTES: u32 = 4 << 20;
+/// The HTTP/2 window of one stream.
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+/// The window of a connection. A stream that its caller has stopped reading, such as the feed's, fills its own window.
+/// The connection's window is larger, so that other calls still get their answers.
+const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// An idle connection is pinged after the interval; without an answer within the timeout its calls fail.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -65,8 +68,8 @@ pub(super) fn open(
         .map_err(|_| "the user agent is invalid")?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         // Answers to calls that were given up count as errors of the server; after 1,024 the connection would break.
         .http2_max_local_error_reset_streams(None::<usize>);
     let tls = match (address.tls, tls) {

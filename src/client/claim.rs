@@ -8,11 +8,14 @@ use tonic::Status;
 use super::{Client, error::CallError, retry::Kind, unsupported};
 use andante_api::v1::{self, ClaimResult, Offer, score_service_client::ScoreServiceClient};
 
-/// How [`Client::claim_offers`] claims. The default is an ordinary claim.
+/// How [`Client::claim_offers`] claims. The default is an ordinary claim. To measure lift, start from
+/// [`HoldOut::claim_options`](super::HoldOut::claim_options).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClaimOptions {
     /// Claims for a hold-out group, whose listeners do not get the promotion. The tokens never bill.
     pub hold_out: bool,
+    /// Says that this listener could have been held out, so that the placements count for lift. `hold_out` implies it.
+    pub measures_lift: bool,
     /// An earlier expiry for the tokens, from one second to one hour. `None` means each campaign's own hold time.
     pub hold: Option<Duration>,
     /// The number of tracks in the slate. The claim then places at most the cluster's promoted share of them. 0 sets no
@@ -22,7 +25,7 @@ pub struct ClaimOptions {
 
 impl ClaimOptions {
     /// A claim for a hold-out group.
-    pub const HOLD_OUT: Self = Self { hold_out: true, hold: None, slate_size: 0 };
+    pub const HOLD_OUT: Self = Self { hold_out: true, measures_lift: true, hold: None, slate_size: 0 };
 }
 
 impl Client {
@@ -37,7 +40,8 @@ impl Client {
         self.shared.budget.earn();
         let deadline = self.deadlines.claim;
         let send = |service, request| async move { ScoreServiceClient::new(service).claim(request).await };
-        let response = self.call(Kind::Claiming, deadline, &request, send).await.map_err(unsupported::explain_claim)?;
+        let response = self.call(Kind::Claiming, deadline, &request, send).await;
+        let response = response.map_err(|error| unsupported::explain_method(error, "claims"))?;
         let (results, quotes) = (response.results.len(), request.quotes.len());
         if results != quotes {
             let status = Status::internal(format!("the node returned {results} results for {quotes} quotes"));
@@ -59,8 +63,8 @@ impl Client {
         // A hold below one millisecond must not become 0, which means the campaign's own hold time.
         let hold_ms = options.hold.map_or(0, |hold| u64::try_from(hold.as_millis()).unwrap_or(u64::MAX).max(1));
         let quotes = offers.iter().map(|offer| offer.quote.clone()).collect();
-        let ClaimOptions { hold_out, slate_size, .. } = options;
-        let request = v1::ClaimRequest { quotes, hold_out, hold_ms, slate_size, ..Default::default() };
+        let ClaimOptions { hold_out, measures_lift, slate_size, .. } = options;
+        let request = v1::ClaimRequest { quotes, hold_out, measures_lift, hold_ms, slate_size, ..Default::default() };
         Ok(self.claim(request).await?.results)
     }
 }

@@ -27,6 +27,7 @@
 //! # }
 //! ```
 //!
+//! [`Client::promote`] ranks and claims in one step, and can hold out a share of the listeners to measure lift.
 //! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
 //!
 //! # Load balancing
@@ -54,6 +55,7 @@
 //! - **Claim** only if no server received the request, or if a server rejected it before any work.
 //! - **Report** always: an event counts once per token and kind. Only events without a final result are sent again, and
 //!   [`Reported::maybe_applied`] says whether a DUPLICATE may be this call's own.
+//! - **Reverse** always, in the same way: a play is credited at most once.
 //! - **Reads** always. **Writes** always, with one request id for all attempts; the client makes one if the request has
 //!   none. Changes of the cluster's settings need none: they are idempotent. Creating a token and rotating keys are not, so
 //!   these calls are not retried after a lost answer.
@@ -70,13 +72,17 @@ mod claim;
 mod config;
 mod error;
 pub mod event;
+mod feed;
 mod health;
+mod hold_out;
 mod home;
+mod itemized;
 mod outcome;
 mod pool;
 mod rank;
 mod ranking;
 mod retry;
+mod reversal;
 mod score;
 mod unsupported;
 
@@ -92,9 +98,12 @@ pub use batch::{BatcherConfig, Closed, OutcomeBatcher, Receipt, TrySendError};
 pub use claim::ClaimOptions;
 pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, ScoreRetries};
 pub use error::{CallError, Unreached};
+pub use feed::{DecisionStream, FeedStream};
+pub use hold_out::{HoldOut, InvalidShare};
 pub use outcome::Reported;
 pub use rank::RankRequest;
 pub use ranking::{RankedTrack, Ranking};
+pub use reversal::Reversed;
 
 use self::{
     channel::{Head, Service},

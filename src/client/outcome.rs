@@ -1,11 +1,6 @@
 //! Report.
 
-use super::{
-    Client,
-    attempts::Attempts,
-    error::CallError,
-    retry::{Kind, RETRY},
-};
+use super::{Client, error::CallError, itemized::ItemResult};
 use andante_api::{
     EVENTS_MAX,
     v1::{self, OutcomeEvent, OutcomeStatus, outcome_service_client::OutcomeServiceClient},
@@ -25,6 +20,9 @@ pub struct Reported {
     /// What the event billed, in micros. It is 0 unless the status is BILLED, and may be 0 until the cluster uses
     /// feature level 4.
     pub billed_micros: u64,
+    /// Whether the event came in its campaign's late window. With BILLED, it billed from free money. With
+    /// REFUSED_CLOSED, no money was free, and the play was counted as unfunded.
+    pub late: bool,
     /// Number of attempts.
     pub tries: u32,
 }
@@ -32,7 +30,8 @@ pub struct Reported {
 impl Reported {
     /// The result of an event that no node has answered yet.
     pub(super) fn unanswered(maybe_applied: bool) -> Self {
-        Self { status: open_status(maybe_applied), detail: String::new(), maybe_applied, billed_micros: 0, tries: 0 }
+        let status = open_status(maybe_applied);
+        Self { status, detail: String::new(), maybe_applied, billed_micros: 0, late: false, tries: 0 }
     }
 
     /// Whether the ledger has the event, from this call or an earlier one: nothing is left to do.
@@ -60,66 +59,48 @@ impl Client {
     pub async fn report(&self, events: Vec<OutcomeEvent>) -> Result<Vec<Reported>, CallError> {
         let mut results = Vec::with_capacity(events.len());
         for batch in events.chunks(EVENTS_MAX) {
-            results.extend(self.report_batch(batch).await?);
+            let send = |service, request| async move {
+                let response = OutcomeServiceClient::new(service).report(request).await?;
+                Ok(response.map(|response| response.results))
+            };
+            let reported: Vec<Reported> =
+                self.call_itemized(batch, |events| v1::ReportRequest { events }, send).await?;
+            results.extend(reported);
         }
         Ok(results)
     }
-
-    async fn report_batch(&self, events: &[OutcomeEvent]) -> Result<Vec<Reported>, CallError> {
-        let mut results = vec![Reported::unanswered(false); events.len()];
-        let mut open: Vec<usize> = (0..events.len()).collect();
-        let mut attempts = Attempts::new(self, Kind::Write, self.deadlines.report);
-        loop {
-            let request = v1::ReportRequest { events: open.iter().map(|i| events[*i].clone()).collect() };
-            open.iter().for_each(|i| results[*i].tries += 1);
-            let send = |service, request| async move { OutcomeServiceClient::new(service).report(request).await };
-            match attempts.attempt(request, send).await {
-                Ok(response) if response.results.len() == open.len() => {
-                    open = judge(&mut results, &open, response.results);
-                    if open.is_empty() || !attempts.wait(attempts.backoff(RETRY)).await {
-                        return Ok(results);
-                    }
-                }
-                Ok(response) => {
-                    let text =
-                        format!("the node returned {} results for {} events", response.results.len(), open.len());
-                    return Err(CallError::Refused(tonic::Status::internal(text)));
-                }
-                Err((failure, status)) => {
-                    for i in &open {
-                        results[*i].maybe_applied |= failure.maybe_done();
-                        results[*i].detail = status.message().to_owned();
-                    }
-                    match attempts.wait_to_retry(failure, status).await {
-                        Ok(()) => {}
-                        Err(error @ CallError::Refused(_)) => return Err(error),
-                        Err(_) => {
-                            open.iter().for_each(|i| results[*i].status = open_status(results[*i].maybe_applied));
-                            return Ok(results);
-                        }
-                    }
-                }
-            }
-        }
-    }
 }
 
-/// Notes the answers to the open events; returns those that are still open.
-fn judge(results: &mut [Reported], open: &[usize], answers: Vec<v1::OutcomeResult>) -> Vec<usize> {
-    let mut still = Vec::new();
-    for (i, answer) in open.iter().zip(answers) {
-        let result = &mut results[*i];
-        let status = answer.status();
-        result.maybe_applied |= answer.retried || status == OutcomeStatus::Unknown;
-        result.detail = answer.detail;
-        result.status = status;
-        result.billed_micros = answer.billed_micros;
-        if result.open() {
-            result.status = open_status(result.maybe_applied);
-            still.push(*i);
+impl ItemResult for Reported {
+    type Answer = v1::OutcomeResult;
+    const ITEMS: &str = "events";
+
+    fn unsent() -> Self {
+        Self::unanswered(false)
+    }
+
+    fn answered(&mut self, answer: v1::OutcomeResult) {
+        self.tries += 1;
+        self.status = answer.status();
+        self.maybe_applied |= answer.retried || self.status == OutcomeStatus::Unknown;
+        self.detail = answer.detail;
+        self.billed_micros = answer.billed_micros;
+        self.late = answer.late;
+        if self.open() {
+            self.status = open_status(self.maybe_applied);
         }
     }
-    still
+
+    fn failed(&mut self, maybe_done: bool, detail: &str) {
+        self.tries += 1;
+        self.maybe_applied |= maybe_done;
+        self.status = open_status(self.maybe_applied);
+        detail.clone_into(&mut self.detail);
+    }
+
+    fn is_open(&self) -> bool {
+        self.open()
+    }
 }
 
 /// The status of an event without a final result: UNAVAILABLE promises that no attempt counted.
@@ -130,6 +111,7 @@ fn open_status(maybe_applied: bool) -> OutcomeStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::itemized::judge;
 
     #[test]
     fn final_results_close_events_and_maybe_applied_stays_set() {

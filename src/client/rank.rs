@@ -2,7 +2,7 @@
 
 use async_recursion::async_recursion as boxed;
 
-use super::{Client, Ranking, error::CallError};
+use super::{ClaimOptions, Client, HoldOut, Ranking, error::CallError};
 use andante_api::v1;
 
 /// A listener and the tracks that the caller is considering. [`v1::ScoreRequest`] gives the limits of each field.
@@ -41,7 +41,7 @@ impl RankRequest {
         }
     }
 
-    /// The ranking by relevance alone. Serve it if [`Client::rank`] fails.
+    /// The ranking by relevance alone. Serve it if [`Client::rank`] or [`Client::promote`] fails.
     pub fn without_offers(&self) -> Ranking {
         self.ranking(Vec::new())
     }
@@ -82,5 +82,23 @@ impl Client {
             return Ok(Ranking::default());
         }
         Ok(request.ranking(self.score(request.into()).await?.offers))
+    }
+
+    /// Requests offers, and claims those that move a track into a slate of this size. Serve [`Ranking::top`] of the
+    /// result, in which every lift is paid for. At most the cluster's promoted share of the slate is promoted.
+    ///
+    /// For a listener in `hold_out`, the same offers are claimed as hold-outs, and the ranking has no lifts. Their
+    /// tokens are in [`Ranking::held_out`]. Pass `&HoldOut::default()` to hold out nobody.
+    ///
+    /// # Errors
+    /// See [`Client::rank`] and [`Client::claim`]. You can still serve [`RankRequest::without_offers`].
+    #[boxed]
+    pub async fn promote(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Result<Ranking, CallError> {
+        let mut ranking = self.rank(request).await?;
+        let slate_size = u32::try_from(ranking.top(size).len()).unwrap_or(u32::MAX);
+        let options = ClaimOptions { slate_size, ..hold_out.claim_options(&request.listener_id) };
+        let results = self.claim_offers(&ranking.moved_into(size), options).await?;
+        ranking.apply_claims(results);
+        Ok(ranking)
     }
 }

@@ -95,6 +95,12 @@ impl Ranking {
         self.top(size).iter().filter_map(|track| unclaimed(track).filter(|_| was_outside(track))).cloned().collect()
     }
 
+    /// The placements that were claimed as hold-outs, including those of tracks outside the slate. Report their
+    /// outcomes if the listener plays these tracks anyway.
+    pub fn held_out(&self) -> impl Iterator<Item = &Placement> {
+        self.tracks.iter().filter_map(|track| track.placement.as_ref()).filter(|placement| placement.hold_out)
+    }
+
     /// Ranks a track by its relevance alone, for example because its claim was refused. Another lifted track may then
     /// move into the slate.
     pub fn drop_lift(&mut self, track_id: &str) {

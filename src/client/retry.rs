@@ -5,7 +5,7 @@
 //! | Score with slots | retry | retry | retry after its delay | no (option) | no |
 //! | Claim | retry | retry | retry after its delay | no | no |
 //! | Score with offers, previews, reads | retry | retry | retry after its delay | retry | no |
-//! | Report: one count per token and kind | retry | retry | retry after its delay | retry | no |
+//! | Report and Reverse: one effect per token and kind | retry | retry | retry after its delay | retry | no |
 //! | campaign writes: one effect per request id | retry | retry | retry after its delay | retry | no |
 //! | writes without a request id | retry | retry | retry after its delay | no | no |
 //!

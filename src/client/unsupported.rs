@@ -1,7 +1,8 @@
-//! Recognises the answers of a node that is too old for offers.
+//! Recognises the answers of a node that is too old for a call.
 //!
-//! Such a node ignores the fields that it does not know. It answers a request for offers with a preview, and it takes
-//! packed lists for a request without candidates. Both answers would mislead the caller.
+//! Such a node ignores the fields that it does not know. It answers a request for offers with a preview, it takes
+//! packed lists for a request without candidates, and it keeps the token keys that it was told to drop. These answers
+//! would mislead the caller.
 
 use std::collections::HashMap;
 
@@ -34,12 +35,25 @@ pub(super) fn explain_score(request: &v1::ScoreRequest, error: CallError) -> Cal
     }
 }
 
-/// Replaces a node's answer that it has no method Claim.
-pub(super) fn explain_claim(error: CallError) -> CallError {
+/// Refuses an ordinary rotation that came in place of dropping the old keys, because a leaked key would stay valid.
+pub(super) fn reject_kept_keys(
+    request: &v1::RotateTokenKeysRequest,
+    reply: &v1::RotateTokenKeysResponse,
+) -> Result<(), CallError> {
+    if request.drop_old && reply.dropped.is_empty() {
+        return Err(too_old(
+            "dropping token keys. It has started an ordinary rotation, and the old keys are still valid",
+        ));
+    }
+    Ok(())
+}
+
+/// Replaces a node's answer that it lacks the method of a feature.
+pub(super) fn explain_method(error: CallError, feature: &str) -> CallError {
     let lacks_method =
         |status: &Status| status.get_details_error_info().is_some_and(|info| info.reason == reason::NO_SUCH_METHOD);
     match &error {
-        CallError::Refused(status) if lacks_method(status) => too_old("claims"),
+        CallError::Refused(status) if lacks_method(status) => too_old(feature),
         _ => error,
     }
 }
@@ -50,4 +64,17 @@ fn too_old(feature: &str) -> CallError {
         format!("the node runs an older version of Andante, which does not support {feature}. Upgrade every node");
     let details = ErrorDetails::with_error_info(reason::UNSUPPORTED, DOMAIN, HashMap::<String, String>::new());
     CallError::Refused(Status::with_error_details(Code::FailedPrecondition, text, details))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rotation_that_was_to_drop_the_old_keys_must_name_some() {
+        for (drop_old, dropped, is_accepted) in [(false, vec![], true), (true, vec![1], true), (true, vec![], false)] {
+            let reply = v1::RotateTokenKeysResponse { dropped, ..Default::default() };
+            assert_eq!(reject_kept_keys(&v1::RotateTokenKeysRequest { drop_old }, &reply).is_ok(), is_accepted);
+        }
+    }
 }

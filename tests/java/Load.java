@@ -10,6 +10,7 @@ import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeKind;
 import andante.v1.OutcomeResult;
 import andante.v1.Placement;
+import andante.v1.ReversalResult;
 import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
 import java.io.IOException;
@@ -48,13 +49,13 @@ final class Load {
             // The stubs of other services work on the same channel.
             CampaignServiceGrpc.newBlockingStub(client.channel())
                 .getCampaign(GetCampaignRequest.newBuilder().setName("spring-ep").build());
-            billAnOffer(client);
+            billAndReverseAPlay(client);
             new Load().run(client);
         }
     }
 
     /** Asks until the campaign makes an offer, because pacing may hold it back. */
-    private static void billAnOffer(Client client) {
+    private static void billAndReverseAPlay(Client client) {
         RankRequest request = new RankRequest("anna", "radio", "SE").add("nl-01", 0.9).add("other-7", -0.003);
         for (long end = System.nanoTime() + DEADLINE.toNanos(); System.nanoTime() - end < 0; ) {
             Ranking ranking = client.rank(request, DEADLINE);
@@ -63,6 +64,8 @@ final class Load {
             if (placement != null) {
                 OutcomeEvent event = Events.played(placement.getToken(), Duration.ofSeconds(187));
                 Retries.check(client.report(List.of(event), DEADLINE).get(0).getBilledMicros(), 1_000L);
+                ReversalResult reversal = client.reverse(List.of(placement.getToken()), "a test", DEADLINE).get(0);
+                Retries.check(reversal.getCreditedMicros(), 1_000L);
                 return;
             }
         }

@@ -1,5 +1,6 @@
 import andante.client.ClaimOptions;
 import andante.client.Events;
+import andante.client.HoldOut;
 import andante.client.RankRequest;
 import andante.client.Ranking;
 import andante.v1.CandidateScore;
@@ -10,17 +11,26 @@ import andante.v1.ClaimStatus;
 import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.Placement;
+import andante.v1.ReversalResult;
+import andante.v1.ReversalStatus;
+import andante.v1.ReverseRequest;
+import andante.v1.ReverseResponse;
 import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
 import com.google.protobuf.ByteString;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
-/** Checks rankings, events and claims against a server with prepared answers. */
+/**
+ * Checks rankings, events, claims and reversals against a server with prepared answers. The argument is the file with
+ * the points of some listeners, which the Rust and Python tests also read.
+ */
 final class Offers {
     private static final Duration DEADLINE = Retries.DEADLINE;
     private static final RankRequest REQUEST =
@@ -36,6 +46,9 @@ final class Offers {
         aRankerScoresAndClaims();
         aClaimIsRepeatedOnlyIfNoNodeStartedIt();
         anOldNodeIsNamed();
+        aListenerIsHeldOutByEveryShareAboveTheirPoint(Path.of(args[0]));
+        bothGroupsMakeTheSameClaimAndOnlyOneGetsTheLift();
+        onlyTokensWithoutAFinalStatusAreReversedAgain();
         System.out.println("passed");
     }
 
@@ -116,16 +129,75 @@ final class Offers {
 
     private static void anOldNodeIsNamed() throws Exception {
         Object preview = ScoreResponse.newBuilder().addScores(CandidateScore.newBuilder().setScore(0.5)).build();
-        Object noClaim = Prepared.refusal(Status.UNIMPLEMENTED, "NO_SUCH_METHOD");
+        Object noMethod = Prepared.refusal(Status.UNIMPLEMENTED, "NO_SUCH_METHOD");
         Object noCandidates = Prepared.invalid("candidates");
-        try (Prepared node = new Prepared(preview, noCandidates, noClaim, Prepared.invalid("market"))) {
+        try (Prepared node = new Prepared(preview, noCandidates, noMethod, noMethod, Prepared.invalid("market"))) {
             List<Runnable> calls = List.of(
                 () -> node.client.score(ScoreRequest.newBuilder().setOffers(true).build(), DEADLINE),
                 () -> node.client.rank(REQUEST, DEADLINE),
-                () -> node.client.claim(ClaimRequest.getDefaultInstance(), DEADLINE));
+                () -> node.client.claim(ClaimRequest.getDefaultInstance(), DEADLINE),
+                () -> node.client.reverse(tokens("a"), "stream farm", DEADLINE));
             calls.forEach(call -> Retries.check(failure(call), Status.Code.FAILED_PRECONDITION));
             Retries.check(failure(() -> node.client.rank(REQUEST, DEADLINE)), Status.Code.INVALID_ARGUMENT);
         }
+    }
+
+    private static void aListenerIsHeldOutByEveryShareAboveTheirPoint(Path points) throws Exception {
+        List<String> lines = Files.readAllLines(points);
+        Retries.check(lines.size(), 10);
+        for (String line : lines.subList(1, lines.size())) {
+            String[] cells = line.split("\t");
+            double point = Double.parseDouble(cells[2]);
+            Stream<HoldOut> groups = Stream.of(point, Math.nextUp(point)).map(share -> new HoldOut(share, cells[1]));
+            Retries.check(groups.map(group -> group.contains(cells[0])).toList(), List.of(false, true));
+        }
+        Retries.check(HoldOut.NONE.claimOptions("anna"), ClaimOptions.DEFAULT);
+        for (double share : List.of(-0.1, 1.0, Double.NaN)) {
+            try {
+                throw new AssertionError("accepted " + new HoldOut(share));
+            } catch (IllegalArgumentException e) {
+                Retries.check(e.getMessage().endsWith("but is " + share), true);
+            }
+        }
+    }
+
+    private static void bothGroupsMakeTheSameClaimAndOnlyOneGetsTheLift() throws Exception {
+        ScoreResponse offered = ScoreResponse.newBuilder().addAllOffers(OFFERS).build();
+        for (boolean isHeldOut : List.of(false, true)) {
+            ClaimResult result = placed("c", isHeldOut);
+            ClaimResponse claimed = ClaimResponse.newBuilder().addResults(REFUSED).addResults(result).build();
+            try (Prepared node = new Prepared(offered, claimed)) {
+                // Anna's point is 0.59.
+                Ranking ranking = node.client.promote(REQUEST, 2, new HoldOut(isHeldOut ? .6 : .5), DEADLINE, DEADLINE);
+                ClaimRequest.Builder claim = ClaimRequest.newBuilder().addAllQuotes(tokens("dc")).setSlateSize(2);
+                Retries.check(node.claims, List.of(claim.setMeasuresLift(true).setHoldOut(isHeldOut).build()));
+                Retries.check(order(ranking), isHeldOut ? "abCde" : "Cabde");
+                Retries.check(ranking.heldOut(), isHeldOut ? List.of(result.getPlacement()) : List.of());
+            }
+        }
+    }
+
+    private static void onlyTokensWithoutAFinalStatusAreReversedAgain() throws Exception {
+        ReverseResponse first = reversals("REVERSED", "UNAVAILABLE", "UNKNOWN", "NOT_BILLED");
+        try (Prepared node = new Prepared(Status.UNAVAILABLE, first, reversals("REVERSED", "DUPLICATE"))) {
+            List<ReversalResult> results = node.client.reverse(tokens("abcd"), "stream farm", DEADLINE);
+            Retries.check(results, reversals("REVERSED", "REVERSED", "DUPLICATE", "NOT_BILLED").getResultsList());
+            ReverseRequest.Builder again = ReverseRequest.newBuilder().addAllTokens(tokens("bc"));
+            Retries.check(node.reversals.get(2), again.setReason("stream farm").build());
+        }
+    }
+
+    /** One token or quote for each letter. */
+    private static List<ByteString> tokens(String letters) {
+        return Stream.of(letters.split("")).map(ByteString::copyFromUtf8).toList();
+    }
+
+    private static ReverseResponse reversals(String... statuses) {
+        ReverseResponse.Builder response = ReverseResponse.newBuilder();
+        for (String status : statuses) {
+            response.addResultsBuilder().setStatus(ReversalStatus.valueOf("REVERSAL_STATUS_" + status));
+        }
+        return response.build();
     }
 
     private static Status.Code failure(Runnable call) {

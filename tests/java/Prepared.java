@@ -4,6 +4,8 @@ import andante.v1.ClaimResponse;
 import andante.v1.OutcomeServiceGrpc;
 import andante.v1.ReportRequest;
 import andante.v1.ReportResponse;
+import andante.v1.ReverseRequest;
+import andante.v1.ReverseResponse;
 import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
 import andante.v1.ScoreServiceGrpc;
@@ -29,6 +31,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 final class Prepared implements AutoCloseable {
     final List<ScoreRequest> scores = new CopyOnWriteArrayList<>();
     final List<ClaimRequest> claims = new CopyOnWriteArrayList<>();
+    final List<ReverseRequest> reversals = new CopyOnWriteArrayList<>();
     final Client client;
     final String address;
     private final List<Object> answers;
@@ -58,6 +61,12 @@ final class Prepared implements AutoCloseable {
                 @Override
                 public void report(ReportRequest request, StreamObserver<ReportResponse> caller) {
                     answer(ReportResponse.class, caller);
+                }
+
+                @Override
+                public void reverse(ReverseRequest request, StreamObserver<ReverseResponse> caller) {
+                    reversals.add(request);
+                    answer(ReverseResponse.class, caller);
                 }
             })
             .intercept(new Named(cluster))

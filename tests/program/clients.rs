@@ -1,4 +1,5 @@
 //! Three nodes as in production, with TLS and access tokens, and programs in other languages that call them.
+//! The Rust client is also tested against a real node here.
 
 use std::{
     ffi::OsStr,
@@ -6,13 +7,19 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
+use andante_client::{
+    HoldOut, RankRequest, ScoreRetries, event,
+    v1::{GetLiftRequest, LiftGroup, ReversalStatus, RotateTokenKeysRequest},
+};
 use andante_testkit::{
     cluster::{Cluster, until},
     inject::skip,
 };
 use serde_json::Value;
+use tokio::runtime::Runtime;
 
 use crate::failover::Mode;
 
@@ -48,7 +55,7 @@ impl Nodes {
         let mut cluster = Mode::counted().start(3);
         let printed = |args: &[&str]| String::from_utf8_lossy(&cluster.command(0, args).stdout).trim().to_owned();
         fs::write(cluster.dir().join("ca.pem"), printed(&["access", "ca"])).expect("the folder can be written");
-        let token = printed(&["access", "token", "create", "music", "--role", "score,outcome,campaign"]);
+        let token = printed(&["access", "token", "create", "music", "--role", "score,outcome,campaign,reversal,feed"]);
         let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
         let money = ["--budget-micros", "10000000000", "--price-micros", "1000"];
         printed(&[&campaign[..], &money].concat());
@@ -195,4 +202,46 @@ pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = paths.filter(|path| path.is_file()).collect();
     files.sort();
     files
+}
+
+#[test]
+fn the_rust_client_holds_out_listeners_reverses_plays_and_drops_keys() {
+    let (mode, runtime) = (Mode::counted(), Runtime::new().expect("a runtime"));
+    let cluster = mode.start(1);
+    let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
+    let money = ["--budget-micros", "10000000000", "--price-micros", "1000"];
+    assert!(cluster.command(0, &[&campaign[..], &money].concat()).status.success());
+    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+
+    let hold_out = HoldOut::new(0.5, "spring").expect("a valid share");
+    let (mut promoted, mut held_out) = (Vec::new(), Vec::new());
+    for listener in (0..20).map(|number| format!("listener-{number}")) {
+        let request = RankRequest::new(&listener, "radio", "SE", [("other-7", 1.0), ("nl-01", 0.99)]);
+        let (first, placement) = until("a placement", || {
+            let ranking = runtime.block_on(client.promote(&request, 1, &hold_out)).expect("ranks");
+            let placement = ranking.held_out().next().or(ranking.top(1)[0].placement.as_ref())?.clone();
+            Some((ranking.top(1)[0].track_id.clone(), placement))
+        });
+        let (group, expected) =
+            if hold_out.contains(&listener) { (&mut held_out, "other-7") } else { (&mut promoted, "nl-01") };
+        assert_eq!(first, expected);
+        group.push(placement.token);
+    }
+    let plays = [&promoted[0], &promoted[1], &held_out[0]].map(|token| event::played(token, Duration::from_secs(187)));
+    assert!(runtime.block_on(client.report(plays.into())).expect("reports").iter().all(|play| play.acknowledged()));
+    let group = |tokens: &[Vec<u8>], streams| Some(LiftGroup { placements: tokens.len() as u64, streams });
+    until("lift to count both groups", || {
+        let lift = runtime.block_on(client.lift(GetLiftRequest::default())).expect("answers");
+        (lift.promoted == group(&promoted, 2) && lift.held_out == group(&held_out, 1)).then_some(())
+    });
+
+    let reverse = |token: &Vec<u8>| {
+        let results = runtime.block_on(client.reverse(vec![token.clone()], "stream farm")).expect("answers");
+        (results[0].status, results[0].credited_micros)
+    };
+    assert_eq!(reverse(&promoted[0]), (ReversalStatus::Reversed, 1_000));
+    assert_eq!(reverse(&promoted[0]), (ReversalStatus::Duplicate, 0));
+    assert_eq!(reverse(&promoted[2]), (ReversalStatus::NotBilled, 0));
+    runtime.block_on(client.rotate_token_keys(RotateTokenKeysRequest { drop_old: true })).expect("drops the keys");
+    assert_eq!(reverse(&promoted[1]), (ReversalStatus::InvalidToken, 0));
 }

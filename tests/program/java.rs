@@ -96,9 +96,9 @@ impl Classes {
 fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     let classes = or_skip("no_call_from_java_fails_while_a_node_dies_and_comes_back", Classes::build());
     let Some(classes) = classes else { return };
-    for checks in ["Retries", "Offers"] {
-        assert_eq!(succeed(&mut classes.program(checks)).as_deref(), Ok("passed"));
-    }
+    let points = repository("src/client/tests/hold_outs.tsv");
+    assert_eq!(succeed(&mut classes.program("Retries")).as_deref(), Ok("passed"));
+    assert_eq!(succeed(classes.program("Offers").arg(points)).as_deref(), Ok("passed"));
 
     let mut nodes = Nodes::start();
     let example = classes.folder.path().join("Example.java");

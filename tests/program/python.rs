@@ -39,7 +39,7 @@ fn unittest(python: &Path, modules: &[&str]) -> Command {
 #[test]
 fn the_python_clients_work_against_mock_nodes() {
     let Some(python) = or_skip("the_python_clients_work_against_mock_nodes", install()) else { return };
-    let ran = succeed(&mut unittest(&python, &["batches", "campaigns", "retries", "slates"]));
+    let ran = succeed(&mut unittest(&python, &["accounting", "batches", "campaigns", "retries", "slates"]));
     ran.unwrap_or_else(|problems| panic!("{problems}"));
 }
 
@@ -88,5 +88,6 @@ fn the_service_configuration_repeats_all_calls_but_those_that_count_each_time() 
     }
     once.sort();
     assert_eq!(once, ["Claim", "CreateJoinToken", "CreateToken", "RotateTokenKeys", "Score"]);
-    assert_eq!(endless, ["WatchPacing"]);
+    endless.sort();
+    assert_eq!(endless, ["ReadFeed", "WatchDecisions", "WatchPacing"]);
 }

@@ -42,6 +42,10 @@ class Conversions(unittest.TestCase):
         spec, _ = to_spec("a", {"end": end, "hold": timedelta(minutes=1)})
         self.assertEqual((spec.end_ms, spec.hold_ms), (1_893_456_000_001, 60_000))
 
+    def test_a_late_window_of_zero_differs_from_the_default_of_the_cluster(self):
+        self.assertTrue(to_spec("a", {"late_window": timedelta(0)})[0].HasField("late_window_ms"))
+        self.assertFalse(to_spec("a", {})[0].HasField("late_window_ms"))
+
     def test_a_wrong_setting_is_named(self):
         for settings, problem in [
             ({"price": 0.02}, "price must be a Decimal"),

@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+import time
 import unittest
 import uuid
 from datetime import datetime, timedelta, timezone
@@ -18,6 +19,7 @@ from andante.v1.campaign_pb2 import DELIVERY_CONDITION_IN_FLIGHT, WatchPacingReq
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
 from andante.v1.cluster_pb2_grpc import ClusterServiceStub
+from andante.v1.feed_pb2 import FEED_ROW_KIND_BILLING, FEED_ROW_KIND_REVERSAL
 
 PACKAGE = Path(__file__).resolve().parents[2] / "src/client/python"
 ADDRESSES = os.environ["ANDANTE_ADDR"]
@@ -43,7 +45,7 @@ class Live(Blocking):
 
     def promote(self, **options):
         """Returns the first slate with a claim. A node may learn about a new campaign a moment after its creation."""
-        options |= {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
+        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO, **options}
         for _ in range(10_000):
             slate = self.andante.promote({"organic": 1.0, self.name: 0.99}, 1, **options)
             if slate.placements or slate.held_out:
@@ -74,6 +76,55 @@ class Live(Blocking):
         [result] = self.andante.claim([streamed.token], **PATIENT)
         self.assertEqual(status_name(result), "INVALID_QUOTE")
 
+    def test_a_reversal_is_a_credit_in_the_ledger_the_report_and_the_feed(self):
+        self.andante.create_feed_reader(self.name, **PATIENT)
+        self.assertIn(self.name, [reader.name for reader in self.andante.get_feed_status(**PATIENT).readers])
+        self.andante.create_campaign(self.name, **self.settings, late_window=timedelta(days=1), **PATIENT)
+        genuine, fraudulent, unplayed = (self.promote().placements[self.name] for _ in range(3))
+        self.andante.report([last_report(genuine, 187_000), last_report(fraudulent, 187_000)], DEADLINE_S)
+        self.andante.reverse([fraudulent], "stream farm", **PATIENT)
+        results = self.andante.reverse([fraudulent, unplayed, b"damaged"], "stream farm", **PATIENT)
+        self.assertEqual(list(map(status_name, results)), ["DUPLICATE", "NOT_BILLED", "INVALID_TOKEN"])
+        ledger = self.andante.get_campaign(self.name, **PATIENT).ledger
+        self.assertEqual((ledger.settled, ledger.credited, ledger.reversed), (Decimal("0.04"), Decimal("0.02"), 1))
+        self.assertEqual(self.andante.get_report(campaign=self.name).summary.total.credited_micros, 20_000)
+
+        def plays(batches):
+            rows = [row for batch in batches for row in batch.rows if row.campaign == self.name and row.plays]
+            return [(row.kind, row.amount_micros, row.reason) for row in rows]
+
+        batches = list(self.andante.read_feed(self.name))
+        billing, reversal = (FEED_ROW_KIND_BILLING, 20_000, ""), (FEED_ROW_KIND_REVERSAL, -20_000, "stream farm")
+        self.assertEqual(plays(batches), [billing, billing, reversal])
+        self.andante.acknowledge_feed(self.name, [batch.cursor for batch in batches], **PATIENT)
+        self.assertEqual(plays(self.andante.read_feed(self.name)), [])
+        self.andante.delete_feed_reader(self.name, **PATIENT)
+        with self.assertRaises(andante.NotFoundError):
+            next(self.andante.read_feed(self.name))
+
+    def test_lift_counts_the_placements_and_streams_of_both_groups(self):
+        self.andante.create_campaign(self.name, **self.settings, **PATIENT)
+        slates = [self.promote(listener_id=f"listener-{number}", hold_out_share=0.5) for number in range(20)]
+        promoted = [slate.placements[self.name] for slate in slates if slate.placements]
+        held_out = [slate.held_out[self.name] for slate in slates if slate.held_out]
+        self.andante.report([last_report(played, 187_000) for played in [*promoted[:3], held_out[0]]], DEADLINE_S)
+        expected, until = [(len(promoted), 3), (len(held_out), 1)], time.monotonic() + DEADLINE_S
+        # Nodes pass on their counts of placements in the background.
+        while True:
+            lift = self.andante.lift(self.name)
+            counts = [(group.placements, group.streams) for group in (lift.promoted, lift.held_out)]
+            if counts == expected or time.monotonic() > until:
+                break
+        self.assertEqual((counts, lift.HasField("estimate")), (expected, False))
+        self.assertGreater(lift.held_out_needed, 0)
+
+    def test_a_track_is_listed_while_it_is_blocked(self):
+        blocked = self.andante.block_track(self.name, "rights dispute", **PATIENT)
+        self.assertEqual((blocked.track_id, blocked.reason), (self.name, "rights dispute"))
+        self.assertIn(blocked, self.andante.list_blocked_tracks(**PATIENT))
+        self.assertEqual(self.andante.unblock_track(self.name, **PATIENT), blocked)
+        self.assertNotIn(blocked, self.andante.list_blocked_tracks(**PATIENT))
+
     def test_a_campaign_keeps_its_settings_from_creation_to_deletion(self):
         start = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
         settings = self.settings | {
@@ -94,6 +145,7 @@ class Live(Blocking):
             "display_name": "Vår EP",
             "daily_cap": Decimal("2.00"),
             "time_zone": "Europe/Stockholm",
+            "late_window": timedelta(days=7),
         }
         created = self.andante.create_campaign(self.name, **settings, **PATIENT)
         self.assertEqual({name: getattr(created, name) for name in settings}, settings)
@@ -101,6 +153,8 @@ class Live(Blocking):
         self.assertEqual(self.andante.explain_campaign(self.name, **PATIENT).blocked_by, DELIVERY_CONDITION_IN_FLIGHT)
         updated = self.andante.update_campaign(self.name, budget="7.5", etag=created.etag, **PATIENT)
         self.assertEqual((updated.budget, updated.markets), (Decimal("7.5"), ["SE"]))
+        creation, change = self.andante.list_campaign_changes(self.name, **PATIENT).changes
+        self.assertEqual((creation.created, change.author, change.changes[0].field), (True, "music", "budget_micros"))
         with self.assertRaises(andante.StaleEtagError) as stale:
             self.andante.pause_campaign(self.name, etag=created.etag, **PATIENT)
         self.assertEqual(stale.exception.metadata["etag"], updated.etag)

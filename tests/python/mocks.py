@@ -10,7 +10,7 @@ from typing import NamedTuple
 import grpc
 
 from andante import AsyncClient, AsyncOutcomeBatcher, Client, OutcomeBatcher
-from andante.v1 import campaign_pb2_grpc, outcome_pb2, outcome_pb2_grpc, score_pb2_grpc
+from andante.v1 import campaign_pb2_grpc, feed_pb2_grpc, outcome_pb2, outcome_pb2_grpc, score_pb2_grpc
 
 # Only a bug takes longer.
 DEADLINE_S = 30
@@ -38,6 +38,7 @@ class Prepared(
     score_pb2_grpc.ScoreServiceServicer,
     outcome_pb2_grpc.OutcomeServiceServicer,
     campaign_pb2_grpc.CampaignServiceServicer,
+    feed_pb2_grpc.FeedServiceServicer,
 ):
     """Gives one answer after the other, and then repeats the last one.
 
@@ -70,7 +71,8 @@ class Prepared(
         return self.answer(list(requests), context)
 
     Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
-    WatchPacing = stream
+    Reverse = AcknowledgeFeed = answer
+    WatchPacing = ReadFeed = stream
     ImportCampaigns = collect
 
 
@@ -119,6 +121,7 @@ class Blocking(unittest.TestCase):
         score_pb2_grpc.add_ScoreServiceServicer_to_server(prepared, server)
         outcome_pb2_grpc.add_OutcomeServiceServicer_to_server(prepared, server)
         campaign_pb2_grpc.add_CampaignServiceServicer_to_server(prepared, server)
+        feed_pb2_grpc.add_FeedServiceServicer_to_server(prepared, server)
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         self.addCleanup(server.stop, None)

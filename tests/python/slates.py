@@ -3,18 +3,21 @@
 import math
 import random
 import unittest
+from pathlib import Path
 
 from mocks import DEADLINE_S, LOST, Asyncio, Blocking, results
 
 import andante
-from andante import Ranking, apply_offers
+from andante import Ranking, apply_offers, is_held_out
 from andante.v1.outcome_pb2 import OUTCOME_KIND_NOT_USED, OutcomeEvent
-from andante.v1.score_pb2 import ClaimResponse, ClaimResult, Offer, ScoreResponse
+from andante.v1.score_pb2 import ClaimRequest, ClaimResponse, ClaimResult, Offer, ScoreResponse
 
 RELEVANCES = {"a": 1.0, "b": 0.9, "c": 0.8, "d": 0.7, "e": 0.1}
 OPTIONS = {"listener_id": "anna", "surface": "radio", "market": "SE"}
 OPTIONS |= {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S}
 REFUSED = ClaimResult(status="CLAIM_STATUS_NO_BUDGET")
+# The Rust and Java tests read the same file. A listener is held out by every share above their point.
+POINTS = Path(__file__).resolve().parents[2] / "src/client/tests/hold_outs.tsv"
 
 
 def offers(**scores):
@@ -38,6 +41,11 @@ def one_of_each_artist(artists, length):
         return list(best.values())[:length]
 
     return choose
+
+
+def pairs(ranked):
+    """A rule under which `c` and `d` enter the slate only together."""
+    return ["c", "d"] if set(list(ranked)[:2]) == {"c", "d"} else ["a", "b"]
 
 
 class Rankings(unittest.TestCase):
@@ -90,6 +98,34 @@ class Rankings(unittest.TestCase):
             claimed += len(paid)
         self.assertGreater(claimed, 100)
 
+    def test_a_listener_has_the_same_point_in_every_language(self):
+        lines = POINTS.read_text(encoding="utf-8").splitlines()[1:]
+        self.assertEqual(len(lines), 9)
+        for listener, salt, point in (line.split("\t") for line in lines):
+            shares = [float(point), math.nextafter(float(point), 1)]
+            self.assertEqual([is_held_out(listener, share, salt) for share in shares], [False, True], listener)
+
+    def test_both_groups_claim_and_keep_the_same_offers_in_every_round(self):
+        def run(relevances, made, choose, refused, hold_out):
+            ranking, rounds = Ranking(relevances, made, choose), []
+            while wanted := ranking.to_claim():
+                rounds.append(tracks(wanted))
+                ranking.record(wanted, [REFUSED if t in refused else placed(t, hold_out) for t in tracks(wanted)])
+            return rounds, ranking.slate()
+
+        chance, second_rounds = random.Random(2), 0
+        for _ in range(200):
+            relevances = {f"t{number}": chance.random() for number in range(20)}
+            choose = one_of_each_artist({track: chance.randrange(8) for track in relevances}, 5)
+            made = offers(**{track: chance.random() for track in chance.sample(list(relevances), 12)})
+            refused = chance.sample(list(relevances), 6)
+            rounds, promoted = run(relevances, made, choose, refused, hold_out=False)
+            control_rounds, control = run(relevances, made, choose, refused, hold_out=True)
+            self.assertEqual((control_rounds, list(control.held_out)), (rounds, list(promoted.placements)))
+            self.assertEqual((control.tracks, control.placements), (choose(apply_offers(relevances, [])), {}))
+            second_rounds += len(rounds) > 1
+        self.assertGreater(second_rounds, 10)
+
     def test_wrong_arguments_are_named(self):
         for call, problem in [
             (lambda: apply_offers(RELEVANCES, offers(x=1)), "the track 'x'"),
@@ -97,6 +133,8 @@ class Rankings(unittest.TestCase):
             (lambda: Ranking(RELEVANCES, [], 1).record(offers(a=1), []), "1 offers but 0 results"),
             (lambda: andante.last_report(b"token", -1), "stream_ms must be at least 0"),
             (lambda: andante.not_used(Offer()), "a placement or its token"),
+            (lambda: is_held_out("anna", 10), "at least 0 and below 1, .* but is 10"),
+            (lambda: is_held_out("anna", math.nan), "at least 0 and below 1"),
         ]:
             with self.subTest(problem=problem), self.assertRaisesRegex((TypeError, ValueError), problem):
                 call()
@@ -108,6 +146,7 @@ class Promote(Blocking):
         client, requests = self.serve(ScoreResponse(offers=offers(a=1, c=1, d=1, e=1)), claims)
         slate = client.promote(RELEVANCES, 2, **OPTIONS)
         self.assertEqual(requests[1].quotes, [b"c", b"d"])
+        self.assertFalse(requests[1].measures_lift)
         self.assertEqual(slate, andante.Slate(["d", "a"], {"d": placed("d").placement}, refused={"c": REFUSED}))
         self.assertEqual(len(requests), 2)
 
@@ -124,14 +163,29 @@ class Promote(Blocking):
         self.assertIsInstance(slate.error, andante.UnknownFateError)
 
     def test_a_placement_that_drops_out_of_the_slate_is_released(self):
-        def pairs(ranked):
-            return ["c", "d"] if set(list(ranked)[:2]) == {"c", "d"} else ["a", "b"]
-
         claims = ClaimResponse(results=[REFUSED, placed("d")])
         client, requests = self.serve(ScoreResponse(offers=offers(c=1, d=1)), claims, results("RELEASED"))
         slate = client.promote(RELEVANCES, pairs, **OPTIONS)
         self.assertEqual((slate.tracks, slate.placements), (["a", "b"], {}))
         self.assertEqual(list(requests[2].events), [OutcomeEvent(token=b"d", kind=OUTCOME_KIND_NOT_USED)])
+
+    def test_a_hold_out_that_would_drop_out_of_the_slate_is_released_too(self):
+        claims = ClaimResponse(results=[REFUSED, placed("d", hold_out=True)])
+        client, requests = self.serve(ScoreResponse(offers=offers(c=1, d=1)), claims, results("RELEASED"))
+        self.assertEqual(client.promote(RELEVANCES, pairs, hold_out=True, **OPTIONS).held_out, {})
+        self.assertEqual(list(requests[2].events), [OutcomeEvent(token=b"d", kind=OUTCOME_KIND_NOT_USED)])
+
+    def test_both_groups_make_the_same_claim_and_only_one_gets_the_lift(self):
+        # Anna's point is 0.59 without a salt, and 0.72 with the salt "spring".
+        for salt, held_out, expected in [("spring", False, ["c", "a"]), ("", True, ["a", "b"])]:
+            result = placed("c", held_out)
+            client, requests = self.serve(ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[result]))
+            slate = client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out_salt=salt, **OPTIONS)
+            claim = ClaimRequest(quotes=[b"c"], slate_size=2, hold_out=held_out, measures_lift=True)
+            self.assertEqual((requests[1], slate.tracks), (claim, expected))
+            self.assertEqual(slate.held_out if held_out else slate.placements, {"c": result.placement})
+        with self.assertRaisesRegex(ValueError, "either hold_out_share or hold_out"):
+            client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out=True, **OPTIONS)
 
 
 class AsyncPromote(Asyncio, Promote):

@@ -1,6 +1,8 @@
 //! The client library against nodes with scripted answers.
 
+mod hold_outs;
 mod offers;
+mod reversals;
 mod scripted;
 
 use std::{

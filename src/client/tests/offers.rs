@@ -20,16 +20,16 @@ use crate::{
     scripted::{Scripted, result},
 };
 
-fn candidates() -> RankRequest {
+pub(crate) fn candidates() -> RankRequest {
     RankRequest::new("anna", "radio", "SE", [("a", 1.0), ("b", 0.9), ("c", 0.8), ("d", 0.7)])
 }
 
 /// An offer that doubles a track's relevance. Its quote is the track's id.
-fn offer(track: &str) -> Offer {
+pub(crate) fn offer(track: &str) -> Offer {
     Offer { track_id: track.into(), score: 1.0, quote: track.into(), ..Default::default() }
 }
 
-fn order(ranking: &Ranking) -> String {
+pub(crate) fn order(ranking: &Ranking) -> String {
     ranking.tracks().iter().map(|track| track.track_id.as_str()).collect()
 }
 

@@ -8,7 +8,7 @@ use std::{
 };
 
 use andante_api::v1::{
-    self, OutcomeStatus, outcome_service_server as outcome, score_service_server as score,
+    self, OutcomeStatus, ReversalStatus, outcome_service_server as outcome, score_service_server as score,
     server_service_server as server,
 };
 use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
@@ -28,6 +28,7 @@ pub(crate) struct Seen {
     pub(crate) infos: usize,
     /// The events of each Report.
     pub(crate) reports: Vec<Vec<v1::OutcomeEvent>>,
+    pub(crate) reversals: Vec<v1::ReverseRequest>,
     /// `grpc-timeout` of each call.
     pub(crate) timeouts: Vec<String>,
     /// `authorization` of each call.
@@ -40,6 +41,7 @@ struct State {
     scores: VecDeque<Answer<v1::ScoreResponse>>,
     claims: VecDeque<Answer<Vec<v1::ClaimResult>>>,
     reports: VecDeque<Answer<Vec<v1::OutcomeResult>>>,
+    reversals: VecDeque<Answer<Vec<v1::ReversalResult>>>,
     infos: VecDeque<Status>,
 }
 
@@ -97,6 +99,10 @@ impl Scripted {
 
     pub(crate) fn report(&self, answer: Answer<Vec<v1::OutcomeResult>>) {
         self.state.lock().unwrap().reports.push_back(answer);
+    }
+
+    pub(crate) fn reverse(&self, answer: Answer<Vec<v1::ReversalResult>>) {
+        self.state.lock().unwrap().reversals.push_back(answer);
     }
 
     pub(crate) fn info(&self, error: Status) {
@@ -157,6 +163,12 @@ pub(crate) fn result(status: OutcomeStatus) -> v1::OutcomeResult {
     v1::OutcomeResult { status: status as i32, ..Default::default() }
 }
 
+/// The result of a reversal. A play that is reversed had cost 20,000 micros.
+pub(crate) fn reversal(status: ReversalStatus) -> v1::ReversalResult {
+    let credited_micros = if status == ReversalStatus::Reversed { 20_000 } else { 0 };
+    v1::ReversalResult { status: status.into(), credited_micros, ..Default::default() }
+}
+
 #[tonic::async_trait]
 impl score::ScoreService for Handlers {
     async fn score(&self, request: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
@@ -189,6 +201,14 @@ impl outcome::OutcomeService for Handlers {
         let next = self.state.lock().unwrap().reports.pop_front();
         let results = next.unwrap_or_else(|| Ok(vec![result(OutcomeStatus::Billed); events.len()]))?;
         Ok(Response::new(v1::ReportResponse { results }))
+    }
+
+    async fn reverse(&self, request: Request<v1::ReverseRequest>) -> Result<Response<v1::ReverseResponse>, Status> {
+        self.note(&request, |seen| seen.reversals.push(request.get_ref().clone()));
+        let next = self.state.lock().unwrap().reversals.pop_front();
+        let reversed = reversal(ReversalStatus::Reversed);
+        let results = next.unwrap_or_else(|| Ok(vec![reversed; request.get_ref().tokens.len()]))?;
+        Ok(Response::new(v1::ReverseResponse { results }))
     }
 }
 

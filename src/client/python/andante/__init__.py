@@ -20,6 +20,7 @@ from andante.errors import (
     UnknownFateError,
     UnsupportedError,
 )
+from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, saved, status_name
 from andante.ranking import Ranking, Slate, apply_offers
 from andante.units import from_micros
@@ -51,6 +52,7 @@ __all__ = [
     "apply_offers",
     "from_micros",
     "impression",
+    "is_held_out",
     "last_report",
     "not_used",
     "saved",

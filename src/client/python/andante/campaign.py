@@ -45,11 +45,15 @@ class CampaignSettings(TypedDict, total=False):
     time_zone: str
     goal_plays: int
     daily_cap_plays: int
+    late_window: timedelta
 
 
 @dataclass(frozen=True)
 class Ledger:
-    """A campaign's money and outcome counts. `settled` is the money that was billed, and `open` is reserved."""
+    """A campaign's money and outcome counts.
+
+    `settled` is the money that was billed, and `open` is reserved. The owner owes `settled` minus `credited`.
+    """
 
     settled: Decimal
     open: Decimal
@@ -65,6 +69,11 @@ class Ledger:
     open_allowances: int
     held_out: int
     held_out_streams: int
+    billed_late: int
+    unfunded: int
+    reversed: int
+    credited: Decimal
+    late_reserve: Decimal
 
 
 @dataclass(frozen=True)
@@ -113,6 +122,7 @@ class Campaign:
     time_zone: str = ""
     goal_plays: int = 0
     daily_cap_plays: int = 0
+    late_window: timedelta = timedelta(0)
 
 
 @dataclass(frozen=True)
@@ -178,6 +188,7 @@ FIELDS: dict[str, tuple[str, Callable[[str, Any], object]]] = {
     "time_zone": ("time_zone", _unchanged),
     "goal_plays": ("goal_plays", _unchanged),
     "daily_cap_plays": ("daily_cap_plays", _unchanged),
+    "late_window": ("late_window_ms", duration_to_ms),
 }
 
 
@@ -241,6 +252,11 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
             open_allowances=ledger.open_allowances,
             held_out=ledger.held_out,
             held_out_streams=ledger.held_out_streams,
+            billed_late=ledger.billed_late,
+            unfunded=ledger.unfunded,
+            reversed=ledger.reversed,
+            credited=from_micros(ledger.credited_micros),
+            late_reserve=from_micros(ledger.late_reserve_micros),
         ),
         etag=campaign.etag,
         incarnation=campaign.incarnation,
@@ -253,6 +269,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         time_zone=spec.time_zone,
         goal_plays=spec.goal_plays,
         daily_cap_plays=spec.daily_cap_plays,
+        late_window=spec.late_window_ms * MILLISECOND,
     )
 
 

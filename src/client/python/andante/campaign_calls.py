@@ -25,7 +25,7 @@ from andante.nodes import Nodes
 from andante.retry import FIRST_PAUSE_S, Effect, repeat
 from andante.units import duration_to_ms
 from andante.v1 import campaign_pb2 as messages
-from andante.v1 import report_pb2
+from andante.v1 import lift_pb2, report_pb2
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 
 if TYPE_CHECKING:
@@ -165,6 +165,39 @@ class CampaignCalls:
         reply = await self._call("ExplainCampaign", messages.ExplainCampaignRequest(name=name), Effect.NONE, deadline_s)
         return cast("messages.ExplainCampaignResponse", reply)
 
+    async def list_campaign_changes(
+        self, name: str, *, deadline_s: float = DEADLINE_S
+    ) -> messages.ListCampaignChangesResponse:
+        """Returns who changed a campaign, when and how, oldest first. `omitted` counts the changes that are not listed.
+
+        Raises:
+            NotFoundError: There is no such campaign.
+        """
+        request = messages.ListCampaignChangesRequest(name=name)
+        reply = await self._call("ListCampaignChanges", request, Effect.NONE, deadline_s)
+        return cast("messages.ListCampaignChangesResponse", reply)
+
+    async def block_track(self, track_id: str, reason: str, *, deadline_s: float = DEADLINE_S) -> messages.BlockedTrack:
+        """Stops the promotion of a track in all present and future campaigns. Their owners can read the reason."""
+        request = messages.BlockTrackRequest(track_id=track_id, reason=reason)
+        reply = await self._call("BlockTrack", request, Effect.IDEMPOTENT, deadline_s)
+        return cast("messages.BlockedTrack", reply.track)
+
+    async def unblock_track(self, track_id: str, *, deadline_s: float = DEADLINE_S) -> messages.BlockedTrack:
+        """Lets campaigns promote a blocked track again, and returns the block that was removed.
+
+        Raises:
+            NotFoundError: The track is not blocked. An attempt whose reply was lost may have removed the block.
+        """
+        request = messages.UnblockTrackRequest(track_id=track_id)
+        reply = await self._call("UnblockTrack", request, Effect.IDEMPOTENT, deadline_s)
+        return cast("messages.BlockedTrack", reply.track)
+
+    async def list_blocked_tracks(self, *, deadline_s: float = DEADLINE_S) -> list[messages.BlockedTrack]:
+        """Returns the tracks that no campaign may promote."""
+        reply = await self._call("ListBlockedTracks", messages.ListBlockedTracksRequest(), Effect.NONE, deadline_s)
+        return list(reply.tracks)
+
     async def get_report(
         self,
         period: str = "",
@@ -189,6 +222,17 @@ class CampaignCalls:
             async for part in parts:
                 report.MergeFrom(part)
         return report
+
+    async def lift(
+        self, campaign: str = "", *, owner: str = "", deadline_s: float = REPORT_DEADLINE_S
+    ) -> lift_pb2.GetLiftResponse:
+        """Estimates the streams that promotion has added, for one campaign, one owner or all campaigns.
+
+        Check `HasField("estimate")` first. Without an estimate, `promoted_needed` and `held_out_needed` say how many
+        more placements are needed.
+        """
+        request = lift_pb2.GetLiftRequest(campaign=campaign, owner=owner)
+        return cast("lift_pb2.GetLiftResponse", await self._call("GetLift", request, Effect.NONE, deadline_s))
 
     async def watch_pacing(
         self, name: str, *, interval: timedelta = timedelta(seconds=1), deadline_s: float = DEADLINE_S

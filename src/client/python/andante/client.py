@@ -10,6 +10,7 @@ import grpc
 
 from andante.campaign_calls import DEADLINE_S, CampaignCalls
 from andante.channels import AsyncNodes, BlockingNodes
+from andante.feed_calls import FeedCalls
 from andante.nodes import Method, Nodes
 from andante.retry import Effect, repeat
 from andante.score_calls import ScoreCalls
@@ -24,7 +25,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls):
+class _Calls(ScoreCalls, CampaignCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -83,6 +84,7 @@ class Client:
     claim = _blocking(ScoreCalls.claim)
     score = _blocking(ScoreCalls.score)
     report = _blocking(ScoreCalls.report)
+    reverse = _blocking(ScoreCalls.reverse)
 
     create_campaign = _blocking(CampaignCalls.create_campaign)
     get_campaign = _blocking(CampaignCalls.get_campaign)
@@ -94,8 +96,19 @@ class Client:
     delete_campaign = _blocking(CampaignCalls.delete_campaign)
     import_campaigns = _blocking(CampaignCalls.import_campaigns)
     explain_campaign = _blocking(CampaignCalls.explain_campaign)
+    list_campaign_changes = _blocking(CampaignCalls.list_campaign_changes)
+    block_track = _blocking(CampaignCalls.block_track)
+    unblock_track = _blocking(CampaignCalls.unblock_track)
+    list_blocked_tracks = _blocking(CampaignCalls.list_blocked_tracks)
     get_report = _blocking(CampaignCalls.get_report)
+    lift = _blocking(CampaignCalls.lift)
     watch_pacing = _iterating(CampaignCalls.watch_pacing)
+
+    create_feed_reader = _blocking(FeedCalls.create_feed_reader)
+    delete_feed_reader = _blocking(FeedCalls.delete_feed_reader)
+    get_feed_status = _blocking(FeedCalls.get_feed_status)
+    read_feed = _iterating(FeedCalls.read_feed)
+    acknowledge_feed = _blocking(FeedCalls.acknowledge_feed)
 
     @overload
     def call(

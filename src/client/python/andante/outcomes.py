@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from andante.v1 import outcome_pb2
-from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, OutcomeStatus
-from andante.v1.score_pb2 import ClaimResult, ClaimStatus, Placement
+from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReversalResult
+from andante.v1.score_pb2 import ClaimResult, Placement
 
 # The largest number of events that a node accepts in one report.
 EVENTS_MAX = 1_000
@@ -17,34 +19,35 @@ def last_report(placement: Placement | bytes, stream_ms: int, *, skipped: bool =
     if stream_ms < 0:
         raise ValueError(f"stream_ms must be at least 0, but is {stream_ms}")
     kind = outcome_pb2.OUTCOME_KIND_SKIP if skipped else outcome_pb2.OUTCOME_KIND_STREAM
-    return OutcomeEvent(token=_token(placement), kind=kind, stream_ms=stream_ms, last=True)
+    return OutcomeEvent(token=token_of(placement), kind=kind, stream_ms=stream_ms, last=True)
 
 
 def impression(placement: Placement | bytes) -> OutcomeEvent:
     """The track was shown or started playing."""
-    return OutcomeEvent(token=_token(placement), kind=outcome_pb2.OUTCOME_KIND_IMPRESSION)
+    return OutcomeEvent(token=token_of(placement), kind=outcome_pb2.OUTCOME_KIND_IMPRESSION)
 
 
 def saved(placement: Placement | bytes) -> OutcomeEvent:
     """The listener saved the track."""
-    return OutcomeEvent(token=_token(placement), kind=outcome_pb2.OUTCOME_KIND_SAVE)
+    return OutcomeEvent(token=token_of(placement), kind=outcome_pb2.OUTCOME_KIND_SAVE)
 
 
 def not_used(placement: Placement | bytes) -> OutcomeEvent:
     """The track was never played. Its money is freed, and later events for it are ignored."""
-    return OutcomeEvent(token=_token(placement), kind=outcome_pb2.OUTCOME_KIND_NOT_USED)
+    return OutcomeEvent(token=token_of(placement), kind=outcome_pb2.OUTCOME_KIND_NOT_USED)
 
 
-def status_name(result: OutcomeResult | ClaimResult) -> str:
+def status_name(result: OutcomeResult | ClaimResult | ReversalResult) -> str:
     """Returns a result's status as text, such as `BILLED` or `NO_BUDGET`. A newer node's status is a number."""
-    statuses = OutcomeStatus if isinstance(result, OutcomeResult) else ClaimStatus
-    value = statuses.DESCRIPTOR.values_by_number.get(result.status)
+    statuses: Any = result.DESCRIPTOR.fields_by_name["status"].enum_type
+    value = statuses.values_by_number.get(result.status)
     return value.name.partition("_STATUS_")[2] if value else str(result.status)
 
 
-def _token(placement: Placement | bytes) -> bytes:
+def token_of(placement: Placement | bytes) -> bytes:
+    """Returns the token of a placement, or the token itself."""
     if isinstance(placement, Placement):
         return placement.token
     if not isinstance(placement, bytes):
-        raise TypeError(f"an outcome needs a placement or its token as bytes, but got {type(placement).__name__}")
+        raise TypeError(f"expected a placement or its token as bytes, but got {type(placement).__name__}")
     return placement

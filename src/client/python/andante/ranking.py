@@ -37,8 +37,8 @@ class Slate:
         placements: The placement of each promoted track. Report an outcome for every one of them.
         held_out: The hold-out placements, by track. Report outcomes for those that the listener plays anyway.
         refused: The results of the claims that were refused, by track.
-        unused: The placements of tracks that dropped out of the slate after they were claimed. Report them with
-            `not_used`. `promote` has done that already.
+        unused: The placements of tracks that dropped out of the slate after they were claimed, and the hold-outs that
+            would have dropped out. Report them with `not_used`. `promote` has done that already.
         error: Why `promote` had to build the slate without promotion, or None.
     """
 
@@ -105,19 +105,25 @@ class Ranking:
 
     def slate(self) -> Slate:
         """Builds the slate. Offers that were refused, held out or never claimed do not lift their tracks."""
-        paid = {track: placement for track, placement in self._placed.items() if not placement.hold_out}
-        # A track that drops out is not paid for, so its lift must not affect the others either.
-        lifted = set(paid)
-        tracks = self._tracks(self._offers[track] for track in lifted)
-        while not lifted.issubset(tracks):
-            lifted.intersection_update(tracks)
+        # A track that drops out is not paid for, so its lift must not affect the others either. Hold-outs drop out by
+        # the same rule, so that both groups report on the same kind of placements.
+        kept = set(self._placed)
+        tracks = self._tracks(self._offers[track] for track in kept)
+        while not kept.issubset(tracks):
+            kept.intersection_update(tracks)
+            tracks = self._tracks(self._offers[track] for track in kept)
+        held_out = {track: self._placed[track] for track in tracks if track in kept and self._placed[track].hold_out}
+        lifted = kept.difference(held_out)
+        if held_out:
             tracks = self._tracks(self._offers[track] for track in lifted)
+        placements = {track: self._placed[track] for track in tracks if track in lifted}
+        used = {*placements, *held_out}
         return Slate(
             tracks=tracks,
-            placements={track: paid[track] for track in tracks if track in lifted},
-            held_out={track: placement for track, placement in self._placed.items() if placement.hold_out},
+            placements=placements,
+            held_out=held_out,
             refused=dict(self._refused),
-            unused=[placement for track, placement in paid.items() if track not in lifted],
+            unused=[placement for track, placement in self._placed.items() if track not in used],
         )
 
     def _tracks(self, offers: Iterable[Offer]) -> list[str]:

@@ -1,4 +1,4 @@
-"""The calls of a ranking service: score, claim and report. Both clients run this code."""
+"""The calls about placements: score, claim, report and reverse. Both clients run this code."""
 
 from __future__ import annotations
 
@@ -8,30 +8,26 @@ from dataclasses import replace
 from datetime import timedelta
 
 from andante.errors import RefusedError, TransientError, UnknownFateError
+from andante.hold_out import is_held_out
+from andante.itemized import REPORT, REVERSE
 from andante.nodes import Nodes
-from andante.outcomes import EVENTS_MAX, OPEN_STATUSES, not_used
+from andante.outcomes import not_used, token_of
 from andante.ranking import Choose, Ranking, Slate
 from andante.retry import Deadline, Effect, final, repeat
 from andante.units import duration_to_ms
-from andante.v1.outcome_pb2 import (
-    OUTCOME_STATUS_UNAVAILABLE,
-    OUTCOME_STATUS_UNKNOWN,
-    OutcomeEvent,
-    OutcomeResult,
-    ReportRequest,
-)
-from andante.v1.outcome_pb2_grpc import OutcomeServiceStub
-from andante.v1.score_pb2 import ClaimRequest, ClaimResult, Offer, ScoreRequest, ScoreResponse
+from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReportRequest, ReversalResult, ReverseRequest
+from andante.v1.score_pb2 import ClaimRequest, ClaimResult, Offer, Placement, ScoreRequest, ScoreResponse
 from andante.v1.score_pb2_grpc import ScoreServiceStub
 
 SCORE_DEADLINE_S = 0.25
 # A claim may have to wait for a campaign's first allowance.
 CLAIM_DEADLINE_S = 1.0
+OUTCOME_DEADLINE_S = 5.0
 ARM_MAX = 65_535
 
 
 class ScoreCalls:
-    """Scores candidates, claims offers and reports outcomes."""
+    """Scores candidates, claims offers, reports outcomes and reverses plays."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -46,7 +42,10 @@ class ScoreCalls:
         market: str,
         model: str = "",
         arm: int = 0,
+        hold_out_share: float = 0.0,
+        hold_out_salt: str = "",
         hold_out: bool = False,
+        measures_lift: bool = False,
         only_moved: bool = True,
         request_id: str = "",
         score_deadline_s: float = SCORE_DEADLINE_S,
@@ -56,12 +55,20 @@ class ScoreCalls:
 
         At most the cluster's promoted share of the slate is promoted.
 
-        If no node answers in time, the result is the slate without promotion, and its `error` says why. The arguments
-        mean the same as in `offers`, `claim` and `Ranking`.
+        With a `hold_out_share` above 0, `is_held_out` decides whether the listener is held out, and the claims of both
+        groups count for `lift`. A held-out listener gets the slate without promotion, and the offers that it would have
+        used are claimed as hold-outs. If you assign the groups yourself, pass `hold_out` and `measures_lift` instead.
+
+        If no node answers in time, the result is the slate without promotion, and its `error` says why. The other
+        arguments mean the same as in `offers`, `claim` and `Ranking`.
 
         Raises:
             RefusedError: The request is invalid, or the access token lacks a role.
         """
+        if hold_out_share:
+            if hold_out:
+                raise ValueError("give either hold_out_share or hold_out, because the share decides who is held out")
+            hold_out, measures_lift = is_held_out(listener_id, hold_out_share, hold_out_salt), True
         ranking = Ranking(relevances, [], choose)
         if not relevances:
             return ranking.slate()
@@ -80,7 +87,12 @@ class ScoreCalls:
             wanted = ranking.to_claim()
             slate_size = len(ranking.slate().tracks) if wanted else 0
             results = await self.claim(
-                wanted, slate_size=slate_size, hold_out=hold_out, request_id=request_id, deadline_s=claim_deadline_s
+                wanted,
+                slate_size=slate_size,
+                hold_out=hold_out,
+                measures_lift=measures_lift,
+                request_id=request_id,
+                deadline_s=claim_deadline_s,
             )
         except TransientError as error:
             return replace(ranking.slate(), error=error)
@@ -143,6 +155,7 @@ class ScoreCalls:
         *,
         slate_size: int = 0,
         hold_out: bool = False,
+        measures_lift: bool = False,
         hold: timedelta = timedelta(0),
         request_id: str = "",
         deadline_s: float = CLAIM_DEADLINE_S,
@@ -156,6 +169,7 @@ class ScoreCalls:
             slate_size: The number of tracks in the slate. The call then places at most the cluster's promoted share of
                 them, and earlier offers go first. Zero sets no limit.
             hold_out: Claims for a hold-out group. The placements never bill, and you must not lift their tracks.
+            measures_lift: Says that this listener could have been held out, so that the placements count for `lift`.
             hold: An earlier expiry for the tokens. Zero means each campaign's own hold time.
             request_id: An id for tracing.
             deadline_s: The time for all attempts together, including the wait for a campaign's first allowance.
@@ -169,7 +183,12 @@ class ScoreCalls:
         if not quotes:
             return []
         request = ClaimRequest(
-            quotes=quotes, slate_size=slate_size, hold_out=hold_out, hold_ms=hold_ms, request_id=request_id
+            quotes=quotes,
+            slate_size=slate_size,
+            hold_out=hold_out,
+            measures_lift=measures_lift,
+            hold_ms=hold_ms,
+            request_id=request_id,
         )
         reply = await repeat(self._nodes, lambda n: ScoreServiceStub(n).Claim, request, Effect.EACH_TIME, deadline_s)
         return list(reply.results)
@@ -200,48 +219,43 @@ class ScoreCalls:
             else:
                 return _without_lifts(request, reply) if placements_lost else reply
 
-    async def report(self, events: Sequence[OutcomeEvent], deadline_s: float = 5.0) -> list[OutcomeResult]:
+    async def report(
+        self, events: Sequence[OutcomeEvent], deadline_s: float = OUTCOME_DEADLINE_S
+    ) -> list[OutcomeResult]:
         """Reports events and returns one result for each, in order.
 
         The client retries until every event has a final status or the deadline has passed. Each batch of 1,000 events
         has its own deadline. Report an event again later if its status is UNAVAILABLE (it was not counted) or UNKNOWN
         (it may have been counted). That is safe, because an event counts only once for each token and kind.
 
-        A result has `retried` set if an earlier attempt of this call may have counted the event.
+        A result has `retried` set if an earlier attempt of this call may have counted the event. It has `late` set if
+        the event came in its campaign's late window.
 
         Raises:
             RefusedError: The report was refused, for example because the access token lacks a role.
         """
-        results: list[OutcomeResult] = []
-        for start in range(0, len(events), EVENTS_MAX):
-            results += await self._report(events[start : start + EVENTS_MAX], deadline_s)
-        return results
+        return await REPORT.call(self._nodes, events, lambda batch: ReportRequest(events=batch), deadline_s)
 
-    async def _report(self, events: Sequence[OutcomeEvent], deadline_s: float) -> list[OutcomeResult]:
-        results = [OutcomeResult(status=OUTCOME_STATUS_UNAVAILABLE) for _ in events]
-        pending = list(range(len(events)))
-        # The positions of the events that an earlier attempt may have counted.
-        maybe: set[int] = set()
-        deadline = Deadline(self._nodes, deadline_s)
-        while True:
-            request, asked_s = ReportRequest(events=[events[i] for i in pending]), 0.0
-            try:
-                reply = await self._nodes.attempt(lambda n: OutcomeServiceStub(n).Report, request, deadline.share_s())
-                answers = reply.results
-            except TransientError as error:
-                status = OUTCOME_STATUS_UNKNOWN if isinstance(error, UnknownFateError) else OUTCOME_STATUS_UNAVAILABLE
-                answers = [OutcomeResult(status=status, detail=error.details()) for _ in pending]
-                asked_s = error.retry_after_s
-            for i, result in zip(pending, answers, strict=True):
-                result.retried |= i in maybe
-                if result.status == OUTCOME_STATUS_UNKNOWN:
-                    maybe.add(i)
-                elif result.status == OUTCOME_STATUS_UNAVAILABLE and i in maybe:
-                    result.status = OUTCOME_STATUS_UNKNOWN
-                results[i] = result
-            pending = [i for i in pending if results[i].status in OPEN_STATUSES]
-            if not pending or not await deadline.pause(asked_s):
-                return results
+    async def reverse(
+        self, placements: Iterable[Placement | bytes], reason: str, *, deadline_s: float = OUTCOME_DEADLINE_S
+    ) -> list[ReversalResult]:
+        """Reverses billed plays and credits their price to their owners. Returns one result for each, in order.
+
+        The client retries as in `report`. That is safe, because a play is credited at most once. After a lost reply,
+        the status DUPLICATE may stand for this call's own credit.
+
+        Args:
+            placements: The placements of the plays, or their tokens.
+            reason: Why the plays are reversed, in 1 to 200 bytes. The feed shows it.
+            deadline_s: The time for all attempts of each batch of 1,000 plays.
+
+        Raises:
+            RefusedError: The call was refused, for example because the access token lacks the role `reversal`.
+        """
+        tokens = [token_of(placement) for placement in placements]
+        return await REVERSE.call(
+            self._nodes, tokens, lambda batch: ReverseRequest(tokens=batch, reason=reason), deadline_s
+        )
 
 
 def _without_slots(request: ScoreRequest) -> ScoreRequest:

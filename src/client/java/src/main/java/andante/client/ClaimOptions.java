@@ -6,14 +6,17 @@ import java.time.Duration;
 import java.util.List;
 
 /**
- * How {@link Client#claimOffers(List, ClaimOptions)} claims.
+ * How {@link Client#claimOffers(List, ClaimOptions)} claims. To measure lift, start from
+ * {@link HoldOut#claimOptions(String)}.
  *
  * @param holdOut whether the listener is in a hold-out group and does not get the promotion. The tokens never bill.
  * @param hold an earlier expiry for the tokens, from one second to one hour. Zero means each campaign's own hold time.
  * @param slateSize the number of tracks in the slate. The claim then places at most the cluster's promoted share of
  *     them. Zero sets no limit.
+ * @param measuresLift whether this listener could have been held out, so that the placements count for lift. A hold-out
+ *     always counts.
  */
-public record ClaimOptions(boolean holdOut, Duration hold, int slateSize) {
+public record ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolean measuresLift) {
     /** An ordinary claim. */
     public static final ClaimOptions DEFAULT = new ClaimOptions(false, Duration.ZERO);
     /** A claim for a hold-out group. */
@@ -24,14 +27,19 @@ public record ClaimOptions(boolean holdOut, Duration hold, int slateSize) {
         this(holdOut, hold, 0);
     }
 
+    /** Options that count for lift only if they are for a hold-out. */
+    public ClaimOptions(boolean holdOut, Duration hold, int slateSize) {
+        this(holdOut, hold, slateSize, false);
+    }
+
     /** Returns these options for a slate of this many tracks. */
     public ClaimOptions withSlateSize(int size) {
-        return new ClaimOptions(holdOut, hold, size);
+        return new ClaimOptions(holdOut, hold, size, measuresLift);
     }
 
     ClaimRequest request(List<Offer> offers) {
         ClaimRequest.Builder request = ClaimRequest.newBuilder().setHoldOut(holdOut).setHoldMs(hold.toMillis());
-        request.setSlateSize(slateSize);
+        request.setSlateSize(slateSize).setMeasuresLift(measuresLift);
         offers.forEach(offer -> request.addQuotes(offer.getQuote()));
         return request.build();
     }

@@ -8,12 +8,12 @@ import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeServiceGrpc;
-import andante.v1.OutcomeStatus;
-import andante.v1.ReportRequest;
+import andante.v1.ReversalResult;
 import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
 import andante.v1.ScoreServiceGrpc;
 import andante.v1.ServerServiceGrpc;
+import com.google.protobuf.ByteString;
 import io.grpc.Channel;
 import io.grpc.ChannelCredentials;
 import io.grpc.ConnectivityState;
@@ -32,6 +32,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.EnumSet;
 import java.util.HashSet;
 import java.util.List;
@@ -41,6 +42,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
+import java.util.stream.IntStream;
 
 /**
  * A thread-safe client for one cluster.
@@ -52,14 +54,14 @@ public final class Client implements AutoCloseable {
     public static final Duration SCORE_DEADLINE = Duration.ofMillis(250);
     /** The default deadline of a claim. It is longer, because a node may wait for a campaign's next allowance. */
     public static final Duration CLAIM_DEADLINE = Duration.ofSeconds(1);
-    /** The default deadline of a report. It covers all attempts together. */
+    /** The default deadline of a report or a reversal. It covers all attempts together. */
     public static final Duration REPORT_DEADLINE = Duration.ofSeconds(5);
 
     /** The name in every certificate that a cluster issues to its nodes. */
     private static final String TLS_NAME = "andante";
     /** The deadline of the first call, which has to load gRPC and connect. */
     private static final long FIRST_CALL_S = 5;
-    /** The largest number of events that a node accepts in one report. */
+    /** The largest number of events or tokens that a node accepts in one call. */
     private static final int EVENTS_MAX = 1_000;
     /** The deadline of the call that finds out why no node is reachable. That call normally fails at once. */
     private static final long PROBE_MS = 10;
@@ -190,6 +192,27 @@ public final class Client implements AutoCloseable {
         return new Client(addresses, target -> Grpc.newChannelBuilder(target, InsecureChannelCredentials.create()));
     }
 
+    /** Calls {@link #promote(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
+    public Ranking promote(RankRequest request, int size, HoldOut holdOut) {
+        return promote(request, size, holdOut, SCORE_DEADLINE, CLAIM_DEADLINE);
+    }
+
+    /**
+     * Requests offers, and claims those that move a track into a slate of this size. Serve {@link Ranking#top(int)} of
+     * the result, in which every lift is paid for. At most the cluster's promoted share of the slate is promoted.
+     *
+     * <p>For a listener in {@code holdOut}, the same offers are claimed as hold-outs, and the ranking has no lifts.
+     * Their tokens are in {@link Ranking#heldOut()}. Pass {@link HoldOut#NONE} to hold out nobody.
+     *
+     * @throws StatusRuntimeException if either call fails. You can still serve {@link RankRequest#withoutOffers()}.
+     */
+    public Ranking promote(
+            RankRequest request, int size, HoldOut holdOut, Duration scoreDeadline, Duration claimDeadline) {
+        Ranking ranking = rank(request, scoreDeadline);
+        ClaimOptions options = holdOut.claimOptions(request.listenerId()).withSlateSize(ranking.top(size).size());
+        return ranking.withClaims(claimOffers(ranking.movedInto(size), options, claimDeadline));
+    }
+
     /** Calls {@link #rank(RankRequest, Duration)} with {@link #SCORE_DEADLINE}. */
     public Ranking rank(RankRequest request) {
         return rank(request, SCORE_DEADLINE);
@@ -281,7 +304,7 @@ public final class Client implements AutoCloseable {
                 return scoreStub(left).claim(request);
             } catch (StatusRuntimeException e) {
                 if (!Refusals.wasNotStarted(e) || !left.pause()) {
-                    throw explained(Refusals.explainClaim(e));
+                    throw explained(Refusals.explainMethod(e, "claims"));
                 }
             }
         }
@@ -299,17 +322,38 @@ public final class Client implements AutoCloseable {
      * later if its status is UNAVAILABLE (it was not counted) or UNKNOWN (it may have been counted). That is safe,
      * because an event counts only once for each token and kind.
      *
-     * <p>A result has {@code retried} set if an earlier attempt of this call may have counted the event.
+     * <p>A result has {@code retried} set if an earlier attempt of this call may have counted the event. It has
+     * {@code late} set if the event came in its campaign's late window.
      *
      * @param deadline the deadline for each batch of 1,000 events
      * @throws StatusRuntimeException if the report is refused
      */
     public List<OutcomeResult> report(List<OutcomeEvent> events, Duration deadline) {
-        List<OutcomeResult> results = new ArrayList<>(events.size());
-        for (int start = 0; start < events.size(); start += EVENTS_MAX) {
-            results.addAll(reportBatch(events.subList(start, Math.min(start + EVENTS_MAX, events.size())), deadline));
+        return callItemized(new Itemized.Report(), events, deadline);
+    }
+
+    /** Calls {@link #reverse(List, String, Duration)} with {@link #REPORT_DEADLINE}. */
+    public List<ReversalResult> reverse(List<ByteString> tokens, String reason) {
+        return reverse(tokens, reason, REPORT_DEADLINE);
+    }
+
+    /**
+     * Reverses billed plays and credits their price to their owners. Returns one result for each token, in order.
+     *
+     * <p>The client retries as in {@link #report(List, Duration)}. That is safe, because a play is credited at most
+     * once. After a lost reply, the status DUPLICATE may stand for this call's own credit.
+     *
+     * @param reason why the plays are reversed, in 1 to 200 bytes. The feed shows it.
+     * @param deadline the deadline for each batch of 1,000 tokens
+     * @throws StatusRuntimeException if the call is refused, for example because the access token lacks the role
+     *     {@code reversal}. The code is FAILED_PRECONDITION if the node is too old for reversals.
+     */
+    public List<ReversalResult> reverse(List<ByteString> tokens, String reason, Duration deadline) {
+        try {
+            return callItemized(new Itemized.Reverse(reason), tokens, deadline);
+        } catch (StatusRuntimeException e) {
+            throw Refusals.explainMethod(e, "reversals");
         }
-        return results;
     }
 
     /**
@@ -341,40 +385,40 @@ public final class Client implements AutoCloseable {
         return reply.build();
     }
 
-    private List<OutcomeResult> reportBatch(List<OutcomeEvent> events, Duration deadline) {
-        List<OutcomeResult> results = new ArrayList<>();
-        List<Integer> pending = new ArrayList<>();
-        for (int i = 0; i < events.size(); i++) {
-            results.add(OutcomeResult.newBuilder().setStatus(OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE).build());
-            pending.add(i);
+    private <I, R> List<R> callItemized(Itemized<I, R> call, List<I> items, Duration deadline) {
+        List<R> results = new ArrayList<>(items.size());
+        for (int start = 0; start < items.size(); start += EVENTS_MAX) {
+            results.addAll(callBatch(call, items.subList(start, Math.min(start + EVENTS_MAX, items.size())), deadline));
         }
-        // The positions of the events that an earlier attempt may have counted.
+        return results;
+    }
+
+    private <I, R> List<R> callBatch(Itemized<I, R> call, List<I> items, Duration deadline) {
+        // The first attempt replaces every result.
+        List<R> results = new ArrayList<>(Collections.nCopies(items.size(), call.unknown("")));
+        List<Integer> pending = new ArrayList<>(IntStream.range(0, items.size()).boxed().toList());
+        // The positions of the items that an earlier attempt may have applied.
         Set<Integer> maybe = new HashSet<>();
         Time left = new Time(deadline);
         do {
-            ReportRequest.Builder request = ReportRequest.newBuilder();
-            pending.forEach(i -> request.addEvents(events.get(i)));
             try {
-                List<OutcomeResult> answers = OutcomeServiceGrpc.newBlockingStub(channel)
+                var stub = OutcomeServiceGrpc.newBlockingStub(channel)
                     .withWaitForReady()
-                    .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS)
-                    .report(request.build())
-                    .getResultsList();
+                    .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS);
+                List<R> answers = call.send(stub, pending.stream().map(items::get).toList());
                 for (int k = 0; k < pending.size(); k++) {
-                    results.set(pending.get(k), judge(answers.get(k), pending.get(k), maybe));
+                    int i = pending.get(k);
+                    results.set(i, maybe.contains(i) ? call.afterUnknown(answers.get(k)) : answers.get(k));
                 }
-                pending.removeIf(i -> !isOpen(results.get(i).getStatus()));
             } catch (StatusRuntimeException e) {
                 if (!REPEATED.contains(e.getStatus().getCode())) {
                     throw e;
                 }
-                maybe.addAll(pending);
-                OutcomeResult unknown = OutcomeResult.newBuilder()
-                    .setStatus(OutcomeStatus.OUTCOME_STATUS_UNKNOWN)
-                    .setDetail(explained(e).getMessage())
-                    .build();
+                R unknown = call.unknown(explained(e).getMessage());
                 pending.forEach(i -> results.set(i, unknown));
             }
+            pending.stream().filter(i -> call.isUnknown(results.get(i))).forEach(maybe::add);
+            pending.removeIf(i -> !call.isUnknown(results.get(i)) && !call.isUnavailable(results.get(i)));
         } while (!pending.isEmpty() && left.pause());
         return results;
     }
@@ -401,20 +445,5 @@ public final class Client implements AutoCloseable {
             }
             return error.getStatus().withDescription(text.toString()).withCause(e).asRuntimeException();
         }
-    }
-
-    /** Combines a reply with earlier attempts. An event that was UNKNOWN stays so until it gets a final status. */
-    private static OutcomeResult judge(OutcomeResult answer, Integer event, Set<Integer> maybe) {
-        OutcomeResult.Builder result = answer.toBuilder().setRetried(answer.getRetried() || maybe.contains(event));
-        if (answer.getStatus() == OutcomeStatus.OUTCOME_STATUS_UNKNOWN) {
-            maybe.add(event);
-        } else if (answer.getStatus() == OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE && maybe.contains(event)) {
-            result.setStatus(OutcomeStatus.OUTCOME_STATUS_UNKNOWN);
-        }
-        return result.build();
-    }
-
-    private static boolean isOpen(OutcomeStatus status) {
-        return status == OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE || status == OutcomeStatus.OUTCOME_STATUS_UNKNOWN;
     }
 }

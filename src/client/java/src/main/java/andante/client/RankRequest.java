@@ -47,6 +47,10 @@ public final class RankRequest {
         return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of());
     }
 
+    String listenerId() {
+        return request.getListenerId();
+    }
+
     /** Returns the request for offers with packed lists. Pass it to {@code score} to get the whole reply. */
     public ScoreRequest toScoreRequest() {
         return request.build();

@@ -101,6 +101,14 @@ public final class Ranking {
     }
 
     /**
+     * Returns the placements that were claimed as hold-outs, including those of tracks outside the slate. Report their
+     * outcomes if the listener plays these tracks anyway.
+     */
+    public List<Placement> heldOut() {
+        return tracks.stream().flatMap(track -> track.placement().stream()).filter(Placement::getHoldOut).toList();
+    }
+
+    /**
      * Returns the ranking without one track's lift, for example because its claim was refused. Another lifted track may
      * then move into the slate.
      */

@@ -13,7 +13,7 @@ import java.util.Set;
 import java.util.stream.Stream;
 
 /**
- * Tells from a node's answer whether the node did any work, and whether it is too old for offers.
+ * Tells from a node's answer whether the node did any work, and whether it is too old for a call.
  *
  * <p>The details of an error are messages of {@code google.rpc}. This class reads them by their field numbers, because
  * not every distribution of gRPC includes their generated classes.
@@ -54,9 +54,9 @@ final class Refusals {
         return error;
     }
 
-    /** Replaces an older node's answer that it has no method Claim. */
-    static StatusRuntimeException explainClaim(StatusRuntimeException error) {
-        return reasons(error).anyMatch("NO_SUCH_METHOD"::equals) ? tooOld("claims", error) : error;
+    /** Replaces an older node's answer that it lacks the method of a feature. */
+    static StatusRuntimeException explainMethod(StatusRuntimeException error, String feature) {
+        return reasons(error).anyMatch("NO_SUCH_METHOD"::equals) ? tooOld(feature, error) : error;
     }
 
     private static StatusRuntimeException tooOld(String feature, Throwable cause) {

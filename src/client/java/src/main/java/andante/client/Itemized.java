@@ -1,0 +1,91 @@
+package andante.client;
+
+import andante.v1.OutcomeEvent;
+import andante.v1.OutcomeResult;
+import andante.v1.OutcomeServiceGrpc.OutcomeServiceBlockingStub;
+import andante.v1.OutcomeStatus;
+import andante.v1.ReportRequest;
+import andante.v1.ReversalResult;
+import andante.v1.ReversalStatus;
+import andante.v1.ReverseRequest;
+import com.google.protobuf.ByteString;
+import java.util.List;
+
+/**
+ * A call with one result for each item. The client sends an item again while its status is UNAVAILABLE or UNKNOWN.
+ *
+ * @param <I> the type of the items
+ * @param <R> the type of their results
+ */
+interface Itemized<I, R> {
+    /** Makes one attempt. */
+    List<R> send(OutcomeServiceBlockingStub stub, List<I> items);
+
+    /** Returns the result of an item whose reply was lost. */
+    R unknown(String detail);
+
+    boolean isUnknown(R result);
+
+    boolean isUnavailable(R result);
+
+    /** Corrects an answer for an item that an earlier attempt may have applied. UNAVAILABLE becomes UNKNOWN. */
+    R afterUnknown(R answer);
+
+    /** The call Report. */
+    record Report() implements Itemized<OutcomeEvent, OutcomeResult> {
+        @Override
+        public List<OutcomeResult> send(OutcomeServiceBlockingStub stub, List<OutcomeEvent> events) {
+            return stub.report(ReportRequest.newBuilder().addAllEvents(events).build()).getResultsList();
+        }
+
+        @Override
+        public OutcomeResult unknown(String detail) {
+            return OutcomeResult.newBuilder().setStatus(OutcomeStatus.OUTCOME_STATUS_UNKNOWN).setDetail(detail).build();
+        }
+
+        @Override
+        public boolean isUnknown(OutcomeResult result) {
+            return result.getStatus() == OutcomeStatus.OUTCOME_STATUS_UNKNOWN;
+        }
+
+        @Override
+        public boolean isUnavailable(OutcomeResult result) {
+            return result.getStatus() == OutcomeStatus.OUTCOME_STATUS_UNAVAILABLE;
+        }
+
+        @Override
+        public OutcomeResult afterUnknown(OutcomeResult answer) {
+            return (isUnavailable(answer) ? unknown(answer.getDetail()) : answer).toBuilder().setRetried(true).build();
+        }
+    }
+
+    /** The call Reverse. */
+    record Reverse(String reason) implements Itemized<ByteString, ReversalResult> {
+        @Override
+        public List<ReversalResult> send(OutcomeServiceBlockingStub stub, List<ByteString> tokens) {
+            ReverseRequest request = ReverseRequest.newBuilder().addAllTokens(tokens).setReason(reason).build();
+            return stub.reverse(request).getResultsList();
+        }
+
+        @Override
+        public ReversalResult unknown(String detail) {
+            ReversalStatus status = ReversalStatus.REVERSAL_STATUS_UNKNOWN;
+            return ReversalResult.newBuilder().setStatus(status).setDetail(detail).build();
+        }
+
+        @Override
+        public boolean isUnknown(ReversalResult result) {
+            return result.getStatus() == ReversalStatus.REVERSAL_STATUS_UNKNOWN;
+        }
+
+        @Override
+        public boolean isUnavailable(ReversalResult result) {
+            return result.getStatus() == ReversalStatus.REVERSAL_STATUS_UNAVAILABLE;
+        }
+
+        @Override
+        public ReversalResult afterUnknown(ReversalResult answer) {
+            return isUnavailable(answer) ? unknown(answer.getDetail()) : answer;
+        }
+    }
+}
