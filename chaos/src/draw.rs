@@ -56,6 +56,7 @@ impl Plan {
             plan.skews_ms.iter_mut().for_each(|skew| *skew = dice.within(0..=2 * most as u64) as i64 - most);
         }
         plan.schedule = schedule(&plan, &Dice::new(seed, "schedule"));
+        plan.load = with_accounting(&plan, &Dice::new(seed, "accounting"));
         let mistake = mistake(&plan);
         let mut drawn = plan.schedule.iter().chain(&mistake);
         let loses_disk = drawn.any(|injection| LOSE_DISKS.contains(&&*injection.fault));
@@ -178,10 +179,27 @@ fn load(dice: &Dice) -> Load {
         not_used: *dice.pick(&[0.0, 0.05, 0.2]),
         late: *dice.pick(&[0.0, 0.05, 0.2, 0.5]),
         lost: *dice.pick(&[0.0, 0.05, 0.2]),
+        late_window_ms: 0,
+        offline: 0.0,
+        reversed: 0.0,
+        feed_limit_bytes: 0,
         edit_pause_ms: dice.within(200..=2_000),
         operations: true,
         forgets_nodes: false,
         restores: false,
+    }
+}
+
+/// The plan's load with late windows, reversals and readers of the feed.
+fn with_accounting(plan: &Plan, dice: &Dice) -> Load {
+    Load {
+        // An allowance moves to the archive after the retry window. Most windows outlast that and end within the run.
+        late_window_ms: (plan.settings.retry_window_ms + 25_000).min(80_000),
+        offline: *dice.pick(&[0.1, 0.2]),
+        reversed: *dice.pick(&[0.01, 0.04]),
+        // A book without readers keeps no rows, so some plans have none.
+        feed_limit_bytes: *dice.pick(&[0, 16 << 10, 16 << 10, 32 << 10]),
+        ..plan.load.clone()
     }
 }
 

@@ -72,6 +72,18 @@ pub struct Load {
     pub late: f64,
     /// Share of tokens that never come back.
     pub lost: f64,
+    /// The late window of about half of the campaigns, in milliseconds. With 0, no campaign has one.
+    #[serde(default)]
+    pub late_window_ms: u64,
+    /// Share of those campaigns' tokens whose device goes offline, for up to a little more than the window.
+    #[serde(default)]
+    pub offline: f64,
+    /// Share of tokens that are reversed.
+    #[serde(default)]
+    pub reversed: f64,
+    /// The limit of each shard's feed backlog, in bytes. With 0, nobody reads the feed.
+    #[serde(default)]
+    pub feed_limit_bytes: u64,
     /// Mean pause between two changes of campaigns by a client, milliseconds.
     pub edit_pause_ms: u64,
     /// Whether one of them moves shards and drains nodes.

@@ -19,7 +19,7 @@ use crate::{
     oracles,
     plan::Plan,
     report::Report,
-    workloads::campaigns,
+    workloads::{campaigns, feed},
     world::{World, client::Stage, clock::EPOCH_MS},
 };
 
@@ -230,6 +230,7 @@ impl Run {
         if self.until(returned_ms, "all operations had ended", no_operations)
             && self.until(returned_ms, "all money that was set aside had returned", nothing_open)
             && self.finish_clients()
+            && self.until(RECOVERED_MS, "all readers had read the whole feed", is_feed_read)
             && self.until(PROPAGATED_MS, "all replicas of a shard had applied the same index", are_in_sync)
         {
             self.world.witness.audit(&self.world);
@@ -239,7 +240,11 @@ impl Run {
     /// Lets clients wait for what they have under way; false: a promise is broken.
     fn finish_clients(&mut self) -> bool {
         let idle = |world: &World| world.clients.iter().all(|client| client.is_idle());
-        if !self.until(CLIENTS_FINISHED_MS, "clients had all their answers", idle) || !self.advance(PROPAGATED_MS) {
+        if !self.until(CLIENTS_FINISHED_MS, "clients had all their answers", idle) {
+            return false;
+        }
+        self.world.enter(Stage::Finished);
+        if !self.advance(PROPAGATED_MS) {
             return false;
         }
         self.world.witness.clients_finished(&self.world);
@@ -250,6 +255,11 @@ impl Run {
 /// How much a workload has done, on all clients.
 fn done(world: &World, workload: &str) -> u64 {
     world.clients.iter().filter_map(|client| client.done.lock().get(workload).copied()).sum()
+}
+
+/// Whether each reader has read and acknowledged all its rows.
+fn is_feed_read(world: &World) -> bool {
+    world.plan.load.feed_limit_bytes == 0 || done(world, "feed") == feed::READERS.len() as u64
 }
 
 /// Whether every node runs and is ready, and every shard has one leader. If not, what is missing.

@@ -36,6 +36,9 @@ pub(super) fn of(plan: &Plan) -> Vec<Plan> {
     add(edited(plan, |plan| plan.load.forgets_nodes = false));
     add(edited(plan, |plan| plan.load.restores = false));
     add(edited(plan, |plan| plan.load.offers = 0.0));
+    add(edited(plan, |plan| plan.load.late_window_ms = 0));
+    add(edited(plan, |plan| plan.load.reversed = 0.0));
+    add(edited(plan, |plan| plan.load.feed_limit_bytes = 0));
     for left_out in 0..plan.schedule.len() {
         add(edited(plan, |plan| drop(plan.schedule.remove(left_out))));
     }
@@ -125,6 +128,10 @@ mod tests {
             not_used: 0.1,
             late: 0.1,
             lost: 0.1,
+            late_window_ms: 0,
+            offline: 0.0,
+            reversed: 0.0,
+            feed_limit_bytes: 0,
             edit_pause_ms: 1_000,
             operations: false,
             forgets_nodes: false,

@@ -7,11 +7,10 @@ use andante_api::v1;
 use andante_campaign::{
     backup::{self, LedgersDigest},
     book::CampaignState,
-    proto::{self, command::Kind as Command},
 };
 use andante_cluster::ShardId;
 
-use super::{Applied, ClientEvent, Found, Oracle, TokenId};
+use super::{Applied, ClientEvent, Found, Oracle, TokenId, bills};
 use crate::markers::Markers;
 
 /// What the campaigns of a shard hold together.
@@ -21,6 +20,7 @@ struct Held {
     billed: u64,
     settled_micros: u64,
     open_micros: u64,
+    credited_micros: u64,
 }
 
 impl Held {
@@ -30,6 +30,7 @@ impl Held {
             billed: self.billed + campaign.counters.billed,
             settled_micros: self.settled_micros + campaign.ledger.settled_micros(),
             open_micros: self.open_micros + campaign.ledger.open_micros(),
+            credited_micros: self.credited_micros + campaign.counters.credited_micros,
         }
     }
 }
@@ -91,12 +92,8 @@ impl Oracle for Backups {
         }
         let held = self.held.entry(applied.shard).or_default();
         held.insert(applied.index, applied.book.campaigns().fold(Held::default(), Held::add));
-        let Some(Command::Settle(settle)) = &applied.command.kind else { return Ok(()) };
-        for (outcome, status) in settle.outcomes.iter().zip(&applied.reply.outcomes) {
-            if *status == proto::OutcomeStatus::Billed as i32 {
-                self.billed.insert(outcome.into(), (applied.shard, applied.index));
-            }
-        }
+        let billed = applied.outcomes().filter(|(_, status)| bills(*status));
+        self.billed.extend(billed.map(|(outcome, _)| (outcome.into(), (applied.shard, applied.index))));
         Ok(())
     }
 

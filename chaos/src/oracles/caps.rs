@@ -118,6 +118,10 @@ impl Caps {
     fn settled(&mut self, outcome: &proto::Outcome, status: proto::OutcomeStatus) {
         use proto::OutcomeStatus::{Billed, Recorded, Released};
         let token = TokenId::from(outcome);
+        // The node's own count of a placement for lift is no play.
+        if outcome.kind() == proto::Kind::Claimed {
+            return;
+        }
         if outcome.kind() == proto::Kind::NotUsed && !outcome.hold_out {
             self.released.insert(token);
         } else if !self.released.contains(&token) && !self.closed.contains(&token.allowance()) {

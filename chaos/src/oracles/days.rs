@@ -3,16 +3,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use andante_campaign::{
-    day::DAY_MS,
-    history::Dimension,
-    proto::{GrantStatus, OutcomeStatus, command::Kind as Command},
-};
+use andante_campaign::{day::DAY_MS, history::Dimension, proto::GrantStatus};
 
-use super::{Applied, Found, Oracle};
+use super::{Applied, Found, Oracle, bills};
 use crate::{markers::Markers, workloads::campaigns::TIME_ZONE, world::World};
 
-/// Daily caps hold, and the history has each billing on its day. Campaigns with a cap are never deleted.
+/// Daily caps hold, and the history has each billing on its day. The name of a campaign with a cap is used once.
 pub(super) struct Days {
     markers: Arc<Markers>,
     /// The day and the price of each allowance of a campaign with a cap, by campaign and number.
@@ -43,18 +39,22 @@ impl Oracle for Days {
             let day = ((allowance.issue_until_ms - TIME_ZONE.1) / DAY_MS) as u32;
             self.allowances.insert((allowance.campaign, allowance.number), (day, allowance.price_micros));
         }
-        let Some(Command::Settle(settle)) = &applied.command.kind else { return Ok(()) };
-        for (outcome, status) in settle.outcomes.iter().zip(applied.reply.outcomes()) {
-            let Some(campaign) = capped(outcome.campaign).filter(|_| status == OutcomeStatus::Billed) else { continue };
+        for (outcome, status) in applied.outcomes() {
+            let Some(campaign) = capped(outcome.campaign).filter(|_| bills(status)) else { continue };
             let (name, cap_micros) = (&campaign.spec.name, campaign.spec.daily_cap_micros);
             let granted = self.allowances.get(&(campaign.key, outcome.number));
             let (day, price_micros) =
                 *granted.ok_or_else(|| format!("{name} billed a token that was never granted"))?;
             let days = self.billed.entry(campaign.key).or_default();
             let micros = *days.entry(day).and_modify(|micros| *micros += price_micros).or_insert(price_micros);
-            if micros > cap_micros {
+            // A late play must leave the money of the day's outstanding tokens alone.
+            let of_day = |number: &u32| self.allowances.get(&(campaign.key, *number)).is_some_and(|(of, _)| *of == day);
+            let open = campaign.open.iter().filter(|(number, _)| of_day(number));
+            let reserved: u64 = open.map(|(_, allowance)| allowance.outstanding_micros()).sum();
+            if micros + reserved > cap_micros {
                 return Err(format!(
-                    "{name} has billed {micros} micros on day {day}, but its daily cap is {cap_micros}"
+                    "{name} has billed {micros} and reserved {reserved} micros on day {day}, but its daily cap is \
+                     {cap_micros}"
                 ));
             }
             if micros + price_micros > cap_micros {

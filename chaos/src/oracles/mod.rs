@@ -7,10 +7,12 @@ mod days;
 mod deadlines;
 mod digests;
 mod endings;
+mod feed;
 mod grace;
 mod histories;
 mod holders;
 mod identities;
+mod late;
 mod linearizable;
 mod operations;
 mod overspend;
@@ -22,9 +24,11 @@ mod raft;
 mod replies;
 mod reservations;
 mod restores;
+mod reversals;
 mod situations;
 mod token;
 mod told;
+mod windows;
 
 use std::{fmt, sync::Arc};
 
@@ -65,6 +69,25 @@ pub struct Applied<'a> {
     pub digest: Option<u64>,
     /// True time, simulated milliseconds.
     pub at_ms: u64,
+}
+
+impl Applied<'_> {
+    /// The outcomes of a `Settle` or the tokens of a `Reverse`, each with its status. Other commands have none.
+    fn outcomes(&self) -> impl Iterator<Item = (&proto::Outcome, proto::OutcomeStatus)> {
+        let settle = match &self.command.kind {
+            Some(proto::command::Kind::Settle(settle)) => Some(settle),
+            Some(proto::command::Kind::Reverse(reverse)) => reverse.tokens.as_ref(),
+            _ => None,
+        };
+        settle.into_iter().flat_map(|settle| &settle.outcomes).zip(self.reply.outcomes())
+    }
+
+    /// Whether the token's allowance is neither open nor closed, so that only the archive can know the token.
+    fn is_archived(&self, token: TokenId) -> bool {
+        self.book.campaign(token.campaign).is_some_and(|campaign| {
+            !campaign.open.contains_key(&token.number) && !campaign.closed.contains_key(&token.number)
+        })
+    }
 }
 
 /// Something became durable on a node's disks.
@@ -198,6 +221,24 @@ pub enum ClientEvent<'a> {
         /// When it was answered, or given up.
         returned_ms: u64,
     },
+    /// The play of this token is about to be reversed, by one call.
+    Reversing(&'a [u8]),
+    /// A reversal has received a final answer.
+    Reversed {
+        /// The token.
+        token: &'a [u8],
+        /// The answer.
+        result: &'a v1::ReversalResult,
+    },
+    /// A reader has received a message of the feed.
+    FeedRead {
+        /// The name of the reader.
+        reader: &'static str,
+        /// Its cursor in the message's shard, or else its acknowledged position. It has neither at first.
+        asked: Option<u64>,
+        /// The message.
+        message: &'a v1::ReadFeedResponse,
+    },
     /// A client asks for a backup of a shard; one at a time.
     BackingUp {
         /// The shard.
@@ -221,7 +262,7 @@ pub enum ClientEvent<'a> {
     },
     /// The cluster has acknowledged that the restore is complete.
     Restored,
-    /// A client asks for a campaign to be deleted.
+    /// A client asks for a campaign to be deleted, or creates one that may be purged during the run.
     Deleting(&'a str),
     /// An edit or a read of a campaign has ended: its outcome is known, or the client gave up.
     Operation(&'a Operation),
@@ -261,6 +302,8 @@ pub struct Placed<'a> {
     pub call: u64,
     /// The placement.
     pub placement: &'a v1::Placement,
+    /// Whether the request set its own hold time.
+    pub has_own_hold: bool,
     /// When the client sent the request.
     pub called_ms: u64,
     /// When the client received the reply.
@@ -285,6 +328,11 @@ fn tracks(request: &v1::ScoreRequest) -> impl Iterator<Item = &str> {
 fn is_long_play(event: &v1::OutcomeEvent) -> bool {
     let has_length = event.kind() == v1::OutcomeKind::Stream || event.last && event.kind() != v1::OutcomeKind::NotUsed;
     has_length && event.stream_ms >= 30_000
+}
+
+/// Whether an outcome with this status has billed, on time or late.
+fn bills(status: proto::OutcomeStatus) -> bool {
+    matches!(status, proto::OutcomeStatus::Billed | proto::OutcomeStatus::BilledLate)
 }
 
 /// Finds one kind of broken promise. Every oracle receives all events; most use few of them.
@@ -338,6 +386,9 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(claims::Claims::new(plan, markers.clone())),
         Box::new(plays::Plays::new(markers.clone())),
         Box::new(promises::Promises::new(markers.clone())),
+        Box::new(late::Late::new(markers.clone())),
+        Box::new(reversals::Reversals::new(markers.clone())),
+        Box::new(feed::Feed::new(plan, markers.clone())),
         Box::new(told::Told::default()),
         Box::new(replies::Replies::new(plan, markers.clone())),
         Box::new(placements::Placements::new(plan)),

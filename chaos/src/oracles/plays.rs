@@ -56,18 +56,18 @@ impl Plays {
     }
 
     fn settled(&mut self, outcome: &proto::Outcome, status: proto::OutcomeStatus) -> Found {
+        use proto::OutcomeStatus::{Billed, BilledLate, Released};
         let token = TokenId::from(outcome);
-        let play = self.plays.get_mut(&token);
-        match (status, play) {
-            (proto::OutcomeStatus::Billed, Some(Play { hold_out: true, .. })) => {
+        match (status, self.plays.get_mut(&token)) {
+            (Billed | BilledLate, Some(Play { hold_out: true, .. })) => {
                 return Err(format!("{token:?} is a hold-out, but is billed"));
             }
-            (proto::OutcomeStatus::Billed, Some(Play { is_finished: true, .. })) => {
+            (Billed | BilledLate, Some(Play { is_finished: true, .. })) => {
                 return Err(format!("{token:?} is billed after its last report was answered as released"));
             }
-            (proto::OutcomeStatus::Billed, Some(play)) => play.is_billed = true,
+            (Billed | BilledLate, Some(play)) => play.is_billed = true,
             // The node may free the money even before the client has the token.
-            (proto::OutcomeStatus::Released, None | Some(Play { is_reported: false, .. })) if outcome.hold_out => {
+            (Released, None | Some(Play { is_reported: false, .. })) if outcome.hold_out => {
                 self.markers.hit("hold-out-freed-unreported");
             }
             _ => {}

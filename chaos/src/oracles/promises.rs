@@ -48,7 +48,7 @@ pub(super) struct Promises {
     /// Calls that report a token's billable outcome and may have billed it, or may still do so: all but those that were
     /// answered as surely not applied.
     reports: BTreeMap<TokenId, u32>,
-    /// Tokens that a client reported as not used, or as the end of a play that is too short to bill.
+    /// Tokens that a client reversed, or reported as not used or as the end of a play that is too short to bill.
     given_back: BTreeSet<TokenId>,
     /// Tokens of hold-outs, for which no outcome is billable.
     held_out: BTreeSet<TokenId>,
@@ -89,13 +89,10 @@ impl Promises {
         for (outcome, status) in settle.outcomes.iter().zip(&applied.reply.outcomes) {
             let token = TokenId::from(outcome);
             match proto::OutcomeStatus::try_from(*status) {
-                Ok(proto::OutcomeStatus::Billed) => self.bill(applied, token)?,
-                Ok(proto::OutcomeStatus::Released) => {
-                    if self.billed.contains_key(&token) {
-                        return Err(format!("{token:?} was billed, and is now released"));
-                    }
-                    self.released.insert(token);
-                }
+                Ok(proto::OutcomeStatus::Billed) => self.bill(applied, token, false)?,
+                Ok(proto::OutcomeStatus::BilledLate) => self.bill(applied, token, true)?,
+                Ok(proto::OutcomeStatus::Released) => self.release(token)?,
+                Ok(proto::OutcomeStatus::Unfunded | proto::OutcomeStatus::RefusedClosed) => self.refuse(token)?,
                 Ok(proto::OutcomeStatus::UnknownCampaign | proto::OutcomeStatus::InvalidToken) => {
                     let is_billable = outcome.kind() == proto::Kind::Stream && outcome.stream_ms >= 30_000;
                     self.check_forgotten(applied, token, is_billable)?;
@@ -110,6 +107,22 @@ impl Promises {
         Ok(())
     }
 
+    fn release(&mut self, token: TokenId) -> Found {
+        if self.billed.contains_key(&token) {
+            return Err(format!("{token:?} was billed, and is now released"));
+        }
+        self.released.insert(token);
+        Ok(())
+    }
+
+    fn refuse(&mut self, token: TokenId) -> Found {
+        if self.billed.contains_key(&token) {
+            return Err(format!("{token:?} was refused as closed, but was billed"));
+        }
+        self.refused.insert(token);
+        Ok(())
+    }
+
     /// A billed token is reported again, and its outcome is no longer known: its campaign must be gone for longer than
     /// the retry window.
     fn check_forgotten(&self, applied: &Applied<'_>, token: TokenId, is_billable: bool) -> Found {
@@ -120,7 +133,7 @@ impl Promises {
         Ok(())
     }
 
-    fn bill(&mut self, applied: &Applied<'_>, token: TokenId) -> Found {
+    fn bill(&mut self, applied: &Applied<'_>, token: TokenId, is_late: bool) -> Found {
         let at = format!("{}, index {}", applied.shard, applied.index);
         if is_of_deleted(applied, &token) {
             return Err(format!("{at}: {token:?} bills a campaign that does not exist"));
@@ -129,7 +142,8 @@ impl Promises {
         let Some(price_micros) = self.prices.get(&allowance).copied() else {
             return Err(format!("{at}: {token:?} bills an allowance that does not exist"));
         };
-        if self.closed.contains_key(&allowance) {
+        // The oracle `late` checks that a late billing is within a late window.
+        if self.closed.contains_key(&allowance) && !is_late {
             return Err(format!("{at}: {token:?} is billed, though its allowance is closed"));
         }
         self.shards.insert(token.campaign, applied.shard);
@@ -281,12 +295,12 @@ impl Promises {
             Status::Released if billable && !self.given_back.contains(&token) => {
                 return Err(format!("{token:?} was answered as released, but no client released it"));
             }
-            Status::RefusedClosed if billable => {
-                self.markers.hit("refused-after-closing");
-                if self.billed.contains_key(&token) {
-                    return Err(format!("{token:?} was refused as closed, but was billed"));
+            Status::Released => self.release(token)?,
+            Status::RefusedClosed => {
+                if billable {
+                    self.markers.hit("refused-after-closing");
                 }
-                self.refused.insert(token);
+                self.refuse(token)?;
             }
             Status::InvalidToken | Status::UnknownCampaign if !self.deleting.contains(&token.campaign) => {
                 return Err(format!("{token:?} was handed out to a client, but was answered {}", status.as_str_name()));
@@ -366,6 +380,10 @@ impl Oracle for Promises {
         match &applied.command.kind {
             // Before its effects are noted: the last outcome of an allowance closes it.
             Some(Command::Settle(settle)) => self.settle(applied, settle)?,
+            Some(Command::Reverse(_)) => {
+                let mut released = applied.outcomes().filter(|(_, status)| *status == proto::OutcomeStatus::Released);
+                released.try_for_each(|(outcome, _)| self.release(outcome.into()))?;
+            }
             Some(Command::CloseExpired(close)) => {
                 self.retry_window_ms = self.retry_window_ms.min(close.retry_window_ms);
                 self.forgotten_ms.insert(applied.shard, applied.book.shard_time_ms());
@@ -400,6 +418,20 @@ impl Oracle for Promises {
                 Ok(())
             }
             ClientEvent::Reported { event, result, .. } => self.reported(event, *result),
+            ClientEvent::Reversing(token) => {
+                self.given_back.extend(TokenId::read(token));
+                Ok(())
+            }
+            ClientEvent::Reversed { token, result } => {
+                let Some(token) = TokenId::read(token) else { return Ok(()) };
+                match result.status() {
+                    v1::ReversalStatus::NotBilled => self.release(token),
+                    v1::ReversalStatus::UnknownCampaign if !self.deleting.contains(&token.campaign) => {
+                        Err(format!("the reversal of {token:?} did not find its campaign, which nobody has deleted"))
+                    }
+                    _ => Ok(()),
+                }
+            }
             ClientEvent::Deleting(campaign) => {
                 self.deleting.insert(campaign_key(campaign));
                 Ok(())

@@ -7,6 +7,7 @@ use andante_campaign::token::campaign_key;
 use andante_cluster::{BUCKETS, bucket_of};
 use tonic::Code;
 
+use super::edits;
 use crate::world::client::Client;
 
 /// What all deliveries cost, micros.
@@ -21,7 +22,7 @@ pub const CAP: u32 = 1;
 pub const CAP_WINDOW_MS: u64 = 60_000;
 /// One permanent campaign in so many has a cap.
 const CAPPED_ONE_IN: u32 = 4;
-/// The daily cap of as many other permanent campaigns. They reach it before midnight.
+/// The daily cap of as many other permanent campaigns.
 const DAILY_CAP_MICROS: u64 = 12 * PRICE_MICROS;
 /// The time zone of the campaigns with a daily cap. It is this far behind UTC during a run.
 pub const TIME_ZONE: (&str, u64) = ("America/Los_Angeles", 8 * 3_600_000);
@@ -55,6 +56,14 @@ pub fn is_capped(name: &str) -> bool {
     number(name).is_some_and(|number| number % CAPPED_ONE_IN == 1)
 }
 
+/// The late window of a campaign. Half of the permanent campaigns have one, including some with each kind of cap. So
+/// does one of the temporary campaigns that clients score.
+pub(super) fn late_window_ms(client: &Client, name: &str) -> u64 {
+    let has_window =
+        number(name).map_or_else(|| edits::has_late_window(name), |number| matches!(number % 6, 2 | 3 | 5));
+    if has_window { client.plan.load.late_window_ms } else { 0 }
+}
+
 fn number(name: &str) -> Option<u32> {
     name.strip_prefix(PREFIX)?.parse().ok()
 }
@@ -81,6 +90,7 @@ pub fn spec(client: &Client, name: &str, deliveries: u64) -> v1::CampaignSpec {
         billable: v1::BillableKind::Stream.into(),
         min_stream_ms: MIN_STREAM_MS,
         hold_ms: client.plan.load.hold_ms,
+        late_window_ms: Some(late_window_ms(client, name)),
         expected_billable_share: 0.8,
         ..Default::default()
     }
@@ -95,20 +105,21 @@ pub(super) fn deliveries(client: &Client) -> u64 {
 pub(super) async fn create(client: Arc<Client>) {
     let load = &client.plan.load;
     for number in (0..load.campaigns).filter(|number| *number as usize % load.clients as usize == client.position) {
-        let name = name(number);
-        let request = v1::CreateCampaignRequest {
-            request_id: format!("create-{name}"),
-            spec: Some(spec(&client, &name, deliveries(&client))),
-        };
-        loop {
-            let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
-            let answer = client.call(DEADLINE, request.clone(), async |request| service.create_campaign(request).await);
-            match answer.await {
-                Ok(_) => break,
-                Err(status) if status.code() == Code::AlreadyExists => break,
-                Err(_) => client.pause(RETRY_MS).await,
-            }
-        }
+        create_one(&client, spec(&client, &name(number), deliveries(&client))).await;
         client.count("campaigns");
+    }
+}
+
+/// Repeats the creation of a campaign until it exists.
+pub(super) async fn create_one(client: &Client, spec: v1::CampaignSpec) {
+    let request = v1::CreateCampaignRequest { request_id: format!("create-{}", spec.name), spec: Some(spec) };
+    loop {
+        let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
+        let answer = client.call(DEADLINE, request.clone(), async |request| service.create_campaign(request).await);
+        match answer.await {
+            Ok(_) => return,
+            Err(status) if status.code() == Code::AlreadyExists => return,
+            Err(_) => client.pause(RETRY_MS).await,
+        }
     }
 }

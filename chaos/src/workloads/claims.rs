@@ -19,6 +19,8 @@ use crate::{
 
 /// One claim in this many is for a hold-out.
 const HOLD_OUT_ONE_IN: u64 = 12;
+/// One claim in this many counts for lift, so that its node proposes an outcome of its own.
+const MEASURED_ONE_IN: u64 = 10;
 /// One claim in this many has a forged quote among the authentic ones.
 const FORGED_ONE_IN: u64 = 10;
 /// One claim in this many lists a quote twice.
@@ -53,7 +55,8 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
         quotes.insert(dice.below(quotes.len() + 1), forger::quote(&client, dice.pick(&offers)));
     }
     let (hold_out, hold_ms) = (dice.one_in(HOLD_OUT_ONE_IN), listeners::hold_ms(&client));
-    let request = v1::ClaimRequest { quotes, hold_out, hold_ms, ..Default::default() };
+    let measures_lift = dice.one_in(MEASURED_ONE_IN);
+    let request = v1::ClaimRequest { quotes, hold_out, hold_ms, measures_lift, ..Default::default() };
     let node = if dice.one_in(2) { node } else { client.any_node() };
     let ranker = Ranker { client: client.clone(), node, listener_id };
     if dice.chance(load.duplicated / 2.0) {
@@ -122,7 +125,8 @@ impl Ranker {
         let placements: Vec<_> =
             results.map(|(quote, result)| result.placement.filter(|_| seen.insert(quote))).collect();
         for placement in placements.iter().flatten() {
-            let placed = Placed { listener_id, call, placement, called_ms, returned_ms };
+            let placed =
+                Placed { listener_id, call, placement, has_own_hold: request.hold_ms > 0, called_ms, returned_ms };
             client.witness.client_event(&ClientEvent::Placed(placed));
         }
         placements

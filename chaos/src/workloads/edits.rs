@@ -37,6 +37,11 @@ pub fn is_fully_observed(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
+/// Whether this is the temporary campaign that has a late window.
+pub(super) fn has_late_window(name: &str) -> bool {
+    name.strip_prefix(PREFIX) == Some("1")
+}
+
 /// A track of a temporary campaign.
 pub(super) fn track(dice: &Dice) -> String {
     campaigns::track(&format!("{PREFIX}{}", dice.within(0..=SCORED - 1)), dice.within(0..=9))

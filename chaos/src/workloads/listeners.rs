@@ -81,7 +81,8 @@ pub(super) async fn score_once(
     let (reply, returned_ms) = (answer.as_ref().ok(), client.true_ms());
     client.witness.client_event(&ClientEvent::Scored { node, request, reply, called_ms, returned_ms });
     for placement in reply.iter().flat_map(|reply| &reply.placements) {
-        let placed = Placed { listener_id: &request.listener_id, call, placement, called_ms, returned_ms };
+        let (listener_id, has_own_hold) = (&*request.listener_id, request.hold_ms > 0);
+        let placed = Placed { listener_id, call, placement, has_own_hold, called_ms, returned_ms };
         client.witness.client_event(&ClientEvent::Placed(placed));
     }
     answer

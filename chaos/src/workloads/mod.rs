@@ -5,14 +5,18 @@ mod call;
 pub mod campaigns;
 mod claims;
 mod edits;
+pub mod feed;
 mod forger;
 mod fresh;
 mod listeners;
+mod offline;
 mod operations;
 mod orderly;
 mod outcomes;
 mod reads;
 mod restores;
+mod reversals;
+mod scarce;
 
 use std::sync::Arc;
 
@@ -31,6 +35,7 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
             campaigns::create(client.clone()),
             edits::edit(client.clone()),
             reads::read(client.clone()),
+            scarce::deliver(client.clone()),
             fresh::serve_all_shards(client.clone()),
         )
     };
@@ -41,6 +46,7 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
         operations::operate(client.clone()),
         orderly::operate(client.clone()),
         backups::back_up(client.clone()),
+        feed::read(client.clone()),
         std::future::pending::<()>(),
     );
     Ok(())

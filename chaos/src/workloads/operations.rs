@@ -40,7 +40,7 @@ pub(super) async fn operate(client: Arc<Client>) {
             Stage::Faults if client.dice.one_in(4) => start_stale_plan(&client).await,
             Stage::Faults => drop(start(&client).await),
             // No operation stays paused.
-            Stage::Healed | Stage::Recovered | Stage::Quiet => resume_paused(&client).await,
+            Stage::Healed | Stage::Recovered | Stage::Quiet | Stage::Finished => resume_paused(&client).await,
         }
     }
 }

@@ -83,7 +83,7 @@ async fn ends_well(client: &Client, operation_id: u64) -> bool {
             Some(OperationState::Done) => return true,
             Some(OperationState::Cancelled | OperationState::Failed) => return false,
             // Others that were paused go on.
-            _ if client.stage.now() == Stage::Quiet => return false,
+            _ if client.stage.now() >= Stage::Quiet => return false,
             _ => client.pause(POLL_EVERY_MS).await,
         }
     }

@@ -1,21 +1,24 @@
 //! The outcomes of placements. Clients report them in time, late, twice, in any order, or never.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus, outcome_service_client::OutcomeServiceClient};
 use futures::future::join_all;
 
-use super::{campaigns, edits, forger};
+use super::{campaigns, edits, forger, offline, reversals};
 use crate::{
     oracles::ClientEvent,
     world::client::{Client, Stage},
 };
 
-const DEADLINE: Duration = Duration::from_secs(2);
+pub(super) const DEADLINE: Duration = Duration::from_secs(2);
 /// Mean pause before a report with an unknown outcome is repeated.
-const RETRY_MS: u64 = 600;
+pub(super) const RETRY_MS: u64 = 600;
 /// Reports of one event, at most, until it is given up.
-const TRIES_MAX: u32 = 8;
+pub(super) const TRIES_MAX: u32 = 8;
 /// Clients keep one in `KEPT_ONE_IN` tokens of temporary campaigns. They report it `KEPT_TRIES` times, with this
 /// mean pause.
 const KEPT_ONE_IN: u64 = 12;
@@ -26,10 +29,10 @@ const CHANGED_ONE_IN: u64 = 40;
 /// A stream of this length bills in every campaign.
 const LONG_MS: u64 = 31_000;
 /// A stream of this length bills in no campaign.
-const SHORT_MS: u64 = campaigns::MIN_STREAM_MS - 1;
+pub(super) const SHORT_MS: u64 = campaigns::MIN_STREAM_MS - 1;
 
 /// An event that is not marked as the last one of its play.
-fn event(token: &[u8], kind: OutcomeKind, stream_ms: u64) -> v1::OutcomeEvent {
+pub(super) fn event(token: &[u8], kind: OutcomeKind, stream_ms: u64) -> v1::OutcomeEvent {
     v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: false }
 }
 
@@ -39,10 +42,17 @@ pub(super) fn long_stream(token: &[u8]) -> v1::OutcomeEvent {
 }
 
 /// Reports the outcome of a placement, or loses its token.
-pub(super) async fn follow_up(client: &Client, placement: &v1::Placement) {
+pub(super) async fn follow_up(client: &Arc<Client>, placement: &v1::Placement) {
     let (dice, load, token) = (&client.dice, &client.plan.load, &placement.token);
     if edits::is_fully_observed(&placement.campaign) && dice.one_in(KEPT_ONE_IN) {
         return keep(client, token).await;
+    }
+    if dice.chance(load.reversed) {
+        tokio::spawn(reversals::reverse(client.clone(), placement.clone()));
+    }
+    if campaigns::late_window_ms(client, &placement.campaign) > 0 && dice.chance(load.offline) {
+        tokio::spawn(offline::play(client.clone(), placement.clone()));
+        return;
     }
     if dice.chance(load.lost) {
         return;
@@ -122,7 +132,7 @@ async fn play_with_last_report(client: &Client, token: &[u8]) {
 /// Keeps a token of a temporary campaign, and reports it repeatedly: it must not bill a later campaign.
 async fn keep(client: &Client, token: &[u8]) {
     for _ in 0..KEPT_TRIES {
-        if client.stage.now() == Stage::Quiet {
+        if client.stage.now() >= Stage::Quiet {
             return;
         }
         report(client, &long_stream(token)).await;
@@ -131,7 +141,7 @@ async fn keep(client: &Client, token: &[u8]) {
 }
 
 /// Reports an event until its outcome is known, sometimes to two nodes at once. Returns whether it was billed.
-async fn report(client: &Client, event: &v1::OutcomeEvent) -> bool {
+pub(super) async fn report(client: &Client, event: &v1::OutcomeEvent) -> bool {
     for _ in 0..TRIES_MAX {
         let status = if client.dice.chance(client.plan.load.duplicated) {
             tokio::join!(report_once(client, event), report_once(client, event)).0

@@ -121,7 +121,7 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
     let deliveries = campaigns::deliveries(client) + SET_ASIDE + EARLIER_DAYS;
     let v1::CampaignSpec { name, owner, track_ids: tracks, end_ms, budget_micros, price_micros, hold_ms, .. } =
         campaigns::spec(client, &campaigns::name(number), deliveries);
-    let capped = campaigns::is_capped(&name);
+    let (capped, late_window_ms) = (campaigns::is_capped(&name), campaigns::late_window_ms(client, &name));
     let campaign = campaign_key(&name);
     let spec = proto::Spec {
         name,
@@ -133,6 +133,7 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
         billable: proto::Kind::Stream.into(),
         min_stream_ms: 30_000,
         hold_ms,
+        late_window_ms,
         frequency_cap: if capped { campaigns::CAP } else { 0 },
         frequency_window_ms: if capped { campaigns::CAP_WINDOW_MS } else { 0 },
         boost_cap: 1.0,

@@ -45,6 +45,8 @@ pub enum Stage {
     Recovered = 3,
     /// No new work: what is under way ends.
     Quiet = 4,
+    /// Clients report nothing more, and readers read the rest of the feed.
+    Finished = 5,
 }
 
 impl Stage {
@@ -69,7 +71,8 @@ impl StageClock {
             1 => Stage::Faults,
             2 => Stage::Healed,
             3 => Stage::Recovered,
-            _ => Stage::Quiet,
+            4 => Stage::Quiet,
+            _ => Stage::Finished,
         }
     }
 

@@ -1,0 +1,289 @@
+//! The feed tells each reader everything that happened to money, once and in order, or else that there is a gap. The
+//! rows add up to every ledger, and all readers get the same row at the same position. Rows are lost only from a full
+//! backlog.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
+
+use andante_api::v1::{self, FeedRowKind as Kind};
+use andante_campaign::{
+    book::Book,
+    proto::{OutcomeStatus, command::Kind as Command, feed_command::Action},
+    token::campaign_key,
+};
+use andante_cluster::ShardId;
+
+use super::{Applied, ClientEvent, Found, Oracle, TokenId, bills, windows::Windows};
+use crate::{markers::Markers, plan::Plan, workloads::feed::READERS, world::World};
+
+/// A backlog is stored and dropped in records of less than this size.
+const RECORD_BYTES: u64 = 4_096;
+
+/// A billing, a reversal or an unfunded play that a shard has applied.
+struct Event {
+    /// The log index of its command.
+    index: u64,
+    /// The positions of all rows of that command.
+    positions: Range<u64>,
+    amount_micros: i64,
+    is_late: bool,
+}
+
+/// What is known about the feed of one shard.
+#[derive(Default)]
+struct ShardFeed {
+    next_position: u64,
+    /// The next position when the backlog was last full. No later row may be lost.
+    full_until: u64,
+    events: BTreeMap<(Kind, TokenId), Event>,
+    /// The log index and the position at which each reader was created.
+    created: BTreeMap<String, (u64, u64)>,
+    /// The rows that any reader has received, by position.
+    rows: BTreeMap<u64, v1::FeedRow>,
+}
+
+impl ShardFeed {
+    /// Checks that a reader has received everything since its creation, except for what its gaps cover.
+    fn check_whole(&self, (index, start): (u64, u64), received: &Received) -> Found {
+        if received.covered != (start..self.next_position) {
+            return Err(format!("it has read {:?} instead of {start}..{}", received.covered, self.next_position));
+        }
+        let mut events =
+            self.events.iter().filter(|(key, event)| event.index > index && !received.events.contains(key));
+        if let Some((key, event)) = events.find(|(_, event)| !received.may_miss(&event.positions)) {
+            return Err(format!("it got neither a row nor a gap for {key:?} of index {}", event.index));
+        }
+        let mut changes = self.rows.range(start..).filter(|(_, row)| row.kind() == Kind::Change);
+        let is_missing = |at: u64| !received.positions.contains(&at) && !received.may_miss(&(at..at + 1));
+        match changes.find(|(position, _)| is_missing(**position)) {
+            Some((_, row)) => Err(format!("it got neither a row nor a gap for {row:?}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// What one reader has received from one shard.
+#[derive(Default)]
+struct Received {
+    /// The positions that its messages have covered.
+    covered: Range<u64>,
+    /// The positions of its rows.
+    positions: BTreeSet<u64>,
+    gaps: Vec<Range<u64>>,
+    events: BTreeSet<(Kind, TokenId)>,
+    /// The position and the running totals of each campaign's latest row, by key and incarnation.
+    totals: BTreeMap<(u64, u32), (u64, Totals)>,
+}
+
+/// The settled and the credited micros of a campaign.
+type Totals = (u64, u64);
+
+impl Received {
+    /// The campaign's totals by the rows so far. It is `None` if a gap has come since the campaign's latest row.
+    fn totals(&self, campaign: (u64, u32)) -> Option<Totals> {
+        let (position, totals) = self.totals.get(&campaign).copied().unwrap_or_default();
+        self.gaps.last().is_none_or(|gap| gap.end <= position).then_some(totals)
+    }
+
+    /// Checks that a row's amount is the difference between its running totals and those of the previous row.
+    fn add_up(&mut self, row: &v1::FeedRow) -> Found {
+        let (campaign, after) =
+            ((campaign_key(&row.campaign), row.incarnation), (row.settled_micros, row.credited_micros));
+        let before = self.totals(campaign);
+        self.totals.insert(campaign, (row.position, after));
+        let owed = |(settled, credited): Totals| settled.cast_signed() - credited.cast_signed();
+        match before {
+            Some(before) if owed(before) + row.amount_micros != owed(after) => {
+                Err(format!("the totals were {before:?} before {row:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a gap touches these positions.
+    fn may_miss(&self, positions: &Range<u64>) -> bool {
+        self.gaps.iter().any(|gap| gap.start < positions.end && positions.start < gap.end)
+    }
+}
+
+/// Compares what readers receive with what the shards have applied.
+pub(super) struct Feed {
+    markers: Arc<Markers>,
+    has_readers: bool,
+    windows: Windows,
+    shards: BTreeMap<ShardId, ShardFeed>,
+    received: BTreeMap<(ShardId, &'static str), Received>,
+    /// Applied commands may then be lost, so only the rows themselves are checked.
+    is_majority_lost: bool,
+}
+
+impl Feed {
+    pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
+        let (windows, shards, received) = Default::default();
+        let has_readers = plan.load.feed_limit_bytes > 0;
+        Self { markers, has_readers, windows, shards, received, is_majority_lost: false }
+    }
+
+    fn read(&mut self, id: (ShardId, &'static str), asked: Option<u64>, message: &v1::ReadFeedResponse) -> Found {
+        let (from, until) = (message.from_position, message.cursor.as_ref().map_or(0, |cursor| cursor.position));
+        let received =
+            self.received.entry(id).or_insert_with(|| Received { covered: from..from, ..Received::default() });
+        let (next, is_lost) = (received.covered.end, self.is_majority_lost);
+        if from > next || until < from || asked.is_some_and(|asked| from < asked && !is_lost) {
+            return Err(format!("it asked for {asked:?} and had read up to {next}, but got {from}..{until}"));
+        }
+        received.covered.end = next.max(until);
+        let mut lowest = from;
+        for row in &message.rows {
+            let end = if row.kind() == Kind::Gap { row.until_position } else { row.position + 1 };
+            if row.position < lowest || end <= row.position || end > until || row.shard != id.0.0 {
+                return Err(format!("{row:?} is not within {lowest}..{until}"));
+            }
+            lowest = end;
+            if row.kind() == Kind::Gap {
+                self.gap(id, row.position.max(next)..end)?;
+            } else {
+                self.row(id, row, row.position < next)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The range is empty if the reader had read all its rows before.
+    fn gap(&mut self, id: (ShardId, &'static str), gap: Range<u64>) -> Found {
+        if gap.end > self.shards.entry(id.0).or_default().full_until && !self.is_majority_lost {
+            return Err(format!("the rows {gap:?} are lost, although the backlog had room for them"));
+        }
+        if !gap.is_empty() {
+            self.markers.hit("feed-gap-told");
+            self.received.entry(id).or_default().gaps.push(gap);
+        }
+        Ok(())
+    }
+
+    fn row(&mut self, id: (ShardId, &'static str), row: &v1::FeedRow, is_repeated: bool) -> Found {
+        let (shard, received) = (self.shards.entry(id.0).or_default(), self.received.entry(id).or_default());
+        let first = shard.rows.entry(row.position).or_insert_with(|| row.clone());
+        if first != row {
+            return Err(format!("it got {row:?}, but that position was read as {first:?} before"));
+        }
+        if is_repeated {
+            self.markers.hit("feed-row-read-again");
+            return Ok(());
+        }
+        received.positions.insert(row.position);
+        received.add_up(row)?;
+        if row.kind() == Kind::Opening {
+            self.markers.hit("feed-opening-row-read");
+        }
+        if self.is_majority_lost || !matches!(row.kind(), Kind::Billing | Kind::Reversal | Kind::Unfunded) {
+            return Ok(());
+        }
+        let v1::FeedRow { incarnation, allowance: number, sequence, .. } = *row;
+        let key = (row.kind(), TokenId { campaign: campaign_key(&row.campaign), incarnation, number, sequence });
+        let is_this_row = |event: &Event| {
+            event.positions.contains(&row.position)
+                && (event.amount_micros, event.is_late) == (row.amount_micros, row.late)
+        };
+        if !shard.events.get(&key).is_some_and(is_this_row) {
+            return Err(format!("it got {row:?}, but the shard has applied no such event at that position"));
+        }
+        if !received.events.insert(key) {
+            return Err(format!("it got a second row for one event: {row:?}"));
+        }
+        Ok(())
+    }
+
+    /// Checks a reader's totals against the ledgers, also those of removed campaigns.
+    fn check_ledgers(&self, book: &Book, received: &Received) -> Found {
+        for stored in book.histories_after("", usize::MAX).0 {
+            let campaign = stored.read().0.campaign;
+            let ledger = (campaign.settled_micros, campaign.counters.unwrap_or_default().credited_micros);
+            if let Some(totals) = received.totals((campaign.key, campaign.incarnation)).filter(|read| *read != ledger) {
+                return Err(format!("its rows of {} add up to {totals:?}, but the ledger has {ledger:?}", stored.name));
+            }
+        }
+        if received.gaps.is_empty() && !received.events.is_empty() {
+            self.markers.hit("feed-reconciled-without-gap");
+        }
+        Ok(())
+    }
+}
+
+impl Oracle for Feed {
+    fn name(&self) -> &'static str {
+        "feed"
+    }
+
+    fn applied(&mut self, applied: &Applied<'_>) -> Found {
+        if !applied.is_first || !self.has_readers || self.is_majority_lost {
+            return Ok(());
+        }
+        self.windows.applied(applied);
+        let (shard, backlog) = (self.shards.entry(applied.shard).or_default(), applied.book.backlog());
+        let (index, positions) = (applied.index, shard.next_position..backlog.next_position);
+        shard.next_position = positions.end;
+        if backlog.bytes + RECORD_BYTES >= backlog.limit_bytes {
+            shard.full_until = positions.end;
+        }
+        if backlog.bytes > backlog.limit_bytes + RECORD_BYTES {
+            return Err(format!("{}: a backlog of {} bytes exceeds its limit", applied.shard, backlog.bytes));
+        }
+        if let Some(Command::Feed(command)) = &applied.command.kind
+            && matches!(command.action, Some(Action::Create(_)))
+            && applied.reply.reader.is_some()
+        {
+            shard.created.entry(command.reader.clone()).or_insert((index, positions.start));
+        }
+        for (outcome, status) in applied.outcomes() {
+            let token = TokenId::from(outcome);
+            let price_micros = self.windows.terms(token).map_or(0, |terms| terms.price_micros.cast_signed());
+            let (kind, amount_micros) = match status {
+                _ if bills(status) => (Kind::Billing, price_micros),
+                OutcomeStatus::Reversed => (Kind::Reversal, -price_micros),
+                OutcomeStatus::Unfunded => (Kind::Unfunded, 0),
+                _ => continue,
+            };
+            let is_late = matches!(status, OutcomeStatus::BilledLate | OutcomeStatus::Unfunded);
+            shard.events.insert((kind, token), Event { index, positions: positions.clone(), amount_micros, is_late });
+        }
+        Ok(())
+    }
+
+    fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
+        let ClientEvent::FeedRead { reader, asked, message } = *event else { return Ok(()) };
+        let shard = ShardId(message.cursor.as_ref().map_or(0, |cursor| cursor.shard));
+        self.read((shard, reader), asked, message).map_err(|what| format!("{shard}, reader {reader}: {what}"))
+    }
+
+    fn majority_lost(&mut self) -> bool {
+        self.is_majority_lost = true;
+        true
+    }
+
+    fn audit(&mut self, world: &World) -> Found {
+        if !self.has_readers || self.is_majority_lost {
+            return Ok(());
+        }
+        // The oracle `digests` compares the replicas, so one of each shard is enough.
+        let replicas: BTreeMap<_, _> = world.replicas().into_iter().map(|(_, replica)| (replica.id, replica)).collect();
+        for (id, replica) in replicas {
+            let (book, shard) = (replica.book(), &self.shards[&id]);
+            for reader in READERS.map(|habits| habits.name) {
+                let (Some(created), Some(received)) = (shard.created.get(reader), self.received.get(&(id, reader)))
+                else {
+                    return Err(format!("{id}: the reader {reader} was not created or has received no message"));
+                };
+                let checked = shard.check_whole(*created, received).and_then(|()| self.check_ledgers(&book, received));
+                checked.map_err(|what| format!("{id}, reader {reader}: {what}"))?;
+            }
+            if book.backlog().bytes > 0 {
+                return Err(format!("{id} keeps rows that all readers have acknowledged"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,80 @@
+//! Campaigns whose budget or daily cap pays for only a few plays. Their flights end within the run, so they spend all
+//! their money, also that of tokens whose devices are offline. The late plays of those tokens are then unfunded.
+
+use std::{sync::Arc, time::Duration};
+
+use andante_api::v1;
+use andante_campaign::limits::HOLD_MIN_MS;
+
+use super::{
+    campaigns::{self, PRICE_MICROS, TIME_ZONE},
+    listeners::{self, DEADLINE},
+    offline, outcomes,
+};
+use crate::{
+    oracles::ClientEvent,
+    world::{
+        client::{Client, Stage},
+        clock::true_now_ms,
+    },
+};
+
+/// Each campaign's name, and the plays that its budget and its daily cap pay for. 0 means no cap.
+const CAMPAIGNS: [(&str, u64, u64); 4] =
+    [("scarce-0", 8, 0), ("scarce-1", 20, 0), ("scarce-2", 1_000, 3), ("scarce-3", 1_000, 10)];
+/// This leaves time after midnight for tokens to expire and be replaced.
+const FLIGHT_MS: u64 = 85_000;
+/// Mean pause between two score requests.
+const PAUSE_MS: u64 = 400;
+const OFFLINE_ONE_IN: u64 = 3;
+
+/// The task of the last client, in plans with late windows.
+pub(super) async fn deliver(client: Arc<Client>) {
+    if client.position + 1 < client.plan.load.clients as usize || client.plan.load.late_window_ms == 0 {
+        return;
+    }
+    while client.stage.now() < Stage::Faults {
+        client.pause(PAUSE_MS).await;
+    }
+    let end_ms = true_now_ms() + FLIGHT_MS;
+    let specs = CAMPAIGNS.map(|(name, plays, daily_plays)| v1::CampaignSpec {
+        end_ms,
+        hold_ms: HOLD_MIN_MS,
+        late_window_ms: Some(client.plan.load.late_window_ms),
+        daily_cap_micros: daily_plays * PRICE_MICROS,
+        time_zone: TIME_ZONE.0.to_owned(),
+        ..campaigns::spec(&client, name, plays)
+    });
+    // The cluster purges these campaigns during a long run.
+    specs.iter().for_each(|spec| client.witness.client_event(&ClientEvent::Deleting(&spec.name)));
+    let created = futures::future::join_all(specs.map(|spec| campaigns::create_one(&client, spec)));
+    let _ = tokio::time::timeout(Duration::from_millis(FLIGHT_MS / 2), created).await;
+    while true_now_ms() < end_ms && client.stage.now().has_new_work() {
+        tokio::spawn(listen(client.clone(), client.begin()));
+        client.pause(PAUSE_MS).await;
+    }
+}
+
+/// Asks for a slot of each campaign, and streams all placements.
+async fn listen(client: Arc<Client>, _under_way: Arc<()>) {
+    let candidate = |(name, ..): (&str, u64, u64)| v1::Candidate {
+        track_id: campaigns::track(name, 0),
+        relevance: client.dice.unit(),
+    };
+    let request = v1::ScoreRequest {
+        listener_id: format!("listener-{}", client.next_call()),
+        surface: "radio".to_owned(),
+        market: "DE".to_owned(),
+        candidates: CAMPAIGNS.map(candidate).to_vec(),
+        slots: CAMPAIGNS.len() as u32,
+        ..Default::default()
+    };
+    let reply = listeners::score_once(&client, client.any_node(), &request, DEADLINE).await;
+    for placement in reply.unwrap_or_default().placements {
+        if client.dice.one_in(OFFLINE_ONE_IN) {
+            tokio::spawn(offline::play(client.clone(), placement));
+        } else {
+            outcomes::report(&client, &outcomes::long_stream(&placement.token)).await;
+        }
+    }
+}
