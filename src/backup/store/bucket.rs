@@ -29,8 +29,8 @@ const ERROR_CHARS_MAX: usize = 400;
 
 /// A bucket and a prefix in it.
 pub struct Bucket {
-    store: Arc<dyn ObjectStore>,
-    prefix: Key,
+    pub(super) store: Arc<dyn ObjectStore>,
+    pub(super) prefix: Key,
     /// The target as a user would type it, such as `s3://music/andante`.
     pub(crate) url: String,
     /// The URL of the service, unless it is Amazon's or Google's. It contains no secrets.
@@ -208,7 +208,7 @@ fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'st
 }
 
 /// Returns a function for `map_err` that names the request and says whether a retry can help.
-fn failed(action: &str, subject: &impl ToString) -> impl FnOnce(object_store::Error) -> TargetError {
+pub(super) fn failed(action: &str, subject: &impl ToString) -> impl FnOnce(object_store::Error) -> TargetError {
     let what = format!("{action} {}", subject.to_string());
     move |error| {
         // The library has no public type for the status of an answer, or for the step that failed.

@@ -12,6 +12,7 @@ mod bucket;
 mod credentials;
 mod error;
 pub(crate) mod listing;
+mod objects;
 mod service;
 
 use std::{
@@ -37,7 +38,7 @@ pub(crate) async fn verify_async(dir: &Path) -> Result<Manifest, BackupError> {
     spawn_blocking(move || verify(&dir, |_| {})).await.expect("the task does not panic")
 }
 
-/// Where backups are kept.
+/// Where backups or exported files are kept.
 pub enum Target {
     /// A directory, with an absolute path.
     Directory(PathBuf),

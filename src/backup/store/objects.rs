@@ -1,0 +1,221 @@
+//! Single files in a target that are written once and never change, such as those of the feed's exporter.
+//!
+//! A path is relative to the target, and has `/` between its parts.
+
+use std::{
+    fs::{self, File, Permissions},
+    io::{self, ErrorKind, Read as _, Write as _},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    time::Duration,
+};
+
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, future::ready};
+use object_store::{Error, ObjectStoreExt as _, PutMode, path::Path as Key};
+use tokio::task::spawn_blocking;
+
+use super::{
+    Target, TargetError,
+    bucket::{Bucket, failed},
+};
+use crate::BackupError;
+
+/// The folder of a directory target in which files are written before they get their names.
+const PARTIAL: &str = "_partial";
+/// A partial file of this age was left by a process that has been killed.
+const ABANDONED_AFTER: Duration = Duration::from_secs(3_600);
+/// [`Target::read_text`] reads at most this much of a file.
+const TEXT_BYTES_MAX: u64 = 4 << 10;
+
+impl Target {
+    /// Stores a file unless it exists, and returns whether this call has stored it. Either way the file is durable
+    /// afterwards. Nobody ever sees a part of it.
+    ///
+    /// # Errors
+    /// See [`TargetError`].
+    #[boxed]
+    pub async fn create_file(&self, path: &str, content: Bytes) -> Result<bool, TargetError> {
+        match self {
+            Self::Directory(root) => on_disk(root, path, move |root, file| create(root, file, &content)).await,
+            Self::Bucket(bucket) => bucket.create(&bucket.key(path)?, content).await,
+        }
+    }
+
+    /// Returns the text of a small file, or `None` if there is no such file.
+    ///
+    /// # Errors
+    /// See [`TargetError`].
+    #[boxed]
+    pub async fn read_text(&self, path: &str) -> Result<Option<String>, TargetError> {
+        let bytes = match self {
+            Self::Directory(root) => on_disk(root, path, |_, file| read(file)).await?,
+            Self::Bucket(bucket) => bucket.read(&bucket.key(path)?).await?,
+        };
+        Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    }
+
+    /// Returns the name of any one file below a folder whose name ends with `suffix`.
+    ///
+    /// # Errors
+    /// See [`TargetError`].
+    #[boxed]
+    pub async fn find_file(&self, folder: &str, suffix: &'static str) -> Result<Option<String>, TargetError> {
+        let bucket = match self {
+            Self::Directory(root) => return on_disk(root, folder, move |_, folder| find(folder, suffix)).await,
+            Self::Bucket(bucket) => bucket,
+        };
+        let names = bucket.store.list(Some(&bucket.key(folder)?));
+        let names = names.map_ok(|object| object.location.filename().unwrap_or_default().to_owned());
+        let found = names.try_filter(|name| ready(name.ends_with(suffix))).next().await;
+        found.transpose().map_err(failed("listing", &bucket.url))
+    }
+}
+
+impl Bucket {
+    fn key(&self, path: &str) -> Result<Key, TargetError> {
+        Key::parse(format!("{}/{path}", self.prefix)).map_err(|error| TargetError::Invalid(error.to_string()))
+    }
+
+    async fn exists(&self, key: &Key) -> Result<bool, TargetError> {
+        match self.store.head(key).await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(failed("reading", key)(error)),
+        }
+    }
+
+    async fn create(&self, key: &Key, content: Bytes) -> Result<bool, TargetError> {
+        // Some compatible stores ignore the condition of an upload.
+        if self.exists(key).await? {
+            return Ok(false);
+        }
+        let stored = match self.store.put_opts(key, content.clone().into(), PutMode::Create.into()).await {
+            // The user has set AWS_CONDITIONAL_PUT=disabled for a store that refuses conditions.
+            Err(Error::NotImplemented { .. }) => self.store.put(key, content.into()).await,
+            stored => stored,
+        };
+        match stored {
+            Ok(_) => Ok(true),
+            // S3 gives the same answer while another upload is under way, and that upload may still fail.
+            Err(Error::AlreadyExists { .. }) if self.exists(key).await? => Ok(false),
+            Err(Error::AlreadyExists { .. }) => Err(TargetError::Unavailable {
+                what: format!("uploading {key}"),
+                why: "another process is uploading the same object".to_owned(),
+            }),
+            Err(error) => Err(failed("uploading", key)(error)),
+        }
+    }
+
+    async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, TargetError> {
+        let bytes = match self.store.get(key).await {
+            Ok(object) if object.meta.size > TEXT_BYTES_MAX => self.store.get_range(key, 0..TEXT_BYTES_MAX).await,
+            Ok(object) => object.bytes().await,
+            Err(Error::NotFound { .. }) => return Ok(None),
+            Err(error) => Err(error),
+        };
+        Ok(Some(bytes.map_err(failed("reading", key))?.into()))
+    }
+}
+
+/// Calls `work` with the root and the full path, on a thread that may block.
+async fn on_disk<T: Send + 'static>(
+    root: &Path,
+    path: &str,
+    work: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, TargetError> {
+    let (root, path) = (root.to_owned(), root.join(path));
+    let done = spawn_blocking(move || work(&root, &path).map_err(BackupError::io(&path)));
+    Ok(done.await.expect("the task does not panic")?)
+}
+
+fn create(root: &Path, file: &Path, content: &[u8]) -> io::Result<bool> {
+    let partial = root.join(PARTIAL);
+    fs::create_dir_all(&partial)?;
+    fs::create_dir_all(file.parent().unwrap_or(root))?;
+    remove_abandoned(&partial)?;
+    // Other users' programs read these files, so the umask decides about their permissions.
+    let mut written = tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(&partial)?;
+    written.write_all(content)?;
+    written.as_file().sync_all()?;
+    let is_new = match written.persist_noclobber(file) {
+        Ok(_) => true,
+        Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => false,
+        Err(refused) => return Err(refused.error),
+    };
+    // The process that created an existing file may have been killed before it synced the folders.
+    for folder in file.ancestors().skip(1).take_while(|folder| folder.starts_with(root)) {
+        File::open(folder)?.sync_all()?;
+    }
+    // The root may be new too. Its parent need not be readable.
+    if let Some(Ok(parent)) = root.parent().map(File::open) {
+        parent.sync_all()?;
+    }
+    Ok(is_new)
+}
+
+fn remove_abandoned(partial: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(partial)?.flatten() {
+        let age = entry.metadata().and_then(|file| file.modified()).ok().and_then(|modified| modified.elapsed().ok());
+        if age.is_some_and(|age| age > ABANDONED_AFTER) {
+            // Another process may have been faster.
+            let _gone = fs::remove_file(entry.path()).is_err();
+        }
+    }
+    Ok(())
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
+    let Some(file) = unless_missing(File::open(file))? else { return Ok(None) };
+    let mut bytes = Vec::new();
+    file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
+}
+
+fn find(folder: &Path, suffix: &str) -> io::Result<Option<String>> {
+    for entry in unless_missing(fs::read_dir(folder))?.into_iter().flatten() {
+        let entry = entry?;
+        let found = if entry.file_type()?.is_dir() {
+            find(&entry.path(), suffix)?
+        } else {
+            entry.file_name().into_string().ok().filter(|name| name.ends_with(suffix))
+        };
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_content_stays_and_abandoned_parts_are_removed() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (root, path) = (dir.path().join("new"), "feed/date=2027-03-14/a.parquet");
+        let target = Target::Directory(root.clone());
+        assert_eq!(target.read_text(path).await.expect("reads"), None);
+        assert_eq!(target.find_file("feed", ".parquet").await.expect("lists"), None);
+        assert!(target.create_file(path, "first".into()).await.expect("stores"));
+
+        File::create(root.join("_partial/old")).and_then(|file| file.set_modified(UNIX_EPOCH)).expect("creates");
+        File::create(root.join("_partial/recent")).expect("creates");
+        assert!(!target.create_file(path, "second".into()).await.expect("stores"));
+        assert_eq!(target.read_text(path).await.expect("reads").as_deref(), Some("first"));
+        assert_eq!(target.find_file("feed", ".parquet").await.expect("lists").as_deref(), Some("a.parquet"));
+        let left: Vec<_> = fs::read_dir(root.join(PARTIAL)).expect("lists").flatten().map(|e| e.file_name()).collect();
+        assert_eq!(left, ["recent"]);
+    }
+}

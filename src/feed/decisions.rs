@@ -1,0 +1,163 @@
+//! Writes the decision log. Its records cannot be read again, so they wait in memory until their files are stored.
+
+use std::{collections::BTreeMap, mem::take, pin::pin, time::Duration};
+
+use andante_api::v1::{ClaimRecord, WatchDecisionsRequest, WatchDecisionsResponse};
+use andante_env::{Rng as _, SystemRng};
+use async_recursion::async_recursion as boxed;
+use jiff::civil::Date;
+use tokio::{
+    sync::mpsc,
+    task::spawn_blocking,
+    time::{Instant, sleep, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    ExportError, ExportEvent, Exporter,
+    exporter::{FAILURES_MAX, RETRY},
+    layout::{date_of, path},
+    schema::{CLAIMS, DECISIONS, DecisionRow},
+    table::Table,
+};
+
+/// The rows that are written together. A row takes 100 to 400 bytes of memory.
+const ROWS_MAX: usize = 200_000;
+/// The sets of rows that may wait while another one is being written. Further ones are dropped.
+const WAITING_MAX: usize = 1;
+/// After a stop, the records that the nodes have already queued get this long to arrive.
+const DRAIN: Duration = Duration::from_millis(500);
+
+/// The rows for the next files.
+#[derive(Default)]
+struct Collected {
+    decisions: BTreeMap<Date, Vec<DecisionRow>>,
+    claims: BTreeMap<Date, Vec<ClaimRecord>>,
+    rows: usize,
+    records: u64,
+    /// The time of the first record.
+    first_ms: Option<u64>,
+}
+
+impl Collected {
+    fn add(&mut self, message: WatchDecisionsResponse) {
+        self.records += (message.decisions.len() + message.claims.len()) as u64;
+        for decision in message.decisions {
+            self.first_ms.get_or_insert(decision.at_ms);
+            let (date, rows) = (date_of(decision.at_ms), DecisionRow::all_of(decision));
+            self.rows += rows.len();
+            self.decisions.entry(date).or_default().extend(rows);
+        }
+        for claim in message.claims {
+            self.first_ms.get_or_insert(claim.at_ms);
+            self.rows += 1;
+            self.claims.entry(date_of(claim.at_ms)).or_default().push(claim);
+        }
+    }
+}
+
+impl Exporter {
+    /// Writes the decision log until `stop` is cancelled, if the options ask for it.
+    #[boxed]
+    pub(crate) async fn export_decisions(&self, stop: &CancellationToken) -> Result<(), ExportError> {
+        let Some(share) = self.options.decision_share else { return Ok(()) };
+        let (queue, mut waiting) = mpsc::channel::<Collected>(WAITING_MAX);
+        let write = async {
+            while let Some(collected) = waiting.recv().await {
+                let stem = format!("{}_{:016x}", collected.first_ms.unwrap_or_default(), SystemRng.u64());
+                self.write(&DECISIONS, collected.decisions, &stem, share, stop).await?;
+                self.write(&CLAIMS, collected.claims, &stem, share, stop).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(self.collect(share, queue, stop), write).map(drop)
+    }
+
+    /// Reads the stream without ever waiting for the target.
+    async fn collect(
+        &self,
+        sample_share: f64,
+        queue: mpsc::Sender<Collected>,
+        stop: &CancellationToken,
+    ) -> Result<(), ExportError> {
+        // Exporters of the same reader share the records, so each record is written once.
+        let request = WatchDecisionsRequest { reader: self.reader.name.clone(), sample_share };
+        let mut stream = self.client.watch_decisions(request);
+        let (mut collected, mut due) = (Collected::default(), Instant::now() + self.options.every);
+        let (mut dropped, mut is_recording) = (0, false);
+        let mut drained = pin!(async {
+            stop.cancelled().await;
+            sleep(DRAIN).await;
+        });
+        loop {
+            tokio::select! {
+                () = &mut drained => break,
+                () = sleep_until(due) => {}
+                message = stream.next() => match message.map_err(ExportError::from) {
+                    Ok(message) => {
+                        if !std::mem::replace(&mut is_recording, true) {
+                            (self.notify)(ExportEvent::Recording);
+                        }
+                        if message.unreachable {
+                            (self.notify)(ExportEvent::Unreachable(message.node_id));
+                        }
+                        dropped += message.dropped;
+                        collected.add(message);
+                    }
+                    Err(error) if !error.is_retried() => {
+                        // The writer gets no time to finish, so these records are lost too.
+                        self.report_dropped(dropped + collected.records);
+                        return Err(error);
+                    }
+                    Err(error) if take(&mut is_recording) => (self.notify)(ExportEvent::Failed(&error)),
+                    Err(_) => {}
+                },
+            }
+            if collected.rows >= ROWS_MAX || Instant::now() >= due {
+                due = Instant::now() + self.options.every;
+                if let Err(refused) = queue.try_send(take(&mut collected)) {
+                    dropped += refused.into_inner().records;
+                }
+                self.report_dropped(take(&mut dropped));
+            }
+        }
+        drop(stream);
+        self.report_dropped(dropped);
+        // If the writer has ended, its error is the result.
+        let _has_ended = queue.send(collected).await.is_err();
+        Ok(())
+    }
+
+    fn report_dropped(&self, records: u64) {
+        if records > 0 {
+            (self.notify)(ExportEvent::Dropped(records));
+        }
+    }
+
+    /// Writes one file for each date. It keeps trying until `stop` is cancelled.
+    async fn write<Row: Send>(
+        &self,
+        table: &'static Table<Row>,
+        by_date: BTreeMap<Date, Vec<Row>>,
+        stem: &str,
+        share: f64,
+        stop: &CancellationToken,
+    ) -> Result<(), ExportError> {
+        for (date, rows) in by_date {
+            let (path, count, mut metadata) = (path(table.name, date, stem), rows.len(), self.metadata());
+            metadata.push(("sample_share", share.to_string()));
+            let file =
+                spawn_blocking(move || table.encode(&rows, &metadata)).await.expect("the task does not panic")?;
+            let mut failures = 0;
+            while let Err(error) = self.store(&path, count, file.clone()).await {
+                if stop.is_cancelled() && failures + 1 >= FAILURES_MAX {
+                    return Err(error);
+                }
+                (self.notify)(ExportEvent::Failed(&error));
+                stop.run_until_cancelled(sleep(RETRY.after(failures))).await;
+                failures = failures.saturating_add(1);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,36 @@
+//! The errors of an export. None of them loses or repeats a row.
+
+use andante_backup::TargetError;
+use andante_client::CallError;
+
+/// Why an export, or one step of it, has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ExportError {
+    /// A call to the cluster has failed.
+    #[error(transparent)]
+    Cluster(#[from] CallError),
+    /// The target could not be read or written.
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    /// The target, the reader and the options do not belong together. The message says what to change.
+    #[error("{0}")]
+    Mismatch(String),
+    /// The shard lacks rows that were read or reserved a moment ago. Retry.
+    #[error("shard {0} did not return all rows of its next batch")]
+    Incomplete(u32),
+    /// The Parquet library has refused the rows. This is a bug in Andante.
+    #[error("the rows could not be encoded: {0}")]
+    Encoding(#[from] parquet::errors::ParquetError),
+}
+
+impl ExportError {
+    /// Whether a running exporter tries again. That includes refusals of the storage service, because somebody can
+    /// renew credentials or permissions while the cluster keeps the rows.
+    pub(crate) fn is_retried(&self) -> bool {
+        match self {
+            Self::Cluster(error) => error.transient(),
+            Self::Target(_) | Self::Incomplete(_) => true,
+            Self::Mismatch(_) | Self::Encoding(_) => false,
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Decides when batches are exported, and repeats the ones that fail.
+
+use std::{collections::BTreeSet, ops::Range, time::Duration};
+
+use andante_api::v1::{FeedReader, GetFeedStatusResponse};
+use andante_backup::Target;
+use andante_client::Client;
+use andante_env::Backoff;
+use async_recursion::async_recursion as boxed;
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    ExportError,
+    batch::ROWS_MAX,
+    pairing::{Paired, pair},
+    shard::Progress,
+};
+
+/// The shards that are exported at the same time. Each has one batch in memory.
+const SHARDS_AT_ONCE: usize = 4;
+/// The waits after a failure.
+pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
+/// An export that must end gives up after this many failures in a row.
+pub(crate) const FAILURES_MAX: u32 = 4;
+/// How often the exporter checks whether so many rows are waiting that it should not wait for its interval.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// A generous estimate of a row's size in the backlog.
+const BACKLOG_ROW_BYTES: u64 = 256;
+
+/// What to export.
+#[derive(Debug, Clone)]
+pub struct ExportOptions {
+    /// The name of the reader. It is created if it does not exist.
+    pub reader: String,
+    /// Whether a new reader also gets the outcomes that do not bill.
+    pub all_outcomes: bool,
+    /// Whether an existing reader may continue in a target that has none of its files.
+    pub adopt: bool,
+    /// The longest time for which rows wait. A shorter one makes more and smaller files.
+    pub every: Duration,
+    /// The share of listeners whose decisions are written too.
+    pub decision_share: Option<f64>,
+}
+
+/// What an exporter reports while it works.
+#[derive(Debug)]
+pub enum ExportEvent<'a> {
+    /// The reader of this name was created.
+    Created(&'a str),
+    /// A file is durable.
+    Wrote {
+        /// Its path in the target.
+        path: &'a str,
+        /// The number of its rows.
+        rows: usize,
+        /// Its size.
+        bytes: usize,
+    },
+    /// The cluster has dropped rows before they were exported. A gap row stands in their place.
+    Gap {
+        /// The shard.
+        shard: u32,
+        /// The positions that were lost.
+        positions: Range<u64>,
+    },
+    /// The nodes have begun to record decisions, for the first time or after an interruption.
+    Recording,
+    /// This many records of the decision log were dropped, because the exporter or its target was too slow.
+    Dropped(u64),
+    /// The node with this id has stopped answering, so some of its decisions may be missing.
+    Unreachable(u64),
+    /// A step has failed and will be repeated.
+    Failed(&'a ExportError),
+}
+
+/// Writes the rows of one reader to one target. Any number of processes may do that at the same time.
+pub struct Exporter {
+    pub(crate) client: Client,
+    pub(crate) reader: FeedReader,
+    pub(crate) options: ExportOptions,
+    pub(crate) notify: Box<dyn Fn(ExportEvent<'_>) + Send + Sync>,
+    target: Target,
+    currency: String,
+}
+
+impl Exporter {
+    /// Checks that the target is empty or belongs to the reader, and creates the reader if it does not exist.
+    ///
+    /// # Errors
+    /// See [`ExportError`].
+    #[boxed]
+    pub async fn open(
+        client: Client,
+        target: Target,
+        options: ExportOptions,
+        notify: Box<dyn Fn(ExportEvent<'_>) + Send + Sync>,
+    ) -> Result<Self, ExportError> {
+        let Paired { reader, is_new, currency } = pair(&client, &target, &options).await?;
+        if is_new {
+            notify(ExportEvent::Created(&reader.name));
+        }
+        Ok(Self { client, reader, options, notify, target, currency })
+    }
+
+    /// Exports the rows that exist now.
+    ///
+    /// # Errors
+    /// A step has been refused, or has failed several times in a row.
+    #[boxed]
+    pub async fn once(&self) -> Result<(), ExportError> {
+        let (mut behind, mut failures) = (self.shards().collect(), 0);
+        loop {
+            match self.export_each(&mut behind).await {
+                Ok(()) if behind.is_empty() => return Ok(()),
+                Ok(()) => failures = 0,
+                Err(error) if error.is_retried() && failures + 1 < FAILURES_MAX => {
+                    (self.notify)(ExportEvent::Failed(&error));
+                    sleep(RETRY.after(failures)).await;
+                    failures += 1;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Exports until `stop` is cancelled, and then exports what is left.
+    ///
+    /// # Errors
+    /// The cluster has refused a step, or the last rows could not be exported.
+    #[boxed]
+    pub async fn run(&self, stop: &CancellationToken) -> Result<(), ExportError> {
+        let feed = async {
+            stop.run_until_cancelled(self.follow()).await.transpose()?;
+            Ok::<_, ExportError>(self.once().await)
+        };
+        // A failure of the last batches must not keep the last decisions from being written.
+        let (last_batches, ()) = tokio::try_join!(feed, self.export_decisions(stop))?;
+        last_batches
+    }
+
+    /// Returns only with an error that a retry does not help.
+    async fn follow(&self) -> Result<(), ExportError> {
+        let (mut behind, mut retry, mut due) = (BTreeSet::new(), RETRY, Instant::now());
+        loop {
+            if behind.is_empty() {
+                let _is_on_time = timeout_at(due, self.until_backlog_is_large()).await.is_err();
+            }
+            // A shard that keeps failing or is far behind must not hold up the others.
+            if behind.is_empty() || Instant::now() >= due {
+                behind.extend(self.shards());
+                due = Instant::now() + self.options.every;
+            }
+            match self.export_each(&mut behind).await {
+                Ok(()) => retry.reset(),
+                Err(error) if error.is_retried() => {
+                    (self.notify)(ExportEvent::Failed(&error));
+                    retry.sleep().await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn until_backlog_is_large(&self) {
+        loop {
+            sleep(CHECK_EVERY).await;
+            // The next export reports it if the cluster keeps failing.
+            if self.client.feed_status().await.is_ok_and(|status| is_large(&status, &self.reader.name)) {
+                return;
+            }
+        }
+    }
+
+    /// Exports one batch of each shard, and removes the shards that have no further rows. Returns the gravest error.
+    async fn export_each(&self, behind: &mut BTreeSet<u32>) -> Result<(), ExportError> {
+        let export = |shard| async move { (shard, self.export_batch(shard).await) };
+        let mut exports = stream::iter(behind.clone()).map(export).buffer_unordered(SHARDS_AT_ONCE);
+        let mut result = Ok(());
+        while let Some((shard, exported)) = exports.next().await {
+            match exported {
+                Ok(Progress::CaughtUp) => drop(behind.remove(&shard)),
+                Ok(Progress::Behind) => {}
+                Err(error) if error.is_retried() => result = Err(error),
+                Err(error) => return Err(error),
+            }
+        }
+        result
+    }
+
+    fn shards(&self) -> impl Iterator<Item = u32> {
+        self.reader.cursors.iter().map(|cursor| cursor.shard)
+    }
+
+    /// The entries for the footer of every file.
+    pub(crate) fn metadata(&self) -> Vec<(&'static str, String)> {
+        vec![("reader_id", self.reader.id.clone()), ("currency", self.currency.clone())]
+    }
+
+    /// Stores a file unless it exists, and returns whether it is new.
+    pub(crate) async fn store(&self, path: &str, rows: usize, file: Bytes) -> Result<bool, ExportError> {
+        let bytes = file.len();
+        let is_new = self.target.create_file(path, file).await?;
+        if is_new {
+            (self.notify)(ExportEvent::Wrote { path, rows, bytes });
+        }
+        Ok(is_new)
+    }
+}
+
+/// Whether a reader's rows would fill a file for each shard, or may soon be dropped.
+fn is_large(status: &GetFeedStatusResponse, name: &str) -> bool {
+    let Some(reader) = status.readers.iter().find(|reader| reader.name == name) else { return true };
+    let fills_files = reader.lag_rows >= (ROWS_MAX * reader.cursors.len()) as u64;
+    // The backlog can also be full of rows that only another reader still needs.
+    let own_bytes = status.backlog_bytes.min(reader.lag_rows.saturating_mul(BACKLOG_ROW_BYTES));
+    fills_files || own_bytes >= status.limit_bytes / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_api::v1::FeedCursor;
+
+    use super::*;
+
+    #[test]
+    fn a_large_backlog_is_exported_early_unless_it_is_another_readers() {
+        let cases =
+            [(1_000, 1, false), (1_000, 64, false), (90_000, 15, false), (90_000, 16, true), (200_000, 4, true)];
+        for (lag_rows, backlog_mib, expected) in cases {
+            let cursors = vec![FeedCursor::default(); 4];
+            let status = GetFeedStatusResponse {
+                readers: vec![FeedReader { name: "parquet".into(), lag_rows, cursors, ..FeedReader::default() }],
+                backlog_bytes: backlog_mib << 20,
+                limit_bytes: 64 << 20,
+                ..GetFeedStatusResponse::default()
+            };
+            assert_eq!(is_large(&status, "parquet"), expected, "{lag_rows} rows in {backlog_mib} MiB");
+        }
+    }
+}
