@@ -51,6 +51,14 @@ tests:
       - { series: 'andante_disk_full_bool{job="andante",instance="node-1:7401"}', values: '0x60' }
       - { series: 'andante_records_waiting_seconds{job="andante",instance="node-1:7401"}', values: '0 1 0 2 0x56' }
       - { series: 'andante_refused_copies{job="andante",instance="node-1:7401"}', values: '0x60' }
+      # A reader lost rows long ago. Its shard changes its leader, and is counted twice for a moment.
+      - { series: 'andante_feed_dropped_rows{job="andante",instance="node-1:7401",reader="parquet"}', values: '70x43 0x16' }
+      - { series: 'andante_feed_dropped_rows{job="andante",instance="node-2:7401",reader="parquet"}', values: '0x42 70x17' }
+      - { series: 'andante_feed_lag_seconds{job="andante",instance="node-1:7401",reader="parquet"}', values: '300x60' }
+      - { series: 'andante_feed_backlog_bytes{job="andante",instance="node-1:7401"}', values: '16000000x60' }
+      - { series: 'andante_feed_limit_bytes{job="andante",instance="node-1:7401"}', values: '67108864x60' }
+      - { series: 'andante_feed_backlog_bytes{job="andante",instance="node-2:7401"}', values: '0x60' }
+      - { series: 'andante_feed_limit_bytes{job="andante",instance="node-2:7401"}', values: '0x60' }
       # An hourly backup that takes some minutes. The second node has not heard of the schedule yet.
       - { series: 'andante_backup_age_seconds{job="andante",instance="node-1:7401"}', values: '300+60x60' }
       - { series: 'andante_backup_interval_seconds{job="andante",instance="node-1:7401"}', values: '3600x60' }
@@ -101,6 +109,9 @@ tests:
       - { alertname: AndanteStateStoreHangs, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteBackupOverdue, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteTicksLate, eval_time: 45m, exp_alerts: [] }
+      - { alertname: AndanteFeedLags, eval_time: 45m, exp_alerts: [] }
+      - { alertname: AndanteFeedBacklogFills, eval_time: 45m, exp_alerts: [] }
+      - { alertname: AndanteFeedRowsDropped, eval_time: 45m, exp_alerts: [] }
 
   - name: a node that answers no scrape for two minutes
     interval: 1m
@@ -632,3 +643,36 @@ tests:
             exp_annotations:
               summary: "Ticks on node-1:7401 start up to 1.99s late, so pacing reacts slowly"
               runbook: deploy/alerts.md#andantetickslate
+
+  - name: a reader of the feed has stopped, and the backlog overflows once
+    interval: 1m
+    input_series:
+      - { series: 'andante_feed_lag_seconds{job="andante",instance="node-1:7401",reader="kafka"}', values: '0+60x90' }
+      - { series: 'andante_feed_lag_seconds{job="andante",instance="node-1:7401",reader="parquet"}', values: '200x90' }
+      - { series: 'andante_feed_backlog_bytes{job="andante",instance="node-1:7401"}', values: '0+1000x50 0x40' }
+      - { series: 'andante_feed_limit_bytes{job="andante",instance="node-1:7401"}', values: '50000x90' }
+      - { series: 'andante_feed_dropped_rows{job="andante",instance="node-1:7401",reader="kafka"}', values: '0x50 120x40' }
+      - { series: 'andante_feed_dropped_rows{job="andante",instance="node-1:7401",reader="parquet"}', values: '0x90' }
+    alert_rule_test:
+      - alertname: AndanteFeedLags
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { job: andante, reader: kafka, severity: warning }
+            exp_annotations:
+              summary: "The feed's reader kafka is 40m 0s behind"
+              runbook: deploy/alerts.md#andantefeedlags
+      - alertname: AndanteFeedBacklogFills
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { job: andante, severity: warning }
+            exp_annotations:
+              summary: "A shard's backlog of the feed is 80% full, so rows may soon be dropped"
+              runbook: deploy/alerts.md#andantefeedbacklogfills
+      - alertname: AndanteFeedRowsDropped
+        eval_time: 56m
+        exp_alerts:
+          - exp_labels: { job: andante, reader: kafka, severity: warning }
+            exp_annotations:
+              summary: "The feed has dropped 120 rows that the reader kafka had not acknowledged"
+              runbook: deploy/alerts.md#andantefeedrowsdropped
+      - { alertname: AndanteFeedRowsDropped, eval_time: 80m, exp_alerts: [] }

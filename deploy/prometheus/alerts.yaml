@@ -330,3 +330,34 @@ groups:
         annotations:
           summary: "Ticks on {{ $labels.instance }} start up to {{ $value | humanizeDuration }} late, so pacing reacts slowly"
           runbook: deploy/alerts.md#andantetickslate
+
+  - name: andante-feed
+    rules:
+      - alert: AndanteFeedLags
+        # By default the exporter lets rows wait for five minutes.
+        expr: max by (job, reader) (andante_feed_lag_seconds) > 1800
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The feed's reader {{ $labels.reader }} is {{ $value | humanizeDuration }} behind"
+          runbook: deploy/alerts.md#andantefeedlags
+
+      - alert: AndanteFeedBacklogFills
+        # A node that leads no shard may report a limit of 0.
+        expr: max by (job) (andante_feed_backlog_bytes / (andante_feed_limit_bytes > 0)) > 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A shard's backlog of the feed is {{ $value | humanizePercentage }} full, so rows may soon be dropped"
+          runbook: deploy/alerts.md#andantefeedbacklogfills
+
+      - alert: AndanteFeedRowsDropped
+        # A shard's count moves with its leader, so the sum can be too low or too high for a moment. It has really grown
+        # if its median over five minutes exceeds all that it was in the hour before.
+        expr: |
+          quantile_over_time(0.5, (sum by (job, reader) (andante_feed_dropped_rows))[5m:1m])
+            - max_over_time((sum by (job, reader) (andante_feed_dropped_rows))[1h:1m] offset 15m) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The feed has dropped {{ $value }} rows that the reader {{ $labels.reader }} had not acknowledged"
+          runbook: deploy/alerts.md#andantefeedrowsdropped
