@@ -28,6 +28,8 @@ pub const ARM_MAX: u32 = u16::MAX as u32;
 pub const STREAM_MAX_MS: u64 = 86_400_000;
 /// Events per Report.
 pub const EVENTS_MAX: usize = 1_000;
+/// The bytes of a reversal's reason.
+pub const REVERSAL_REASON_BYTES_MAX: usize = 200;
 /// Campaigns per page of a list.
 pub const PAGE_SIZE_MAX: u32 = 1_000;
 /// Campaigns per page without a request for a number.

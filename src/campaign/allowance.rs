@@ -4,6 +4,7 @@
 
 use super::{
     bitmap::Bitmap,
+    late::tail::{Fate, Remembered},
     limits::*,
     proto::{self, Counters, Day, Holder},
 };
@@ -22,6 +23,8 @@ pub struct Allowance {
     pub price_micros: u64,
     /// Hold time, as of the grant.
     pub hold_ms: u64,
+    /// Late window, as of the grant.
+    pub late_window_ms: u64,
     /// Shortest stream that counts, as of the grant; `None`: the campaign's, whatever it is now.
     pub min_stream_ms: Option<u64>,
     /// The only holder that hands out its tokens.
@@ -42,6 +45,10 @@ pub struct Allowance {
     released: Bitmap,
     /// The released tokens that still record outcomes: hold-outs, and plays whose last report did not bill.
     finished: Bitmap,
+    /// The settled tokens that were reversed, and the outstanding ones that were given up after the closing.
+    cancelled: Bitmap,
+    /// The tokens that have been counted as placements for lift.
+    measured: Bitmap,
     notes: [Bitmap; Note::COUNT],
     /// The book's generation of changes in which it changed last; not part of the state.
     pub(super) dirty_in: u64,
@@ -91,6 +98,7 @@ impl Allowance {
             n,
             price_micros: terms.price_micros,
             hold_ms: terms.hold_ms,
+            late_window_ms: terms.late_window_ms,
             min_stream_ms: terms.min_stream_ms,
             holder,
             granted_ms: times.granted_ms,
@@ -102,6 +110,8 @@ impl Allowance {
             settled: Bitmap::default(),
             released: Bitmap::default(),
             finished: Bitmap::default(),
+            cancelled: Bitmap::default(),
+            measured: Bitmap::default(),
             notes: Default::default(),
             dirty_in: 0,
         }
@@ -181,6 +191,50 @@ impl Allowance {
         self.settled_count += 1;
     }
 
+    /// What has become of a token's money, as far as late outcomes and reversals are concerned.
+    pub(super) fn fate(&self, sequence: u32) -> Fate {
+        match (self.token(sequence), self.cancelled.get(sequence)) {
+            (TokenState::Settled, false) => Fate::Billed,
+            (TokenState::Settled, true) => Fate::Reversed,
+            (TokenState::Outstanding, false) => Fate::Unused,
+            _ => Fate::Void,
+        }
+    }
+
+    /// Reverses a settled token, or decides an unused token after the closing.
+    pub(super) fn set_fate(&mut self, sequence: u32, fate: Fate) {
+        let is_due = fate.follows(self.fate(sequence)) && (fate == Fate::Reversed || !self.is_open());
+        assert!(is_due && sequence < self.n, "a token settles once and is reversed once");
+        if fate == Fate::Billed {
+            self.settled.set(sequence);
+            self.settled_count += 1;
+        } else {
+            self.cancelled.set(sequence);
+        }
+    }
+
+    /// Counts a token as a placement for lift. Returns false if it has been counted before.
+    pub(super) fn measure(&mut self, sequence: u32) -> bool {
+        self.measured.set(sequence)
+    }
+
+    /// Its terms and the fates of its tokens, for the rest of its late window. `min_stream_ms` is the campaign's.
+    pub(super) fn remembered(&self, min_stream_ms: u64) -> Remembered {
+        let Day { number: day, ends_ms } = self.first_day();
+        let mut remembered = Remembered {
+            number: self.number,
+            n: self.n,
+            price_micros: self.price_micros,
+            min_stream_ms: self.min_stream_ms.unwrap_or(min_stream_ms),
+            day,
+            next_day_ms: if self.issue_until_ms >= ends_ms { ends_ms } else { 0 },
+            until_s: (self.promised_until_ms() + self.late_window_ms).div_ceil(1_000),
+            states: vec![0; self.n.div_ceil(4) as usize],
+        };
+        (0..self.n).for_each(|sequence| remembered.set_fate(sequence, self.fate(sequence)));
+        remembered
+    }
+
     /// Marks an outstanding token as released.
     pub(super) fn release(&mut self, sequence: u32) {
         assert!(self.is_open() && sequence < self.n, "only tokens of open allowances are released");
@@ -221,7 +275,7 @@ impl Allowance {
     }
 
     fn bitmaps(&self) -> impl Iterator<Item = &Bitmap> {
-        [&self.settled, &self.released, &self.finished].into_iter().chain(&self.notes)
+        [&self.settled, &self.released, &self.finished, &self.cancelled, &self.measured].into_iter().chain(&self.notes)
     }
 
     /// Its record, which replies carry too.
@@ -248,6 +302,9 @@ impl Allowance {
             min_stream_ms: self.min_stream_ms,
             finished: self.finished.as_bytes().to_vec(),
             day: self.day,
+            late_window_ms: self.late_window_ms,
+            cancelled: self.cancelled.as_bytes().to_vec(),
+            measured: self.measured.as_bytes().to_vec(),
         }
     }
 
@@ -263,6 +320,7 @@ impl Allowance {
             n: record.n,
             price_micros: record.price_micros,
             hold_ms: record.hold_ms,
+            late_window_ms: record.late_window_ms,
             min_stream_ms: record.min_stream_ms,
             holder: record.holder.ok_or("an allowance has no holder")?,
             granted_ms: record.granted_ms,
@@ -274,6 +332,8 @@ impl Allowance {
             settled,
             released,
             finished: Bitmap::from_bytes(record.finished),
+            cancelled: Bitmap::from_bytes(record.cancelled),
+            measured: Bitmap::from_bytes(record.measured),
             notes: [record.impressions, record.streams, record.short_streams, record.skips, record.saves]
                 .map(Bitmap::from_bytes),
             dirty_in: 0,
@@ -297,6 +357,8 @@ impl Allowance {
             (self.released.count() == self.released_count, "as many released bits as counted"),
             (self.settled.is_disjoint(&self.released), "no token both settled and released"),
             (self.finished.is_subset(&self.released), "every finished token is released"),
+            (!self.is_open() || self.cancelled.is_subset(&self.settled), "an open one cancels only settled tokens"),
+            (self.late_window_ms <= LATE_WINDOW_MAX_MS, "a late window within its limit"),
             (held.is_some_and(|held| held <= self.n), "not more settled and released than n"),
             (!self.is_open() || held != Some(self.n), "an open one has something outstanding"),
             (self.price_micros >= 1 && self.price_micros <= MICROS_MAX, "a price"),
@@ -318,6 +380,7 @@ impl Allowance {
 pub(super) struct Terms {
     pub(super) price_micros: u64,
     pub(super) hold_ms: u64,
+    pub(super) late_window_ms: u64,
     /// `None`: not frozen.
     pub(super) min_stream_ms: Option<u64>,
 }
@@ -352,7 +415,7 @@ mod tests {
     use super::*;
 
     fn allowance(n: u32) -> Allowance {
-        let terms = Terms { price_micros: 10, hold_ms: 60_000, min_stream_ms: Some(30_000) };
+        let terms = Terms { price_micros: 10, hold_ms: 60_000, late_window_ms: 0, min_stream_ms: Some(30_000) };
         Allowance::new(1, n, terms, Holder::default(), Times { granted_ms: 0, issue_until_ms: 5_000, day: None })
     }
 

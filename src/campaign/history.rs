@@ -26,6 +26,7 @@ use self::{
     rows::{OTHER, RowKey, Rows},
 };
 use crate::{
+    lift::Lift,
     pacing::Settings,
     proto::{Campaign, Change, PastHistory, Plan, State},
     token::{TRACK_MASK, track_key},
@@ -106,7 +107,7 @@ impl History {
 
     /// The rows of [`Dimension::Hour`] or [`Dimension::Day`].
     pub fn periods(&self, dimension: Dimension) -> impl Iterator<Item = Period<'_>> {
-        self.rows.of(dimension).iter().map(|&(key, tally)| {
+        self.rows.of(dimension).map(|(key, &tally)| {
             let owner = self.recent.owners.get(key.owner()).map_or("", String::as_str);
             Period { number: key.period(), owner, tally }
         })
@@ -114,9 +115,7 @@ impl History {
 
     /// The totals by track, surface, market or arm.
     pub fn totals(&self, dimension: Dimension) -> Vec<(Member, Tally)> {
-        let tracks = self.campaign.spec.iter().flat_map(|spec| &spec.tracks).chain(&self.former_tracks);
-        let tracks = tracks.filter(|_| dimension == Dimension::Track);
-        let tracks: BTreeMap<u64, &String> = tracks.map(|track| (track_key(track) & TRACK_MASK, track)).collect();
+        let tracks = if dimension == Dimension::Track { self.tracks() } else { BTreeMap::new() };
         let member = |key: RowKey| {
             let name = match (dimension, key.id()) {
                 (_, OTHER) => return Member::Other,
@@ -128,7 +127,18 @@ impl History {
             };
             name.map_or(Member::Unknown, Member::Named)
         };
-        self.rows.of(dimension).iter().map(|&(key, tally)| (member(key), tally)).collect()
+        self.rows.of(dimension).map(|(key, &tally)| (member(key), tally)).collect()
+    }
+
+    /// The ids of its present and former tracks, by the bits of their hashes that tokens have.
+    pub fn tracks(&self) -> BTreeMap<u64, &str> {
+        let tracks = self.campaign.spec.iter().flat_map(|spec| &spec.tracks).chain(&self.former_tracks);
+        tracks.map(|track| (track_key(track) & TRACK_MASK, track.as_str())).collect()
+    }
+
+    /// The sums from which its lift follows.
+    pub fn lift(&self) -> Lift {
+        Lift::of(&self.recent.buckets, self.campaign.spec.as_ref().is_some_and(|spec| !spec.counts_plays))
     }
 
     /// The spending plans that are still known, each with the time at which a change ended it.
@@ -143,10 +153,11 @@ impl History {
     /// The dimension that does not.
     pub fn check(&self) -> Result<(), String> {
         let ledger = Tally::of(self.campaign.settled_micros, &self.campaign.counters.unwrap_or_default());
+        let money = |tally: Tally| (tally.micros, tally.billed, tally.credited_micros, tally.reversed);
         for dimension in Dimension::COMPLETE {
             let mut sum = self.rows.sum(dimension);
             sum += self.opening.as_ref().map_or(Tally::default(), |opening| opening.tally);
-            if (sum.micros, sum.billed) != (ledger.micros, ledger.billed) && !mutant!(PastHistoryOverwritten) {
+            if money(sum) != money(ledger) && !mutant!(PastHistoryOverwritten) {
                 return Err(format!("its history by {dimension:?} has {sum:?}, but its ledger has {ledger:?}"));
             }
         }
@@ -158,8 +169,7 @@ impl Plan {
     /// The plan that a campaign follows now. It has none unless it is active.
     pub fn of(campaign: &Campaign) -> Option<Self> {
         let spec = campaign.spec.as_ref().filter(|_| campaign.state() == State::Active)?;
-        let (plan_from_ms, plan_from_micros) = (campaign.plan_from_ms, campaign.plan_from_micros);
-        let settings = Settings { plan_from_ms, plan_from_micros, ..Settings::from(spec) };
+        let settings = Settings::of(campaign)?;
         let (from_ms, micros) = (settings.plan_starts_ms(), settings.plan_micros());
         Some(Self { owner: spec.owner.clone(), from_ms, end_ms: spec.end_ms, micros })
     }

@@ -105,6 +105,12 @@ impl Ledger {
         self.verify();
     }
 
+    /// Bills one late play from free money.
+    pub fn settle_late(&mut self, price_micros: u64) {
+        self.settled += price_micros;
+        self.verify();
+    }
+
     /// Frees the money of `n` tokens: released, shrunk away, or unused at the closing.
     pub fn give_back(&mut self, n: u32, price_micros: u64) {
         let amount = price_micros.checked_mul(u64::from(n)).expect("no more was reserved than the budget");

@@ -8,6 +8,7 @@
 //!   [`spec`] checks settings against [`limits`]; a [`quote`] proves an offer, and a [`token`] proves a placement; a
 //!   repeated [`request`] is recognised, and a change can expect a [`version`]; digests compare the campaigns of a
 //!   [`backup`]. An allowance belongs to a [`day`], and the [`history`] tells when and where money was spent.
+//!   Grants leave a reserve for [`late`] plays, and [`lift`] estimates what the promotion has added.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
@@ -23,7 +24,9 @@ pub mod explain;
 pub mod guardrails;
 pub mod history;
 pub mod key_hash;
+pub mod late;
 pub mod ledger;
+pub mod lift;
 pub mod limits;
 pub mod markets;
 pub mod merge;

@@ -36,6 +36,8 @@ pub const HOLD_MIN_MS: u64 = 10_000;
 pub const HOLD_MAX_MS: u64 = 3_600_000;
 /// Hold time where the owner names none: a slate of half an hour whose last track is reported at its end.
 pub const HOLD_DEFAULT_MS: u64 = 2_700_000;
+/// Longest late window. Devices must go online once in 30 days to keep their downloads, and pipelines add some days.
+pub const LATE_WINDOW_MAX_MS: u64 = 35 * 24 * 3_600_000;
 /// What a hold time leaves for the report of an outcome: clients collect events, and networks falter. *proposer*
 pub const REPORTING_MS: u64 = 5_000;
 /// Length of a usual track: clients that report streams at their end need a hold time beyond it. *proposer*
@@ -80,7 +82,7 @@ pub const DELETIONS_REMEMBERED: usize = 4_096;
 pub const DELETED_ALLOWANCES_REMEMBERED: usize = 10 * (CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_MAX);
 /// Final ledgers of deleted campaigns kept per shard; beyond that the oldest go early. A tenth of the campaigns.
 pub const FINAL_LEDGERS_KEPT: usize = 10_000;
-/// Tokens of one allowance: eight bitmaps of 8 KiB each at most.
+/// Tokens of one allowance: ten bitmaps of 8 KiB each at most.
 pub const ALLOWANCE_TOKENS_MAX: u32 = 65_536;
 /// Open allowances per campaign; the next grant waits for a closing.
 pub const OPEN_ALLOWANCES_MAX: usize = 64;
@@ -108,6 +110,16 @@ pub const HISTORY_HOURS: u64 = 48;
 pub const HISTORY_KEPT_MS: u64 = 400 * 24 * 3_600_000;
 /// Bytes of a campaign's change log, which is some 700 changes of a budget. Beyond that the oldest changes are dropped.
 pub const CHANGE_LOG_BYTES_MAX: usize = 64 << 10;
+/// Readers of the feed.
+pub const FEED_READERS_MAX: usize = 8;
+/// The limit of a shard's backlog until an operator sets another one. That is some 600,000 rows.
+pub const FEED_LIMIT_DEFAULT_BYTES: u64 = 64 << 20;
+/// The lowest limit of a backlog, which is a few of its records.
+pub const FEED_LIMIT_MIN_BYTES: u64 = 16 << 10;
+/// The highest limit of a backlog. Every replica keeps it in memory.
+pub const FEED_LIMIT_MAX_BYTES: u64 = 4 << 30;
+/// Bytes of the name of a reader's batch, which is usually the path of a file.
+pub const FEED_BATCH_NAME_BYTES_MAX: usize = 500;
 /// Bytes of a campaign's encoded traffic estimates.
 pub const ESTIMATES_BYTES_MAX: usize = 65_536;
 /// Allowances closed, and allowances forgotten, by one command; the rest by the next. Keeps a command after a long

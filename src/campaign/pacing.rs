@@ -23,7 +23,8 @@ use super::{
     book::CampaignState,
     day::DAY_MS,
     explain::{Diagnosis, Funnel, Money, NO_TRAFFIC_MS},
-    proto::{Control, Counters, Spec},
+    late::LateReserve,
+    proto::{Campaign, Control, Counters, Spec},
     score::Weights,
     traffic::{Ratio, Shape, Traffic},
 };
@@ -124,6 +125,12 @@ impl From<&CampaignState> for Settings {
 }
 
 impl Settings {
+    /// The settings in a campaign's record, if it has any.
+    pub fn of(campaign: &Campaign) -> Option<Self> {
+        let Campaign { plan_from_ms, plan_from_micros, .. } = *campaign;
+        Some(Settings { plan_from_ms, plan_from_micros, ..Settings::from(campaign.spec.as_ref()?) })
+    }
+
     /// The time from which the plan runs.
     pub fn plan_starts_ms(&self) -> u64 {
         self.plan_from_ms.max(self.start_ms).min(self.end_ms)
@@ -213,6 +220,7 @@ pub struct Pacer {
     settings: Settings,
     mu: f64,
     quality: f64,
+    late_reserve: LateReserve,
     means: Means,
     ratios: Ratios,
     contests: Contests,
@@ -247,6 +255,7 @@ impl Pacer {
         Pacer {
             mu: START_MU,
             quality: 1.0,
+            late_reserve: LateReserve::default(),
             means: Means::default(),
             ratios: Ratios::default(),
             contests: Contests::default(),
@@ -295,6 +304,11 @@ impl Pacer {
     /// Sets the factor on all scores. See [`crate::quality::of_campaign`].
     pub fn set_quality(&mut self, quality: f64) {
         self.quality = quality;
+    }
+
+    /// Sets the money that the plans leave unspent for late plays.
+    pub fn set_late_reserve(&mut self, reserve: LateReserve) {
+        self.late_reserve = reserve;
     }
 
     /// One step: learns from what happened, plans the multiplier, and returns the weights to score with until the next

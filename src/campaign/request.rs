@@ -21,8 +21,13 @@ pub struct Asked<'a> {
 impl Caller {
     /// Whether the caller may see and change the campaigns of this owner.
     pub fn covers(&self, owner: &str) -> bool {
-        self.owners.is_empty() || self.owners.iter().any(|own| own == owner)
+        admits(&self.owners, owner)
     }
+}
+
+/// Whether a list of owners admits this owner. An empty list admits all.
+pub fn admits(owners: &[String], owner: &str) -> bool {
+    owners.is_empty() || owners.iter().any(|own| own == owner)
 }
 
 impl<'a> From<&'a str> for Asked<'a> {

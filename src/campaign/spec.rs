@@ -89,6 +89,7 @@ pub fn check_safe(spec: &Spec) -> Result<(), &'static str> {
         (spec.daily_cap_micros <= MICROS_MAX, "daily_cap_micros"),
         (spec.start_ms < spec.end_ms && spec.end_ms <= TIME_MAX_MS, "end_ms"),
         ((HOLD_MIN_MS..=HOLD_MAX_MS).contains(&spec.hold_ms), "hold_ms"),
+        (spec.late_window_ms <= LATE_WINDOW_MAX_MS, "late_window_ms"),
         (is_billable(spec.billable), "billable"),
         ((MIN_STREAM_MIN_MS..=MIN_STREAM_MAX_MS).contains(&spec.min_stream_ms), "min_stream_ms"),
         (finite, "relevance_floor, boost_cap or expected_billable_share"),
@@ -280,6 +281,9 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     errors.check("billable", is_billable(spec.billable), || "must be IMPRESSION or STREAM".into());
     range(errors, "min_stream_ms", spec.min_stream_ms, MIN_STREAM_MIN_MS, MIN_STREAM_MAX_MS);
     range(errors, "hold_ms", spec.hold_ms, HOLD_MIN_MS, HOLD_MAX_MS);
+    errors.check("late_window_ms", spec.late_window_ms <= LATE_WINDOW_MAX_MS, || {
+        format!("must be at most {LATE_WINDOW_MAX_MS} ms, which is 35 days")
+    });
 
     errors.check("relevance_floor", (0.0..=RELEVANCE_MAX).contains(&spec.relevance_floor), || {
         format!("must be a number from 0 to {RELEVANCE_MAX}")

@@ -19,7 +19,7 @@
 //! | arm | | 2 |
 //! | track: low bits of its hash | | 5 |
 //! | time of issue, UTC seconds | | 4 |
-//! | flags: 1 for a hold-out, 2 if the request set its own hold time | | 1 |
+//! | flags: 1 for a hold-out, 2 if the request set its own hold time, 4 if it counts for lift | | 1 |
 //! | MAC: BLAKE3 keyed hash of all bytes before it, truncated | 16 | 16 |
 //! | total | 58 | 64 |
 //!
@@ -40,8 +40,8 @@ use crate::{
 pub const TOKEN_V1_BYTES: usize = 58;
 /// The length of a token of version 2.
 pub const TOKEN_V2_BYTES: usize = 64;
-/// Keys valid at once: two during a rotation, more if the next rotation begins early.
-pub const TOKEN_KEYS_MAX: usize = 4;
+/// The most keys that are valid at once. A late window keeps several retired keys in use.
+pub const TOKEN_KEYS_MAX: usize = 16;
 /// The bits of a track's hash that a token keeps. Two of a campaign's 500 tracks share them once in nine million
 /// campaigns.
 pub const TRACK_MASK: u64 = (1 << 40) - 1;
@@ -51,6 +51,7 @@ const MAC_BYTES: usize = 16;
 const EXPIRY_MAX_MS: u64 = (1 << 48) - 1;
 const HOLD_OUT: u64 = 1;
 const OWN_HOLD: u64 = 2;
+const MEASURED: u64 = 4;
 
 const _: () = assert!(ALLOWANCE_TOKENS_MAX <= 1 << 16, "a sequence number has two bytes in version 2");
 
@@ -62,6 +63,12 @@ pub fn campaign_key(name: &str) -> u64 {
 /// The hash of a listener's id. Fixed for ever.
 pub fn listener_hash(listener_id: &str) -> u64 {
     xxh3_64(listener_id.as_bytes())
+}
+
+/// The name under which a listener appears in the feed and the decision log. Without the key, nobody can tell which
+/// listener it belongs to.
+pub fn pseudonym(key: &[u8; 32], listener: u64) -> String {
+    blake3::keyed_hash(key, &listener.to_be_bytes()).to_hex()[..16].to_owned()
 }
 
 /// The hash of a track's id. Fixed for ever.
@@ -130,6 +137,8 @@ pub struct Origin {
     pub hold_out: bool,
     /// Whether the request set its own hold time.
     pub own_hold: bool,
+    /// Whether the token counts for lift.
+    pub measured: bool,
 }
 
 impl TokenFields {
@@ -227,8 +236,10 @@ impl TokenKeys {
         token.put(4, fields.number).put(sequence_bytes, fields.sequence).put(8, fields.listener);
         match fields.details {
             TokenDetails::V1 { surface, expiry_ms } => token.put(2, surface).put(6, expiry_ms.min(EXPIRY_MAX_MS)),
-            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold }) => {
-                let flags = (u64::from(hold_out) * HOLD_OUT) | (u64::from(own_hold) * OWN_HOLD);
+            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured }) => {
+                let flags = (u64::from(hold_out) * HOLD_OUT)
+                    | (u64::from(own_hold) * OWN_HOLD)
+                    | (u64::from(measured) * MEASURED);
                 token.put(2, surface).bytes(&market).put(2, arm).put(5, track).put(4, issued_s).put(1, flags)
             }
         };
@@ -265,8 +276,8 @@ impl TokenKeys {
         } else {
             let (market, arm) = ((read.take(2) as u16).to_be_bytes(), read.take(2) as u16);
             let (track, issued_s, flags) = (read.take(5), read.take(4) as u32, read.take(1));
-            let (hold_out, own_hold) = (flags & HOLD_OUT != 0, flags & OWN_HOLD != 0);
-            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold })
+            let [hold_out, own_hold, measured] = [HOLD_OUT, OWN_HOLD, MEASURED].map(|flag| flags & flag != 0);
+            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured })
         };
         Ok(TokenFields { campaign, incarnation, number, sequence, listener, details })
     }

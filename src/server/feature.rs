@@ -39,6 +39,7 @@
 //!   - Final ledgers in a restore ([`RESTORED_LEDGERS`]).
 //!   - The archive, with each campaign's history and change log ([`HISTORY`]).
 //!   - Daily caps, time zones, goals in plays and display names ([`CAMPAIGN_TERMS`]).
+//!   - Late windows and reversals ([`LATE_OUTCOMES`]), and the feed ([`FEED`]).
 //!   - Hold-outs and the plays of each track. They need no check of their own, because only a token of version 2 has
 //!     the flag and the track.
 //!
@@ -133,6 +134,12 @@ pub const CAMPAIGN_TERMS: u32 = 4;
 /// From this level on every node obeys blocked tracks, the role `reader` and the owners of an access token.
 pub const LABEL_ACCESS: u32 = 4;
 
+/// From this level on a campaign may have a late window, plays can be reversed, and all token keys can be dropped.
+pub const LATE_OUTCOMES: u32 = 4;
+
+/// From this level on the book keeps a feed for its readers, and every node can record decisions.
+pub const FEED: u32 = 4;
+
 /// From this level on every leader can explain a campaign with a checklist.
 pub const CHECKLISTS: u32 = 4;
 
@@ -149,12 +156,14 @@ pub fn needed_by(spec: &Spec) -> Option<(&'static str, u32)> {
         ("daily_cap_micros", CAMPAIGN_TERMS, spec.daily_cap_micros > 0),
         ("time_zone", CAMPAIGN_TERMS, !spec.time_zone.is_empty()),
         ("display_name", CAMPAIGN_TERMS, !spec.display_name.is_empty()),
+        ("late_window_ms", LATE_OUTCOMES, spec.late_window_ms > 0),
     ];
     settings.into_iter().find(|(.., is_set)| *is_set).map(|(field, level, _)| (field, level))
 }
 
 /// An outcome as the leaders in a cluster of this level understand it.
 pub fn outcome(level: u32, mut outcome: Outcome) -> Outcome {
+    outcome.on_time_only &= level >= LATE_OUTCOMES;
     if level < LAST_REPORTS && std::mem::take(&mut outcome.last) {
         // Older programs read a length only from a stream, and a long play must bill even if a skip has ended it.
         if outcome.kind() == OutcomeKind::Skip && outcome.stream_ms > 0 {
@@ -165,7 +174,12 @@ pub fn outcome(level: u32, mut outcome: Outcome) -> Outcome {
 }
 
 /// The command for outcomes in a cluster of this level. `surfaces` has the names of the surfaces, from number 1 on.
-pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &[String]) -> Kind {
+pub fn outcomes(level: u32, outcomes: Vec<Outcome>, now_ms: u64, surfaces: &[String]) -> Kind {
+    Kind::Settle(settle(level, outcomes, now_ms, surfaces))
+}
+
+/// The content of [`outcomes`].
+pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &[String]) -> Settle {
     let counts_listeners = level >= LISTENERS;
     if !counts_listeners {
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
@@ -178,7 +192,7 @@ pub fn outcomes(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &
         }
     }
     let (one_play, overflows) = (level >= ONE_PLAY, level >= OVERFLOW);
-    Kind::Settle(Settle { outcomes, one_play, now_ms, overflows, archives, surfaces: used })
+    Settle { outcomes, one_play, now_ms, overflows, archives, surfaces: used }
 }
 
 /// The command for a change of settings in a cluster of this level.

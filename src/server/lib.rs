@@ -12,9 +12,10 @@
 //! | [`cell`] | What the score path reads about one campaign. |
 //! | [`shard`] | The book and the cells of one shard, and the state machine that updates them. |
 //! | [`actor`] | One supervised actor for each active campaign. |
-//! | [`peer`], [`status`], `topology` | Calls to other nodes, the cluster's health, its leaders and the catalog. |
+//! | [`peer`], `decision_log` | Calls to other nodes, and the sampled decisions that wait for their readers. |
+//! | [`status`], `topology` | The cluster's health, its leaders and the catalog. |
 //! | `exchange` | Reports from cells to leaders, and their answers. |
-//! | [`campaigns`] | Reads and writes of campaigns. |
+//! | [`campaigns`] | Reads and writes of campaigns, and the feed. |
 //! | [`router`] | Scores and outcomes. |
 //! | [`operation`], [`node`] | Operations as operators see them, and the node that joins all parts. |
 //! | [`handlers`] | The gRPC server of `andante.v1`, and HTTP for metrics and probes. |
@@ -27,6 +28,7 @@ pub mod campaigns;
 pub mod cell;
 pub mod clock;
 pub mod config;
+mod decision_log;
 mod directory_setting;
 mod documented;
 mod exchange;

@@ -80,6 +80,7 @@ impl Method {
                 | WatchPacing
                 | ListCampaignChanges
                 | GetReport
+                | GetLift
                 | GetServerInfo
         )
     }
@@ -92,6 +93,7 @@ rpcs! {
     }
     OutcomeService {
         Report: Some(Role::Outcome), WRITES;
+        Reverse: Some(Role::Reversal), WRITES;
     }
     CampaignService {
         CreateCampaign: Some(Role::Campaign), WRITES;
@@ -108,9 +110,20 @@ rpcs! {
         WatchPacing: Some(Role::Reader), READS;
         ListCampaignChanges: Some(Role::Reader), READS;
         GetReport: Some(Role::Reader), READS;
+        GetLift: Some(Role::Reader), READS;
         BlockTrack: Some(Role::Campaign), WRITES;
         UnblockTrack: Some(Role::Campaign), WRITES;
         ListBlockedTracks: Some(Role::Reader), READS;
+    }
+    FeedService {
+        CreateFeedReader: Some(Role::Feed), WRITES;
+        DeleteFeedReader: Some(Role::Feed), WRITES;
+        GetFeedStatus: Some(Role::Feed), READS;
+        SetFeedLimit: Some(Role::Operator), WRITES;
+        ReadFeed: Some(Role::Feed), READS;
+        AcknowledgeFeed: Some(Role::Feed), WRITES;
+        ReserveFeedBatch: Some(Role::Feed), WRITES;
+        WatchDecisions: Some(Role::Feed), READS;
     }
     ServerService {
         GetServerInfo: ANY, READS;

@@ -138,6 +138,7 @@ impl Settings {
             promoted_share,
             skip_margin,
             currency: Currency::UNNAMED,
+            late_window_ms: 0,
         }
     }
 

@@ -119,10 +119,15 @@ pub struct GetAuthorityResponse {
 }
 /// The request of RotateTokenKeys.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RotateTokenKeysRequest {}
+pub struct RotateTokenKeysRequest {
+    /// Drops all earlier keys and signs with the new one at once. Use it if a key has leaked. No token or quote that was
+    /// issued before the call can be used any more, so those plays are not billed. This needs feature level 4.
+    #[prost(bool, tag = "1")]
+    pub drop_old: bool,
+}
 /// The response of RotateTokenKeys.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateTokenKeysResponse {
     /// The id of the key that signs tokens now.
     #[prost(uint32, tag = "1")]
@@ -133,6 +138,9 @@ pub struct RotateTokenKeysResponse {
     /// When the new key starts signing tokens, in UTC milliseconds.
     #[prost(uint64, tag = "3")]
     pub mints_from_ms: u64,
+    /// The ids of the keys that `drop_old` has dropped.
+    #[prost(uint32, repeated, tag = "4")]
+    pub dropped: ::prost::alloc::vec::Vec<u32>,
 }
 /// What an access token allows. The first paragraph of each value is also its help in `andante access token create`.
 #[cfg_attr(
@@ -159,6 +167,14 @@ pub enum Role {
     ///
     /// The role `campaign` includes it. It needs feature level 4.
     Reader = 5,
+    /// Allows reading the feed and the decision log of all campaigns, and managing the feed's readers.
+    ///
+    /// It needs feature level 4.
+    Feed = 6,
+    /// Allows reversing billed plays.
+    ///
+    /// It needs feature level 4.
+    Reversal = 7,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -173,6 +189,8 @@ impl Role {
             Self::Campaign => "ROLE_CAMPAIGN",
             Self::Operator => "ROLE_OPERATOR",
             Self::Reader => "ROLE_READER",
+            Self::Feed => "ROLE_FEED",
+            Self::Reversal => "ROLE_REVERSAL",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -184,6 +202,8 @@ impl Role {
             "ROLE_CAMPAIGN" => Some(Self::Campaign),
             "ROLE_OPERATOR" => Some(Self::Operator),
             "ROLE_READER" => Some(Self::Reader),
+            "ROLE_FEED" => Some(Self::Feed),
+            "ROLE_REVERSAL" => Some(Self::Reversal),
             _ => None,
         }
     }
@@ -410,7 +430,7 @@ pub mod access_service_client {
         }
         /// Replaces the key that signs placement tokens, without waiting for the next scheduled rotation. Nodes receive the
         /// new key at once and start signing with it a little later. Tokens that were signed earlier stay valid until they
-        /// expire.
+        /// expire, unless `drop_old` is set.
         ///
         /// Not safe to repeat. A repeated call can start another rotation.
         pub async fn rotate_token_keys(
@@ -505,7 +525,7 @@ pub mod access_service_server {
         >;
         /// Replaces the key that signs placement tokens, without waiting for the next scheduled rotation. Nodes receive the
         /// new key at once and start signing with it a little later. Tokens that were signed earlier stay valid until they
-        /// expire.
+        /// expire, unless `drop_old` is set.
         ///
         /// Not safe to repeat. A repeated call can start another rotation.
         async fn rotate_token_keys(
@@ -908,6 +928,84 @@ pub mod access_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The request of GetLift. Without a campaign and an owner, it covers all campaigns that the caller may see.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetLiftRequest {
+    /// If set, only the campaigns that have or had this name are included.
+    #[prost(string, tag = "1")]
+    pub campaign: ::prost::alloc::string::String,
+    /// If set, only the campaigns of this owner are included.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+}
+/// The response of GetLift. Only placements that were claimed with `measures_lift` or `hold_out` count. Each campaign is
+/// compared with its own hold-outs, and the results are added up.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetLiftResponse {
+    /// The cluster's currency. It is empty if the operator has not named one.
+    #[prost(string, tag = "1")]
+    pub currency: ::prost::alloc::string::String,
+    /// The number of campaigns that are included. Each has at least two listeners in both groups.
+    #[prost(uint64, tag = "2")]
+    pub campaigns: u64,
+    /// The number of campaigns that were left out, because they lack listeners in one of the groups.
+    #[prost(uint64, tag = "3")]
+    pub campaigns_left_out: u64,
+    /// The placements of listeners who got the promotion. If no campaign is included, both groups show the campaigns that
+    /// were left out.
+    #[prost(message, optional, tag = "4")]
+    pub promoted: ::core::option::Option<LiftGroup>,
+    /// The placements of listeners who were held out.
+    #[prost(message, optional, tag = "5")]
+    pub held_out: ::core::option::Option<LiftGroup>,
+    /// The money that the promoted placements billed within their hold time, in micros.
+    #[prost(uint64, tag = "6")]
+    pub spent_micros: u64,
+    /// The estimate. It is unset if there is not enough data yet.
+    #[prost(message, optional, tag = "7")]
+    pub estimate: ::core::option::Option<LiftEstimate>,
+    /// Without an estimate, about how many more promoted placements are needed.
+    #[prost(uint64, tag = "8")]
+    pub promoted_needed: u64,
+    /// Without an estimate, about how many more hold-outs are needed.
+    #[prost(uint64, tag = "9")]
+    pub held_out_needed: u64,
+}
+/// The placements of one group of listeners.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LiftGroup {
+    /// The number of claimed placements.
+    #[prost(uint64, tag = "1")]
+    pub placements: u64,
+    /// The number of those that became a stream. Late plays are left out in both groups.
+    #[prost(uint64, tag = "2")]
+    pub streams: u64,
+}
+/// The effect of the promotion.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct LiftEstimate {
+    /// The streams that the promoted listeners would not have played without the promotion. It can be negative.
+    #[prost(double, tag = "1")]
+    pub additional_streams: f64,
+    /// The lower end of the 95 % interval. The effect is significant if this is above 0.
+    #[prost(double, tag = "2")]
+    pub additional_streams_low: f64,
+    /// The upper end of the 95 % interval.
+    #[prost(double, tag = "3")]
+    pub additional_streams_high: f64,
+    /// The price of one additional stream, in micros. It is unset unless `additional_streams` is above 0.
+    #[prost(double, optional, tag = "4")]
+    pub price_micros: ::core::option::Option<f64>,
+    /// The lower end of the price's interval. It is unset unless `additional_streams_high` is above 0.
+    #[prost(double, optional, tag = "5")]
+    pub price_low_micros: ::core::option::Option<f64>,
+    /// The upper end of the price's interval. It is unset unless `additional_streams_low` is above 0.
+    #[prost(double, optional, tag = "6")]
+    pub price_high_micros: ::core::option::Option<f64>,
+}
 /// The request of GetReport.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetReportRequest {
@@ -958,7 +1056,7 @@ pub struct ReportSummary {
     #[prost(message, optional, tag = "4")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub total: ::core::option::Option<ReportFigures>,
-    /// Whether the money of the period can no longer change.
+    /// Whether the money of the period can no longer change, not even by late billings or credits.
     #[prost(bool, tag = "5")]
     pub is_final: bool,
     /// From when on the money of the period is expected to be final, in UTC milliseconds. An outage can delay that.
@@ -1046,6 +1144,15 @@ pub struct ReportFigures {
     /// The number of hold-outs whose track was streamed without the promotion.
     #[prost(uint64, tag = "12")]
     pub held_out_streams: u64,
+    /// The money of billed plays that were reversed, in micros. The owner owes `spent_micros` minus this amount.
+    #[prost(uint64, tag = "13")]
+    pub credited_micros: u64,
+    /// The number of plays that were reversed. They remain part of `billed` or `goal_plays`.
+    #[prost(uint64, tag = "14")]
+    pub reversed: u64,
+    /// The number of late plays that could not bill, because no money was free.
+    #[prost(uint64, tag = "15")]
+    pub unfunded: u64,
 }
 /// What the rows of a report are grouped by. The comments are also the help of `andante report --by`.
 #[cfg_attr(
@@ -1260,6 +1367,12 @@ pub struct CampaignSpec {
     /// A name for people, such as `Spring Single`, of up to 300 bytes. It needs feature level 4.
     #[prost(string, tag = "24")]
     pub display_name: ::prost::alloc::string::String,
+    /// How long after its hold time a token can still bill, in milliseconds, up to 3,024,000,000 (35 days). A late outcome
+    /// bills only if the budget and the daily cap of the token's day have money left. Billed plays can be reversed for
+    /// the same time. A token keeps the window that applied when it was issued. 0 means no window, and an unset field
+    /// means the cluster's `late_window_ms`. A window needs feature level 4.
+    #[prost(uint64, optional, tag = "25")]
+    pub late_window_ms: ::core::option::Option<u64>,
 }
 /// A campaign with its settings, state and ledger.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1368,6 +1481,22 @@ pub struct Ledger {
     /// The number of hold-outs whose track was streamed without the promotion.
     #[prost(uint64, tag = "14")]
     pub held_out_streams: u64,
+    /// The number of billed outcomes that came in the late window. They are part of `billed`.
+    #[prost(uint64, tag = "15")]
+    pub billed_late: u64,
+    /// The number of late plays that could not bill, because no money was free.
+    #[prost(uint64, tag = "16")]
+    pub unfunded: u64,
+    /// The number of billed plays that were reversed. They remain part of `billed`.
+    #[prost(uint64, tag = "17")]
+    pub reversed: u64,
+    /// The money of the reversed plays, in micros. The owner owes `settled_micros` minus this amount. A credit does not
+    /// return to the budget.
+    #[prost(uint64, tag = "18")]
+    pub credited_micros: u64,
+    /// The part of the budget that pacing keeps for late plays, in micros.
+    #[prost(uint64, tag = "19")]
+    pub late_reserve_micros: u64,
 }
 /// The request of CreateCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2755,6 +2884,34 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "GetReport"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns
+        /// are included. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_lift(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetLiftRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetLiftResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/GetLift",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "GetLift"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
         /// billed. The caller's access token must not be bound to owners. The cluster must use feature level 4 or later.
         ///
@@ -3012,6 +3169,14 @@ pub mod campaign_service_server {
             &self,
             request: tonic::Request<super::GetReportRequest>,
         ) -> std::result::Result<tonic::Response<Self::GetReportStream>, tonic::Status>;
+        /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns
+        /// are included. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_lift(
+            &self,
+            request: tonic::Request<super::GetLiftRequest>,
+        ) -> std::result::Result<tonic::Response<super::GetLiftResponse>, tonic::Status>;
         /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
         /// billed. The caller's access token must not be bound to owners. The cluster must use feature level 4 or later.
         ///
@@ -3774,6 +3939,51 @@ pub mod campaign_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/GetLift" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetLiftSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::GetLiftRequest>
+                    for GetLiftSvc<T> {
+                        type Response = super::GetLiftResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetLiftRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::get_lift(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetLiftSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -4703,6 +4913,10 @@ pub struct ClusterSettings {
     /// converts no amount. It needs feature level 4.
     #[prost(string, tag = "7")]
     pub currency: ::prost::alloc::string::String,
+    /// The late window of campaigns that do not set their own, in milliseconds, up to 3,024,000,000 (35 days). The default
+    /// is 0. A change does not affect existing campaigns. A value above 0 needs feature level 4.
+    #[prost(uint64, tag = "8")]
+    pub late_window_ms: u64,
 }
 /// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6182,7 +6396,8 @@ pub mod backup_service_client {
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
         /// that number. It then applies the backup's settings, except `heal_after_ms`. For `promoted_share` and `skip_margin`,
-        /// it keeps the cluster's own value if that is lower. Finally it locks all shards for everything but the restore.
+        /// it keeps the cluster's own value if that is lower, and for `late_window_ms` if it is higher. Finally it locks all
+        /// shards for everything but the restore.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -6336,7 +6551,8 @@ pub mod backup_service_server {
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
         /// that number. It then applies the backup's settings, except `heal_after_ms`. For `promoted_share` and `skip_margin`,
-        /// it keeps the cluster's own value if that is lower. Finally it locks all shards for everything but the restore.
+        /// it keeps the cluster's own value if that is lower, and for `late_window_ms` if it is higher. Finally it locks all
+        /// shards for everything but the restore.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -6775,515 +6991,6 @@ pub mod backup_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// The request of Report.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReportRequest {
-    /// Required. 1 to 1,000 events.
-    #[prost(message, repeated, tag = "1")]
-    pub events: ::prost::alloc::vec::Vec<OutcomeEvent>,
-}
-/// One thing that happened to one placement.
-#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OutcomeEvent {
-    /// Required. The placement's token, exactly as Claim or Score returned it.
-    #[prost(bytes = "vec", tag = "1")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(deserialize_with = "crate::json::token::deserialize")
-    )]
-    pub token: ::prost::alloc::vec::Vec<u8>,
-    /// Required. What happened to the placement.
-    #[prost(enumeration = "OutcomeKind", tag = "2")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<OutcomeKind, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<OutcomeKind, _>"
-        )
-    )]
-    pub kind: i32,
-    /// How long the track was played, in milliseconds, at most 86,400,000 (one day). It counts for STREAM and for a last
-    /// report of any kind.
-    #[prost(uint64, tag = "3")]
-    #[cfg_attr(feature = "serde", serde(default))]
-    pub stream_ms: u64,
-    /// Marks the last report of this play. `stream_ms` must then be the play's total length, also for a SKIP. The play is
-    /// judged by that length, so earlier reports may still arrive later. A campaign that pays for impressions is billed by
-    /// any last report.
-    ///
-    /// If the play does not bill, its money is freed at once and the status is RELEASED. Unlike NOT_USED, the play still
-    /// counts for the frequency cap, and a later SKIP or SAVE is still recorded. With NOT_USED this field has no effect.
-    /// Until the cluster uses feature level 4, the report frees nothing, and a last SKIP counts as a STREAM of its length.
-    #[prost(bool, tag = "4")]
-    #[cfg_attr(feature = "serde", serde(default))]
-    pub last: bool,
-}
-/// The response of Report.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ReportResponse {
-    /// One result for each event, in the order of the request.
-    #[prost(message, repeated, tag = "1")]
-    pub results: ::prost::alloc::vec::Vec<OutcomeResult>,
-}
-/// The result of one event.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OutcomeResult {
-    /// What Andante did with the event.
-    #[prost(enumeration = "OutcomeStatus", tag = "1")]
-    pub status: i32,
-    /// An explanation for people. It may be empty.
-    #[prost(string, tag = "2")]
-    pub detail: ::prost::alloc::string::String,
-    /// True if the node tried to apply this event more than once during the call. In that case, DUPLICATE may mean that an
-    /// earlier attempt in this same call counted the event.
-    #[prost(bool, tag = "3")]
-    pub retried: bool,
-    /// The amount that this event billed, in micros. It is 0 unless the status is BILLED, and may be 0 until the cluster
-    /// uses feature level 4.
-    #[prost(uint64, tag = "4")]
-    pub billed_micros: u64,
-}
-/// What happened to a placement. The first paragraph of each value is also its help in `andante outcome`.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Deserialize),
-    serde(rename_all = "SCREAMING_SNAKE_CASE")
-)]
-#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum OutcomeKind {
-    /// Not set. This value is invalid in a request.
-    #[cfg_attr(feature = "serde", serde(skip_deserializing))]
-    #[cfg_attr(feature = "clap", value(skip))]
-    Unspecified = 0,
-    /// The track was shown to the listener or started playing.
-    Impression = 1,
-    /// The track was played for some time.
-    ///
-    /// A campaign that pays for streams is billed if the play reached its minimum stream length, 30 seconds by default. A
-    /// shorter play is only recorded. A token keeps the minimum length and the price that applied when its money was
-    /// reserved.
-    Stream = 2,
-    /// The listener skipped the track.
-    ///
-    /// A skip frees the token's money only if it is marked as the last report. It does not count against the campaign if
-    /// the play also counts as a stream.
-    Skip = 3,
-    /// The listener saved the track to their collection.
-    Save = 4,
-    /// The placement will not bill, so its reserved money is freed.
-    ///
-    /// Report this for a track that was never played. Later events for the token are ignored. If the token has already
-    /// billed, nothing changes and the status is DUPLICATE.
-    NotUsed = 5,
-}
-impl OutcomeKind {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "OUTCOME_KIND_UNSPECIFIED",
-            Self::Impression => "OUTCOME_KIND_IMPRESSION",
-            Self::Stream => "OUTCOME_KIND_STREAM",
-            Self::Skip => "OUTCOME_KIND_SKIP",
-            Self::Save => "OUTCOME_KIND_SAVE",
-            Self::NotUsed => "OUTCOME_KIND_NOT_USED",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "OUTCOME_KIND_UNSPECIFIED" => Some(Self::Unspecified),
-            "OUTCOME_KIND_IMPRESSION" => Some(Self::Impression),
-            "OUTCOME_KIND_STREAM" => Some(Self::Stream),
-            "OUTCOME_KIND_SKIP" => Some(Self::Skip),
-            "OUTCOME_KIND_SAVE" => Some(Self::Save),
-            "OUTCOME_KIND_NOT_USED" => Some(Self::NotUsed),
-            _ => None,
-        }
-    }
-}
-/// What Andante did with an event. Report the event again after UNAVAILABLE or UNKNOWN. Every other status is final.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Serialize),
-    serde(rename_all = "SCREAMING_SNAKE_CASE")
-)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum OutcomeStatus {
-    /// Not set.
-    Unspecified = 0,
-    /// The event billed the campaign. The billing is durable.
-    Billed = 1,
-    /// The event was recorded durably but did not bill. For example, it was a skip or a play that was too short.
-    Recorded = 2,
-    /// Nothing changed, because this event was already recorded. A short play of a token that already counts as a stream
-    /// also gets this status.
-    Duplicate = 3,
-    /// The token was released by this event or an earlier one. It will never be billed.
-    Released = 4,
-    /// The event came too late, because the token's allowance has closed. The token was not billed and never will be.
-    RefusedClosed = 5,
-    /// The token's allowance closed so long ago that it is no longer remembered. This event did not bill, but an earlier
-    /// report may have.
-    ClosedUnknown = 6,
-    /// The token is damaged or was not issued by this cluster. A token is also invalid if the cluster has been restored
-    /// from a backup since it was issued, or if its campaign was deleted and created again and the retry window has
-    /// passed.
-    InvalidToken = 7,
-    /// The token's campaign no longer exists, so nothing was recorded. During the retry window after the deletion, an
-    /// event that was recorded earlier gets DUPLICATE or RELEASED instead. After the window, it gets this status too.
-    UnknownCampaign = 8,
-    /// The event was not applied. Report it again.
-    Unavailable = 9,
-    /// The event may or may not have been applied. Report it again to find out.
-    Unknown = 10,
-    /// The event's kind is missing or unknown, or `stream_ms` is longer than any play can be.
-    InvalidEvent = 11,
-}
-impl OutcomeStatus {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Unspecified => "OUTCOME_STATUS_UNSPECIFIED",
-            Self::Billed => "OUTCOME_STATUS_BILLED",
-            Self::Recorded => "OUTCOME_STATUS_RECORDED",
-            Self::Duplicate => "OUTCOME_STATUS_DUPLICATE",
-            Self::Released => "OUTCOME_STATUS_RELEASED",
-            Self::RefusedClosed => "OUTCOME_STATUS_REFUSED_CLOSED",
-            Self::ClosedUnknown => "OUTCOME_STATUS_CLOSED_UNKNOWN",
-            Self::InvalidToken => "OUTCOME_STATUS_INVALID_TOKEN",
-            Self::UnknownCampaign => "OUTCOME_STATUS_UNKNOWN_CAMPAIGN",
-            Self::Unavailable => "OUTCOME_STATUS_UNAVAILABLE",
-            Self::Unknown => "OUTCOME_STATUS_UNKNOWN",
-            Self::InvalidEvent => "OUTCOME_STATUS_INVALID_EVENT",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "OUTCOME_STATUS_UNSPECIFIED" => Some(Self::Unspecified),
-            "OUTCOME_STATUS_BILLED" => Some(Self::Billed),
-            "OUTCOME_STATUS_RECORDED" => Some(Self::Recorded),
-            "OUTCOME_STATUS_DUPLICATE" => Some(Self::Duplicate),
-            "OUTCOME_STATUS_RELEASED" => Some(Self::Released),
-            "OUTCOME_STATUS_REFUSED_CLOSED" => Some(Self::RefusedClosed),
-            "OUTCOME_STATUS_CLOSED_UNKNOWN" => Some(Self::ClosedUnknown),
-            "OUTCOME_STATUS_INVALID_TOKEN" => Some(Self::InvalidToken),
-            "OUTCOME_STATUS_UNKNOWN_CAMPAIGN" => Some(Self::UnknownCampaign),
-            "OUTCOME_STATUS_UNAVAILABLE" => Some(Self::Unavailable),
-            "OUTCOME_STATUS_UNKNOWN" => Some(Self::Unknown),
-            "OUTCOME_STATUS_INVALID_EVENT" => Some(Self::InvalidEvent),
-            _ => None,
-        }
-    }
-}
-/// Generated client implementations.
-pub mod outcome_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Records what listeners did with placements, and bills the campaigns.
-    #[derive(Debug, Clone)]
-    pub struct OutcomeServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl<T> OutcomeServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> OutcomeServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            OutcomeServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Reports up to 1,000 events and returns one result for each. Check every result, because the call can succeed while
-        /// single events fail.
-        ///
-        /// You can report a play several times while it continues, and the reports may arrive in any order. The play is
-        /// counted once. It counts as a stream if any of the reports reaches the minimum stream length.
-        ///
-        /// Safe to repeat. Each kind of event is counted once per token, and a token is billed at most once.
-        pub async fn report(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ReportRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OutcomeService/Report",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OutcomeService", "Report"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-/// Generated server implementations.
-pub mod outcome_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with OutcomeServiceServer.
-    #[async_trait]
-    pub trait OutcomeService: std::marker::Send + std::marker::Sync + 'static {
-        /// Reports up to 1,000 events and returns one result for each. Check every result, because the call can succeed while
-        /// single events fail.
-        ///
-        /// You can report a play several times while it continues, and the reports may arrive in any order. The play is
-        /// counted once. It counts as a stream if any of the reports reaches the minimum stream length.
-        ///
-        /// Safe to repeat. Each kind of event is counted once per token, and a token is billed at most once.
-        async fn report(
-            &self,
-            request: tonic::Request<super::ReportRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status>;
-    }
-    /// Records what listeners did with placements, and bills the campaigns.
-    #[derive(Debug)]
-    pub struct OutcomeServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> OutcomeServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for OutcomeServiceServer<T>
-    where
-        T: OutcomeService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/andante.v1.OutcomeService/Report" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReportSvc<T: OutcomeService>(pub Arc<T>);
-                    impl<
-                        T: OutcomeService,
-                    > tonic::server::UnaryService<super::ReportRequest>
-                    for ReportSvc<T> {
-                        type Response = super::ReportResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReportRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OutcomeService>::report(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReportSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for OutcomeServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "andante.v1.OutcomeService";
-    impl<T> tonic::server::NamedService for OutcomeServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
 /// A listener and the tracks that the caller is considering for them.
 #[cfg_attr(
     feature = "serde",
@@ -7314,8 +7021,8 @@ pub struct ScoreRequest {
     pub slots: u32,
     /// An earlier expiry for this response's tokens, in milliseconds from now, from 1,000 to 3,600,000. 0 means each
     /// campaign's own hold time. After `expires_ms`, a token is no longer guaranteed to be billable, but it still bills
-    /// while its allowance is open. Its money does not return sooner. Most callers leave this unset. It must be 0 with
-    /// `offers`, because Claim has its own `hold_ms`.
+    /// while its allowance is open. Its money does not return sooner, and it never bills in a late window. Most callers
+    /// leave this unset. It must be 0 with `offers`, because Claim has its own `hold_ms`.
     #[prost(uint64, tag = "7")]
     pub hold_ms: u64,
     /// The optional name of the model that computed the relevances, up to 64 bytes. Relevances are compared only with
@@ -7484,6 +7191,10 @@ pub struct ClaimRequest {
     /// limited by itself, so claim a slate's offers in one call.
     #[prost(uint32, tag = "5")]
     pub slate_size: u32,
+    /// Says that the caller holds out a share of its listeners, and that this listener could have been one of them. The
+    /// placements then count for GetLift, whether or not you report an outcome for them. `hold_out` implies it.
+    #[prost(bool, tag = "6")]
+    pub measures_lift: bool,
 }
 /// The response of Claim.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8237,6 +7948,2104 @@ pub mod score_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "andante.v1.ScoreService";
     impl<T> tonic::server::NamedService for ScoreServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// The request of CreateFeedReader.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateFeedReaderRequest {
+    /// Required. A name of 1 to 63 lowercase letters, digits, dots, underscores or hyphens.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Whether the reader also gets an OUTCOME row for every outcome that does not bill.
+    #[prost(bool, tag = "2")]
+    pub all_outcomes: bool,
+}
+/// The response of CreateFeedReader.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateFeedReaderResponse {
+    /// The reader.
+    #[prost(message, optional, tag = "1")]
+    pub reader: ::core::option::Option<FeedReader>,
+    /// False if the reader existed already.
+    #[prost(bool, tag = "2")]
+    pub created: bool,
+}
+/// The request of DeleteFeedReader.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteFeedReaderRequest {
+    /// Required. The name of the reader.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+/// The response of DeleteFeedReader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteFeedReaderResponse {}
+/// The request of GetFeedStatus.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetFeedStatusRequest {}
+/// The response of GetFeedStatus.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetFeedStatusResponse {
+    /// The readers, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub readers: ::prost::alloc::vec::Vec<FeedReader>,
+    /// The size of the largest backlog of a shard, in bytes.
+    #[prost(uint64, tag = "2")]
+    pub backlog_bytes: u64,
+    /// The limit of each shard's backlog, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub limit_bytes: u64,
+    /// The cluster's currency. It is empty if the operator has not named one.
+    #[prost(string, tag = "4")]
+    pub currency: ::prost::alloc::string::String,
+}
+/// A named reader of the feed.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedReader {
+    /// The reader's name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Whether it also gets the outcomes that do not bill.
+    #[prost(bool, tag = "2")]
+    pub all_outcomes: bool,
+    /// When it was created, in UTC milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub created_ms: u64,
+    /// The number of rows in the backlog after its acknowledged positions, including rows for other readers.
+    #[prost(uint64, tag = "4")]
+    pub lag_rows: u64,
+    /// The age of the oldest of these rows, in milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub lag_ms: u64,
+    /// The number of rows that were dropped before it had acknowledged them.
+    #[prost(uint64, tag = "6")]
+    pub dropped_rows: u64,
+    /// Identifies this reader in this cluster. A later reader of the same name has another id, and begins with its own
+    /// OPENING rows.
+    #[prost(string, tag = "7")]
+    pub id: ::prost::alloc::string::String,
+    /// The acknowledged position in each shard, sorted by shard.
+    #[prost(message, repeated, tag = "8")]
+    pub cursors: ::prost::alloc::vec::Vec<FeedCursor>,
+}
+/// The request of SetFeedLimit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetFeedLimitRequest {
+    /// Required. The limit of each shard's backlog, in bytes, from 16 KiB to 4 GiB. It is 64 MiB until it is set. Every
+    /// replica keeps its backlog in memory.
+    #[prost(uint64, tag = "1")]
+    pub limit_bytes: u64,
+}
+/// The response of SetFeedLimit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetFeedLimitResponse {}
+/// A reader's place in the feed of one shard.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedCursor {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The position of the next row to read.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    /// The id of the reader. A call with the cursor of another reader or cluster fails.
+    #[prost(string, tag = "3")]
+    pub reader_id: ::prost::alloc::string::String,
+}
+/// The request of ReadFeed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadFeedRequest {
+    /// Required. The name of the reader.
+    #[prost(string, tag = "1")]
+    pub reader: ::prost::alloc::string::String,
+    /// Where to continue, with at most one cursor for each shard. Any other shard starts at its acknowledged position. So
+    /// does a shard whose cursor is before that position.
+    #[prost(message, repeated, tag = "2")]
+    pub cursors: ::prost::alloc::vec::Vec<FeedCursor>,
+    /// Whether the stream waits for new rows. Otherwise it ends after the rows that existed when it began.
+    #[prost(bool, tag = "3")]
+    pub follow: bool,
+    /// If this is not empty, only these shards are read.
+    #[prost(uint32, repeated, tag = "4")]
+    pub shards: ::prost::alloc::vec::Vec<u32>,
+}
+/// The next rows of one shard. Each shard sends at least one message, even if it has no rows.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadFeedResponse {
+    /// The rows, in the order of their positions. Positions of rows for other readers are skipped.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<FeedRow>,
+    /// The place after these rows.
+    #[prost(message, optional, tag = "2")]
+    pub cursor: ::core::option::Option<FeedCursor>,
+    /// The position at which this message began to read. It differs from the previous cursor if another process has
+    /// acknowledged rows meanwhile.
+    #[prost(uint64, tag = "3")]
+    pub from_position: u64,
+    /// Whether the shard had no further rows.
+    #[prost(bool, tag = "4")]
+    pub caught_up: bool,
+}
+/// One row of the feed. A shard and a position identify it. Fields that do not apply to its kind are empty.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedRow {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The row's position in its shard. For a GAP it is the first position that was lost.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    /// What the row says.
+    #[prost(enumeration = "FeedRowKind", tag = "3")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<FeedRowKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<FeedRowKind, _>"
+        )
+    )]
+    pub kind: i32,
+    /// When the cluster recorded it, in UTC milliseconds. For a GAP it is the time of the read.
+    #[prost(uint64, tag = "4")]
+    pub at_ms: u64,
+    /// The name of the campaign.
+    #[prost(string, tag = "5")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The number that distinguishes the campaign from others of the same name.
+    #[prost(uint32, tag = "6")]
+    pub incarnation: u32,
+    /// The owner who is billed or credited. For other kinds it is the campaign's owner at that time.
+    #[prost(string, tag = "7")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether the campaign has a goal in plays. All its amounts in micros are then 0.
+    #[prost(bool, tag = "8")]
+    pub counts_plays: bool,
+    /// The money that this row bills, in micros. It is negative for a REVERSAL. For an OPENING it is the earlier billings
+    /// minus the earlier credits. The sum over a campaign's rows is its `settled_micros` minus its `credited_micros`.
+    #[prost(int64, tag = "9")]
+    pub amount_micros: i64,
+    /// The campaign's `settled_micros` after this row. It lets you reconcile across a GAP.
+    #[prost(uint64, tag = "10")]
+    pub settled_micros: u64,
+    /// The campaign's `credited_micros` after this row.
+    #[prost(uint64, tag = "11")]
+    pub credited_micros: u64,
+    /// The plays that this row bills: 1 for a BILLING, -1 for a REVERSAL, and their earlier sum for an OPENING.
+    #[prost(int64, tag = "12")]
+    pub plays: i64,
+    /// The price of the token, in micros.
+    #[prost(uint64, tag = "13")]
+    pub price_micros: u64,
+    /// The number of the token's allowance. The campaign, its incarnation, this number and `sequence` identify a token.
+    #[prost(uint32, tag = "14")]
+    pub allowance: u32,
+    /// The token's number within its allowance.
+    #[prost(uint32, tag = "15")]
+    pub sequence: u32,
+    /// A keyed hash of the listener's id, as 16 hexadecimal digits. It is the same in the decision log.
+    #[prost(string, tag = "16")]
+    pub listener: ::prost::alloc::string::String,
+    /// The promoted track. It is empty if it is not known, as for tokens from before feature level 4.
+    #[prost(string, tag = "17")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The surface of the request.
+    #[prost(string, tag = "18")]
+    pub surface: ::prost::alloc::string::String,
+    /// The market of the request.
+    #[prost(string, tag = "19")]
+    pub market: ::prost::alloc::string::String,
+    /// The arm of the caller's experiment.
+    #[prost(uint32, tag = "20")]
+    pub arm: u32,
+    /// When the token was issued, in UTC milliseconds, rounded down to a second.
+    #[prost(uint64, tag = "21")]
+    pub issued_ms: u64,
+    /// The day on which the token was issued, in the campaign's time zone, such as `2027-03-14`. Reports use this day.
+    #[prost(string, tag = "22")]
+    pub day: ::prost::alloc::string::String,
+    /// What happened: `impression`, `stream`, `short_stream`, `skip`, `save` or `released` for a token, and `created`,
+    /// `updated` or `deleted` for a CHANGE.
+    #[prost(string, tag = "23")]
+    pub event: ::prost::alloc::string::String,
+    /// The length of the play as it was reported, in milliseconds.
+    #[prost(uint64, tag = "24")]
+    pub stream_ms: u64,
+    /// Whether the outcome came in the late window.
+    #[prost(bool, tag = "25")]
+    pub late: bool,
+    /// Whether the token is a hold-out.
+    #[prost(bool, tag = "26")]
+    pub hold_out: bool,
+    /// The reason for a REVERSAL.
+    #[prost(string, tag = "27")]
+    pub reason: ::prost::alloc::string::String,
+    /// The name of the access token that made a REVERSAL or a CHANGE.
+    #[prost(string, tag = "28")]
+    pub author: ::prost::alloc::string::String,
+    /// The settings that a CHANGE has changed. A new campaign lists its flight, its money and its tracks. Unlike in the
+    /// change log, the removed and added `track_ids` are complete, with one id on each line.
+    #[prost(message, repeated, tag = "29")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+    /// For a GAP, the position after the lost rows.
+    #[prost(uint64, tag = "30")]
+    pub until_position: u64,
+}
+/// The request of AcknowledgeFeed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AcknowledgeFeedRequest {
+    /// Required. The name of the reader.
+    #[prost(string, tag = "1")]
+    pub reader: ::prost::alloc::string::String,
+    /// Required. Cursors that ReadFeed has returned, at most one for each shard. To acknowledge only some rows of a
+    /// message, lower the position to that of the first row that you have not stored.
+    #[prost(message, repeated, tag = "2")]
+    pub cursors: ::prost::alloc::vec::Vec<FeedCursor>,
+}
+/// The response of AcknowledgeFeed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcknowledgeFeedResponse {}
+/// The request of ReserveFeedBatch.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReserveFeedBatchRequest {
+    /// Required. The name of the reader.
+    #[prost(string, tag = "1")]
+    pub reader: ::prost::alloc::string::String,
+    /// Required. The shard, and the first position of the batch. The batch is reserved only if that is the acknowledged
+    /// position and no other batch is reserved.
+    #[prost(message, optional, tag = "2")]
+    pub from: ::core::option::Option<FeedCursor>,
+    /// Required. The position after the batch.
+    #[prost(uint64, tag = "3")]
+    pub until_position: u64,
+    /// A name for the batch of up to 500 bytes, such as the path of its file.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+}
+/// The batch that is reserved now. It may be another one than the request asked for.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReserveFeedBatchResponse {
+    /// The acknowledged position, at which the batch begins.
+    #[prost(uint64, tag = "1")]
+    pub from_position: u64,
+    /// The position after the batch. It equals `from_position` if no batch is reserved.
+    #[prost(uint64, tag = "2")]
+    pub until_position: u64,
+    /// The name of the batch.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+}
+/// The request of WatchDecisions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchDecisionsRequest {
+    /// Required. A name of 1 to 63 lowercase letters, digits, dots, underscores or hyphens. Streams with the same name
+    /// share their records, so each record is sent only once. Up to eight names can be in use at a time.
+    #[prost(string, tag = "1")]
+    pub reader: ::prost::alloc::string::String,
+    /// Required. The share of listeners to sample, above 0 and at most 1. A listener in one share is also in every larger
+    /// one.
+    #[prost(double, tag = "2")]
+    pub sample_share: f64,
+}
+/// The next records of one node. The first message is empty, and comes once the nodes have begun to record.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WatchDecisionsResponse {
+    /// The node that recorded them.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    /// The decisions of score requests.
+    #[prost(message, repeated, tag = "2")]
+    pub decisions: ::prost::alloc::vec::Vec<DecisionRecord>,
+    /// The results of claims.
+    #[prost(message, repeated, tag = "3")]
+    pub claims: ::prost::alloc::vec::Vec<ClaimRecord>,
+    /// The number of records that the node has dropped since its previous message, because its queue was full.
+    #[prost(uint64, tag = "4")]
+    pub dropped: u64,
+    /// True if the node has stopped answering. An unknown number of its records may be lost until it answers again.
+    #[prost(bool, tag = "5")]
+    pub unreachable: bool,
+}
+/// One score request with the decisions of all campaigns.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DecisionRecord {
+    /// A random id of the request, as 16 hexadecimal digits.
+    #[prost(string, tag = "1")]
+    pub decision_id: ::prost::alloc::string::String,
+    /// When the request was scored, in UTC milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    /// The caller's id of the request.
+    #[prost(string, tag = "3")]
+    pub request_id: ::prost::alloc::string::String,
+    /// The keyed hash of the listener's id, as in FeedRow.
+    #[prost(string, tag = "4")]
+    pub listener: ::prost::alloc::string::String,
+    /// The surface of the request.
+    #[prost(string, tag = "5")]
+    pub surface: ::prost::alloc::string::String,
+    /// The market of the request.
+    #[prost(string, tag = "6")]
+    pub market: ::prost::alloc::string::String,
+    /// The model that computed the relevances.
+    #[prost(string, tag = "7")]
+    pub model: ::prost::alloc::string::String,
+    /// The arm of the caller's experiment.
+    #[prost(uint32, tag = "8")]
+    pub arm: u32,
+    /// What the request asked for: `offers`, `slots` or `preview`.
+    #[prost(string, tag = "9")]
+    pub mode: ::prost::alloc::string::String,
+    /// The candidates' tracks, in the order of the request.
+    #[prost(string, repeated, tag = "10")]
+    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The relevance of each candidate, as the caller gave it.
+    #[prost(double, repeated, tag = "11")]
+    pub relevances: ::prost::alloc::vec::Vec<f64>,
+    /// The decision of each campaign that contains a candidate, in the order of the candidates.
+    #[prost(message, repeated, tag = "12")]
+    pub bids: ::prost::alloc::vec::Vec<BidRecord>,
+}
+/// What one campaign decided about one candidate.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BidRecord {
+    /// The candidate's position in the request, starting at 0.
+    #[prost(uint32, tag = "1")]
+    pub candidate: u32,
+    /// The name of the campaign.
+    #[prost(string, tag = "2")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The number that distinguishes the campaign from others of the same name.
+    #[prost(uint32, tag = "3")]
+    pub incarnation: u32,
+    /// The campaign's owner.
+    #[prost(string, tag = "4")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether the campaign promotes the candidate, or the first reason why it does not.
+    #[prost(enumeration = "DecisionReason", tag = "5")]
+    pub reason: i32,
+    /// The score with the random factor. It is 0 unless the reason is PROMOTED, OUTBID or NO_SLOT.
+    #[prost(double, tag = "6")]
+    pub score: f64,
+    /// The score that the relevance would get without the random factor. It is 0 below the threshold, and it ignores
+    /// targeting, caps and money.
+    #[prost(double, tag = "7")]
+    pub score_without_randomness: f64,
+    /// The relevance that the candidate needed to pass the floors and the pacing threshold.
+    #[prost(double, tag = "8")]
+    pub relevance_needed: f64,
+    /// The campaign's price, in micros.
+    #[prost(uint64, tag = "9")]
+    pub price_micros: u64,
+    /// If the bid became an offer, its id as 16 hexadecimal digits. ClaimRecord has the same id.
+    #[prost(string, tag = "10")]
+    pub offer_id: ::prost::alloc::string::String,
+    /// If the bid got a slot, the number of its token's allowance. Otherwise it is 0.
+    #[prost(uint32, tag = "11")]
+    pub allowance: u32,
+    /// That token's number within its allowance.
+    #[prost(uint32, tag = "12")]
+    pub sequence: u32,
+}
+/// The result of claiming one offer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimRecord {
+    /// When the offer was claimed, in UTC milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// The id of the offer, as in BidRecord. Offers of the same second that are equal in everything share their id.
+    #[prost(string, tag = "2")]
+    pub offer_id: ::prost::alloc::string::String,
+    /// The keyed hash of the listener's id, as in FeedRow.
+    #[prost(string, tag = "3")]
+    pub listener: ::prost::alloc::string::String,
+    /// The name of the campaign. It is empty if the campaign has been deleted.
+    #[prost(string, tag = "4")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The number that distinguishes the campaign from others of the same name.
+    #[prost(uint32, tag = "5")]
+    pub incarnation: u32,
+    /// The track of the offer.
+    #[prost(string, tag = "6")]
+    pub track_id: ::prost::alloc::string::String,
+    /// The result.
+    #[prost(enumeration = "ClaimStatus", tag = "7")]
+    pub status: i32,
+    /// Whether the offer was claimed as a hold-out.
+    #[prost(bool, tag = "8")]
+    pub hold_out: bool,
+    /// With PLACED, the number of the token's allowance. Otherwise it is 0.
+    #[prost(uint32, tag = "9")]
+    pub allowance: u32,
+    /// That token's number within its allowance.
+    #[prost(uint32, tag = "10")]
+    pub sequence: u32,
+}
+/// What a row of the feed says.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "snake_case")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FeedRowKind {
+    /// Not set.
+    Unspecified = 0,
+    /// A campaign's billings and credits from before the reader was created, or from a restored backup.
+    Opening = 1,
+    /// A play was billed.
+    Billing = 2,
+    /// A billed play was reversed.
+    Reversal = 3,
+    /// A late play could not bill, because no money was free.
+    Unfunded = 4,
+    /// A campaign was created, changed or deleted.
+    Change = 5,
+    /// An outcome that did not bill was recorded.
+    Outcome = 6,
+    /// Rows were lost, because the backlog was full or the shard was recovered by force.
+    Gap = 7,
+}
+impl FeedRowKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FEED_ROW_KIND_UNSPECIFIED",
+            Self::Opening => "FEED_ROW_KIND_OPENING",
+            Self::Billing => "FEED_ROW_KIND_BILLING",
+            Self::Reversal => "FEED_ROW_KIND_REVERSAL",
+            Self::Unfunded => "FEED_ROW_KIND_UNFUNDED",
+            Self::Change => "FEED_ROW_KIND_CHANGE",
+            Self::Outcome => "FEED_ROW_KIND_OUTCOME",
+            Self::Gap => "FEED_ROW_KIND_GAP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FEED_ROW_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "FEED_ROW_KIND_OPENING" => Some(Self::Opening),
+            "FEED_ROW_KIND_BILLING" => Some(Self::Billing),
+            "FEED_ROW_KIND_REVERSAL" => Some(Self::Reversal),
+            "FEED_ROW_KIND_UNFUNDED" => Some(Self::Unfunded),
+            "FEED_ROW_KIND_CHANGE" => Some(Self::Change),
+            "FEED_ROW_KIND_OUTCOME" => Some(Self::Outcome),
+            "FEED_ROW_KIND_GAP" => Some(Self::Gap),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod feed_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Streams what happens in the cluster to other systems. The cluster must use feature level 4 or later.
+    ///
+    /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. Each shard numbers its rows
+    /// with positions, and keeps them until all readers have acknowledged them. Billing never waits for a reader. If a
+    /// shard's backlog reaches its limit, the oldest rows are dropped, and the reader gets a GAP row in their place.
+    #[derive(Debug, Clone)]
+    pub struct FeedServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> FeedServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FeedServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            FeedServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Creates a reader. Its feed begins with an OPENING row for each campaign that has billed before. There can be eight
+        /// readers.
+        ///
+        /// Safe to repeat. An existing reader keeps its position and its options.
+        pub async fn create_feed_reader(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateFeedReaderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateFeedReaderResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/CreateFeedReader",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "CreateFeedReader"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a reader, and drops the rows that only it has not acknowledged.
+        ///
+        /// Safe to repeat. A repeated call fails with NOT_FOUND.
+        pub async fn delete_feed_reader(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteFeedReaderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteFeedReaderResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/DeleteFeedReader",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "DeleteFeedReader"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the readers with their lag, and the size of the backlog.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_feed_status(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetFeedStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetFeedStatusResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/GetFeedStatus",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "GetFeedStatus"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets the limit of each shard's backlog. A limit below the current backlog drops no row by itself, but new rows then
+        /// replace old ones.
+        ///
+        /// Safe to repeat.
+        pub async fn set_feed_limit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetFeedLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetFeedLimitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/SetFeedLimit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "SetFeedLimit"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Streams a reader's rows from all shards. The rows of one shard come in order. Any node serves the stream, and it
+        /// continues through leader changes and shard moves. After an error, call again with the latest cursors.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn read_feed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadFeedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReadFeedResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/ReadFeed",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "ReadFeed"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Records that a reader has stored all rows before these cursors. They cannot be read again.
+        ///
+        /// Safe to repeat. A position never moves back.
+        pub async fn acknowledge_feed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcknowledgeFeedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcknowledgeFeedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/AcknowledgeFeed",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "AcknowledgeFeed"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Fixes the bounds and the name of a reader's next batch of one shard, for sinks that must store each row exactly
+        /// once. Reserve a batch, store the batch that the response names, and then acknowledge its end. Until then, every
+        /// caller gets the same batch, so a restarted or a second process writes the same rows under the same name.
+        ///
+        /// Safe to repeat.
+        pub async fn reserve_feed_batch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReserveFeedBatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReserveFeedBatchResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/ReserveFeedBatch",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "ReserveFeedBatch"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Streams the decisions and claims of a stable sample of listeners from all nodes. Nodes record them only while a
+        /// stream is open. They are not replicated, and they are dropped if the caller is too slow.
+        ///
+        /// Safe to repeat. Records that were sent are not sent again.
+        pub async fn watch_decisions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchDecisionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchDecisionsResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.FeedService/WatchDecisions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.FeedService", "WatchDecisions"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod feed_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with FeedServiceServer.
+    #[async_trait]
+    pub trait FeedService: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates a reader. Its feed begins with an OPENING row for each campaign that has billed before. There can be eight
+        /// readers.
+        ///
+        /// Safe to repeat. An existing reader keeps its position and its options.
+        async fn create_feed_reader(
+            &self,
+            request: tonic::Request<super::CreateFeedReaderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CreateFeedReaderResponse>,
+            tonic::Status,
+        >;
+        /// Deletes a reader, and drops the rows that only it has not acknowledged.
+        ///
+        /// Safe to repeat. A repeated call fails with NOT_FOUND.
+        async fn delete_feed_reader(
+            &self,
+            request: tonic::Request<super::DeleteFeedReaderRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteFeedReaderResponse>,
+            tonic::Status,
+        >;
+        /// Returns the readers with their lag, and the size of the backlog.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_feed_status(
+            &self,
+            request: tonic::Request<super::GetFeedStatusRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetFeedStatusResponse>,
+            tonic::Status,
+        >;
+        /// Sets the limit of each shard's backlog. A limit below the current backlog drops no row by itself, but new rows then
+        /// replace old ones.
+        ///
+        /// Safe to repeat.
+        async fn set_feed_limit(
+            &self,
+            request: tonic::Request<super::SetFeedLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetFeedLimitResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the ReadFeed method.
+        type ReadFeedStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReadFeedResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams a reader's rows from all shards. The rows of one shard come in order. Any node serves the stream, and it
+        /// continues through leader changes and shard moves. After an error, call again with the latest cursors.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn read_feed(
+            &self,
+            request: tonic::Request<super::ReadFeedRequest>,
+        ) -> std::result::Result<tonic::Response<Self::ReadFeedStream>, tonic::Status>;
+        /// Records that a reader has stored all rows before these cursors. They cannot be read again.
+        ///
+        /// Safe to repeat. A position never moves back.
+        async fn acknowledge_feed(
+            &self,
+            request: tonic::Request<super::AcknowledgeFeedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AcknowledgeFeedResponse>,
+            tonic::Status,
+        >;
+        /// Fixes the bounds and the name of a reader's next batch of one shard, for sinks that must store each row exactly
+        /// once. Reserve a batch, store the batch that the response names, and then acknowledge its end. Until then, every
+        /// caller gets the same batch, so a restarted or a second process writes the same rows under the same name.
+        ///
+        /// Safe to repeat.
+        async fn reserve_feed_batch(
+            &self,
+            request: tonic::Request<super::ReserveFeedBatchRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReserveFeedBatchResponse>,
+            tonic::Status,
+        >;
+        /// Server streaming response type for the WatchDecisions method.
+        type WatchDecisionsStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchDecisionsResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Streams the decisions and claims of a stable sample of listeners from all nodes. Nodes record them only while a
+        /// stream is open. They are not replicated, and they are dropped if the caller is too slow.
+        ///
+        /// Safe to repeat. Records that were sent are not sent again.
+        async fn watch_decisions(
+            &self,
+            request: tonic::Request<super::WatchDecisionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchDecisionsStream>,
+            tonic::Status,
+        >;
+    }
+    /// Streams what happens in the cluster to other systems. The cluster must use feature level 4 or later.
+    ///
+    /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. Each shard numbers its rows
+    /// with positions, and keeps them until all readers have acknowledged them. Billing never waits for a reader. If a
+    /// shard's backlog reaches its limit, the oldest rows are dropped, and the reader gets a GAP row in their place.
+    #[derive(Debug)]
+    pub struct FeedServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> FeedServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for FeedServiceServer<T>
+    where
+        T: FeedService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.FeedService/CreateFeedReader" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateFeedReaderSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::CreateFeedReaderRequest>
+                    for CreateFeedReaderSvc<T> {
+                        type Response = super::CreateFeedReaderResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateFeedReaderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::create_feed_reader(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateFeedReaderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.FeedService/DeleteFeedReader" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteFeedReaderSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::DeleteFeedReaderRequest>
+                    for DeleteFeedReaderSvc<T> {
+                        type Response = super::DeleteFeedReaderResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteFeedReaderRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::delete_feed_reader(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteFeedReaderSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.FeedService/GetFeedStatus" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetFeedStatusSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::GetFeedStatusRequest>
+                    for GetFeedStatusSvc<T> {
+                        type Response = super::GetFeedStatusResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetFeedStatusRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::get_feed_status(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetFeedStatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.FeedService/SetFeedLimit" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetFeedLimitSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::SetFeedLimitRequest>
+                    for SetFeedLimitSvc<T> {
+                        type Response = super::SetFeedLimitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetFeedLimitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::set_feed_limit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetFeedLimitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.FeedService/ReadFeed" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadFeedSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::ServerStreamingService<super::ReadFeedRequest>
+                    for ReadFeedSvc<T> {
+                        type Response = super::ReadFeedResponse;
+                        type ResponseStream = T::ReadFeedStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadFeedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::read_feed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadFeedSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.FeedService/AcknowledgeFeed" => {
+                    #[allow(non_camel_case_types)]
+                    struct AcknowledgeFeedSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::AcknowledgeFeedRequest>
+                    for AcknowledgeFeedSvc<T> {
+                        type Response = super::AcknowledgeFeedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AcknowledgeFeedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::acknowledge_feed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AcknowledgeFeedSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.FeedService/ReserveFeedBatch" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReserveFeedBatchSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::UnaryService<super::ReserveFeedBatchRequest>
+                    for ReserveFeedBatchSvc<T> {
+                        type Response = super::ReserveFeedBatchResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReserveFeedBatchRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::reserve_feed_batch(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReserveFeedBatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.FeedService/WatchDecisions" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchDecisionsSvc<T: FeedService>(pub Arc<T>);
+                    impl<
+                        T: FeedService,
+                    > tonic::server::ServerStreamingService<super::WatchDecisionsRequest>
+                    for WatchDecisionsSvc<T> {
+                        type Response = super::WatchDecisionsResponse;
+                        type ResponseStream = T::WatchDecisionsStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchDecisionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as FeedService>::watch_decisions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchDecisionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for FeedServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.FeedService";
+    impl<T> tonic::server::NamedService for FeedServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// The request of Report.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportRequest {
+    /// Required. 1 to 1,000 events.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<OutcomeEvent>,
+}
+/// One thing that happened to one placement.
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutcomeEvent {
+    /// Required. The placement's token, exactly as Claim or Score returned it.
+    #[prost(bytes = "vec", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(deserialize_with = "crate::json::token::deserialize")
+    )]
+    pub token: ::prost::alloc::vec::Vec<u8>,
+    /// Required. What happened to the placement.
+    #[prost(enumeration = "OutcomeKind", tag = "2")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<OutcomeKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<OutcomeKind, _>"
+        )
+    )]
+    pub kind: i32,
+    /// How long the track was played, in milliseconds, at most 86,400,000 (one day). It counts for STREAM and for a last
+    /// report of any kind.
+    #[prost(uint64, tag = "3")]
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub stream_ms: u64,
+    /// Marks the last report of this play. `stream_ms` must then be the play's total length, also for a SKIP. The play is
+    /// judged by that length, so earlier reports may still arrive later. A campaign that pays for impressions is billed by
+    /// any last report.
+    ///
+    /// If the play does not bill, its money is freed at once and the status is RELEASED. Unlike NOT_USED, the play still
+    /// counts for the frequency cap, and a later SKIP or SAVE is still recorded. With NOT_USED this field has no effect.
+    /// Until the cluster uses feature level 4, the report frees nothing, and a last SKIP counts as a STREAM of its length.
+    #[prost(bool, tag = "4")]
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub last: bool,
+}
+/// The response of Report.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportResponse {
+    /// One result for each event, in the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<OutcomeResult>,
+}
+/// The result of one event.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutcomeResult {
+    /// What Andante did with the event.
+    #[prost(enumeration = "OutcomeStatus", tag = "1")]
+    pub status: i32,
+    /// An explanation for people. It may be empty.
+    #[prost(string, tag = "2")]
+    pub detail: ::prost::alloc::string::String,
+    /// True if the node tried to apply this event more than once during the call. In that case, DUPLICATE may mean that an
+    /// earlier attempt in this same call counted the event.
+    #[prost(bool, tag = "3")]
+    pub retried: bool,
+    /// The amount that this event billed, in micros. It is 0 unless the status is BILLED, and may be 0 until the cluster
+    /// uses feature level 4.
+    #[prost(uint64, tag = "4")]
+    pub billed_micros: u64,
+    /// True if the event came in its campaign's late window. With BILLED, it billed from free money. With REFUSED_CLOSED,
+    /// no money was free, and this event counted the play as unfunded.
+    #[prost(bool, tag = "5")]
+    pub late: bool,
+}
+/// The request of Reverse.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReverseRequest {
+    /// Required. The tokens of 1 to 1,000 plays.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub tokens: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Required. Why the plays are reversed, in 1 to 200 bytes. The feed shows it.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The response of Reverse.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReverseResponse {
+    /// One result for each token, in the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<ReversalResult>,
+}
+/// The result of reversing one play.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReversalResult {
+    /// What Andante did with the token.
+    #[prost(enumeration = "ReversalStatus", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<ReversalStatus, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<ReversalStatus, _>"
+        )
+    )]
+    pub status: i32,
+    /// An explanation for people. It may be empty.
+    #[prost(string, tag = "2")]
+    pub detail: ::prost::alloc::string::String,
+    /// The amount that this call credited, in micros. It is 0 unless the status is REVERSED.
+    #[prost(uint64, tag = "3")]
+    pub credited_micros: u64,
+}
+/// What happened to a placement. The first paragraph of each value is also its help in `andante outcome`.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OutcomeKind {
+    /// Not set. This value is invalid in a request.
+    #[cfg_attr(feature = "serde", serde(skip_deserializing))]
+    #[cfg_attr(feature = "clap", value(skip))]
+    Unspecified = 0,
+    /// The track was shown to the listener or started playing.
+    Impression = 1,
+    /// The track was played for some time.
+    ///
+    /// A campaign that pays for streams is billed if the play reached its minimum stream length, 30 seconds by default. A
+    /// shorter play is only recorded. A token keeps the minimum length and the price that applied when its money was
+    /// reserved.
+    Stream = 2,
+    /// The listener skipped the track.
+    ///
+    /// A skip frees the token's money only if it is marked as the last report. It does not count against the campaign if
+    /// the play also counts as a stream.
+    Skip = 3,
+    /// The listener saved the track to their collection.
+    Save = 4,
+    /// The placement will not bill, so its reserved money is freed.
+    ///
+    /// Report this for a track that was never played. Later events for the token are ignored. If the token has already
+    /// billed, nothing changes and the status is DUPLICATE.
+    NotUsed = 5,
+}
+impl OutcomeKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OUTCOME_KIND_UNSPECIFIED",
+            Self::Impression => "OUTCOME_KIND_IMPRESSION",
+            Self::Stream => "OUTCOME_KIND_STREAM",
+            Self::Skip => "OUTCOME_KIND_SKIP",
+            Self::Save => "OUTCOME_KIND_SAVE",
+            Self::NotUsed => "OUTCOME_KIND_NOT_USED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OUTCOME_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "OUTCOME_KIND_IMPRESSION" => Some(Self::Impression),
+            "OUTCOME_KIND_STREAM" => Some(Self::Stream),
+            "OUTCOME_KIND_SKIP" => Some(Self::Skip),
+            "OUTCOME_KIND_SAVE" => Some(Self::Save),
+            "OUTCOME_KIND_NOT_USED" => Some(Self::NotUsed),
+            _ => None,
+        }
+    }
+}
+/// What Andante did with an event. Report the event again after UNAVAILABLE or UNKNOWN. Every other status is final.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OutcomeStatus {
+    /// Not set.
+    Unspecified = 0,
+    /// The event billed the campaign. The billing is durable.
+    Billed = 1,
+    /// The event was recorded durably but did not bill. For example, it was a skip or a play that was too short.
+    Recorded = 2,
+    /// Nothing changed, because this event was already recorded. A short play of a token that already counts as a stream
+    /// also gets this status.
+    Duplicate = 3,
+    /// The token was released by this event or an earlier one. It will never be billed.
+    Released = 4,
+    /// The event came after the token's allowance had closed, and it could not bill in a late window. The token was not
+    /// billed and never will be.
+    RefusedClosed = 5,
+    /// The token's allowance closed so long ago that it is no longer remembered. This event did not bill, but an earlier
+    /// report may have.
+    ClosedUnknown = 6,
+    /// The token is damaged or was not issued by this cluster. A token is also invalid if the cluster has been restored
+    /// from a backup since it was issued, or if its campaign was deleted and created again and the retry window has
+    /// passed.
+    InvalidToken = 7,
+    /// The token's campaign no longer exists, so nothing was recorded. During the retry window after the deletion, an
+    /// event that was recorded earlier gets DUPLICATE or RELEASED instead. After the window, it gets this status too.
+    UnknownCampaign = 8,
+    /// The event was not applied. Report it again.
+    Unavailable = 9,
+    /// The event may or may not have been applied. Report it again to find out.
+    Unknown = 10,
+    /// The event's kind is missing or unknown, or `stream_ms` is longer than any play can be.
+    InvalidEvent = 11,
+}
+impl OutcomeStatus {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OUTCOME_STATUS_UNSPECIFIED",
+            Self::Billed => "OUTCOME_STATUS_BILLED",
+            Self::Recorded => "OUTCOME_STATUS_RECORDED",
+            Self::Duplicate => "OUTCOME_STATUS_DUPLICATE",
+            Self::Released => "OUTCOME_STATUS_RELEASED",
+            Self::RefusedClosed => "OUTCOME_STATUS_REFUSED_CLOSED",
+            Self::ClosedUnknown => "OUTCOME_STATUS_CLOSED_UNKNOWN",
+            Self::InvalidToken => "OUTCOME_STATUS_INVALID_TOKEN",
+            Self::UnknownCampaign => "OUTCOME_STATUS_UNKNOWN_CAMPAIGN",
+            Self::Unavailable => "OUTCOME_STATUS_UNAVAILABLE",
+            Self::Unknown => "OUTCOME_STATUS_UNKNOWN",
+            Self::InvalidEvent => "OUTCOME_STATUS_INVALID_EVENT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OUTCOME_STATUS_UNSPECIFIED" => Some(Self::Unspecified),
+            "OUTCOME_STATUS_BILLED" => Some(Self::Billed),
+            "OUTCOME_STATUS_RECORDED" => Some(Self::Recorded),
+            "OUTCOME_STATUS_DUPLICATE" => Some(Self::Duplicate),
+            "OUTCOME_STATUS_RELEASED" => Some(Self::Released),
+            "OUTCOME_STATUS_REFUSED_CLOSED" => Some(Self::RefusedClosed),
+            "OUTCOME_STATUS_CLOSED_UNKNOWN" => Some(Self::ClosedUnknown),
+            "OUTCOME_STATUS_INVALID_TOKEN" => Some(Self::InvalidToken),
+            "OUTCOME_STATUS_UNKNOWN_CAMPAIGN" => Some(Self::UnknownCampaign),
+            "OUTCOME_STATUS_UNAVAILABLE" => Some(Self::Unavailable),
+            "OUTCOME_STATUS_UNKNOWN" => Some(Self::Unknown),
+            "OUTCOME_STATUS_INVALID_EVENT" => Some(Self::InvalidEvent),
+            _ => None,
+        }
+    }
+}
+/// What Andante did with the token of a reversal. Send it again after UNAVAILABLE or UNKNOWN. Every other status is final.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "SCREAMING_SNAKE_CASE")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReversalStatus {
+    /// Not set.
+    Unspecified = 0,
+    /// The play was credited. The credit is durable.
+    Reversed = 1,
+    /// Nothing changed, because the play had already been reversed.
+    Duplicate = 2,
+    /// The token had not billed, so nothing was credited. It will never bill.
+    NotBilled = 3,
+    /// The token is no longer remembered, so nothing was credited. It may have billed.
+    Forgotten = 4,
+    /// The token is damaged or was not issued by this cluster, or its key has been dropped.
+    InvalidToken = 5,
+    /// The token's campaign has been deleted, so nothing was credited.
+    UnknownCampaign = 6,
+    /// The reversal was not applied. Send it again.
+    Unavailable = 7,
+    /// The reversal may or may not have been applied. Send it again to find out.
+    Unknown = 8,
+}
+impl ReversalStatus {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REVERSAL_STATUS_UNSPECIFIED",
+            Self::Reversed => "REVERSAL_STATUS_REVERSED",
+            Self::Duplicate => "REVERSAL_STATUS_DUPLICATE",
+            Self::NotBilled => "REVERSAL_STATUS_NOT_BILLED",
+            Self::Forgotten => "REVERSAL_STATUS_FORGOTTEN",
+            Self::InvalidToken => "REVERSAL_STATUS_INVALID_TOKEN",
+            Self::UnknownCampaign => "REVERSAL_STATUS_UNKNOWN_CAMPAIGN",
+            Self::Unavailable => "REVERSAL_STATUS_UNAVAILABLE",
+            Self::Unknown => "REVERSAL_STATUS_UNKNOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REVERSAL_STATUS_UNSPECIFIED" => Some(Self::Unspecified),
+            "REVERSAL_STATUS_REVERSED" => Some(Self::Reversed),
+            "REVERSAL_STATUS_DUPLICATE" => Some(Self::Duplicate),
+            "REVERSAL_STATUS_NOT_BILLED" => Some(Self::NotBilled),
+            "REVERSAL_STATUS_FORGOTTEN" => Some(Self::Forgotten),
+            "REVERSAL_STATUS_INVALID_TOKEN" => Some(Self::InvalidToken),
+            "REVERSAL_STATUS_UNKNOWN_CAMPAIGN" => Some(Self::UnknownCampaign),
+            "REVERSAL_STATUS_UNAVAILABLE" => Some(Self::Unavailable),
+            "REVERSAL_STATUS_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod outcome_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Records what listeners did with placements, and bills the campaigns.
+    #[derive(Debug, Clone)]
+    pub struct OutcomeServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> OutcomeServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OutcomeServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            OutcomeServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Reports up to 1,000 events and returns one result for each. Check every result, because the call can succeed while
+        /// single events fail.
+        ///
+        /// You can report a play several times while it continues, and the reports may arrive in any order. The play is
+        /// counted once. It counts as a stream if any of the reports reaches the minimum stream length.
+        ///
+        /// Safe to repeat. Each kind of event is counted once per token, and a token is billed at most once.
+        pub async fn report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReportRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OutcomeService/Report",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OutcomeService", "Report"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Reverses up to 1,000 billed plays, for example fraudulent ones, and credits their price to their owners. Check
+        /// every result, because the call can succeed while single tokens fail.
+        ///
+        /// A play can be reversed until its campaign's late window ends. Without a window, that is possible only until the
+        /// cluster's retry window after the hold time ends. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. A play is credited at most once.
+        pub async fn reverse(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReverseRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReverseResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OutcomeService/Reverse",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OutcomeService", "Reverse"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod outcome_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with OutcomeServiceServer.
+    #[async_trait]
+    pub trait OutcomeService: std::marker::Send + std::marker::Sync + 'static {
+        /// Reports up to 1,000 events and returns one result for each. Check every result, because the call can succeed while
+        /// single events fail.
+        ///
+        /// You can report a play several times while it continues, and the reports may arrive in any order. The play is
+        /// counted once. It counts as a stream if any of the reports reaches the minimum stream length.
+        ///
+        /// Safe to repeat. Each kind of event is counted once per token, and a token is billed at most once.
+        async fn report(
+            &self,
+            request: tonic::Request<super::ReportRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status>;
+        /// Reverses up to 1,000 billed plays, for example fraudulent ones, and credits their price to their owners. Check
+        /// every result, because the call can succeed while single tokens fail.
+        ///
+        /// A play can be reversed until its campaign's late window ends. Without a window, that is possible only until the
+        /// cluster's retry window after the hold time ends. The cluster must use feature level 4 or later.
+        ///
+        /// Safe to repeat. A play is credited at most once.
+        async fn reverse(
+            &self,
+            request: tonic::Request<super::ReverseRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReverseResponse>, tonic::Status>;
+    }
+    /// Records what listeners did with placements, and bills the campaigns.
+    #[derive(Debug)]
+    pub struct OutcomeServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> OutcomeServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for OutcomeServiceServer<T>
+    where
+        T: OutcomeService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.OutcomeService/Report" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReportSvc<T: OutcomeService>(pub Arc<T>);
+                    impl<
+                        T: OutcomeService,
+                    > tonic::server::UnaryService<super::ReportRequest>
+                    for ReportSvc<T> {
+                        type Response = super::ReportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OutcomeService>::report(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OutcomeService/Reverse" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReverseSvc<T: OutcomeService>(pub Arc<T>);
+                    impl<
+                        T: OutcomeService,
+                    > tonic::server::UnaryService<super::ReverseRequest>
+                    for ReverseSvc<T> {
+                        type Response = super::ReverseResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReverseRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OutcomeService>::reverse(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReverseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for OutcomeServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.OutcomeService";
+    impl<T> tonic::server::NamedService for OutcomeServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

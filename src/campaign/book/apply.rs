@@ -7,11 +7,12 @@ use andante_machine::mutant;
 use super::{
     super::{
         guardrails::Heard,
+        late::LateReserve,
         ledger::Ledger,
         limits::*,
         proto::{
-            Campaign, Command, Counters, Create, CreateMany, NotCreated, Operation, OwnerCommand, Refusal, Reply,
-            SetState, Spec, State, Update, command::Kind, owner_command,
+            Campaign, Command, Counters, Create, CreateMany, FeedEvent, NotCreated, Operation, OwnerCommand, Refusal,
+            Reply, SetState, Spec, State, Update, command::Kind, owner_command,
         },
         request::{Asked, Known},
         spec::check_safe,
@@ -59,6 +60,8 @@ impl Book {
             Some(Kind::Tick(tick)) => self.tick(tick),
             Some(Kind::Recall(recall)) => self.recall(recall),
             Some(Kind::Settle(settle)) => self.settle(settle),
+            Some(Kind::Reverse(reverse)) => self.reverse(reverse),
+            Some(Kind::Feed(command)) => self.change_feed(command),
             Some(Kind::CloseExpired(close)) => self.close_expired(close),
             Some(Kind::SetShardTime(set)) => self.set_shard_time(set.now_ms),
             Some(Kind::Delete(delete)) => self.delete(delete, PLAIN, false),
@@ -124,6 +127,8 @@ impl Book {
             plan_from_ms: 0,
             plan_from_micros: 0,
             ledger: Ledger::new(spec.budget_micros),
+            longest_late_window_ms: spec.late_window_ms,
+            late_reserve: LateReserve::default(),
             next_allowance: 1,
             recalled_below: 0,
             recall_ms: 0,
@@ -142,6 +147,7 @@ impl Book {
         self.next_incarnation += 1;
         self.changes.meta = true;
         let at = self.insert(state);
+        self.feed_change(at, FeedEvent::Created, None, asked.caller);
         self.after_change(at)
     }
 
@@ -191,14 +197,19 @@ impl Book {
         }
         check_safe(spec).map_err(|field| Refused::new(Refusal::Invalid, format!("{field} is invalid")))?;
 
-        let now_ms = self.time(update.now_ms);
+        let (now_ms, late_reserve) = (self.time(update.now_ms), self.late.reserve(spec));
+        self.longest_late_window_ms = self.longest_late_window_ms.max(spec.late_window_ms);
         self.change_indexed(at, |state| {
             state.ledger.set_budget(spec.budget_micros).expect("checked above");
-            let terms = |spec: &Spec| (spec.price_micros, spec.hold_ms, spec.min_stream_ms, spec.daily_cap_micros);
+            let terms = |spec: &Spec| {
+                [spec.price_micros, spec.hold_ms, spec.min_stream_ms, spec.daily_cap_micros, spec.late_window_ms]
+            };
             if update.recalls && (terms(spec) != terms(&state.spec) || spec.time_zone != state.spec.time_zone) {
                 state.recalled_below = state.next_allowance;
             }
             state.recall_ms = 0;
+            state.longest_late_window_ms = state.longest_late_window_ms.max(spec.late_window_ms);
+            state.late_reserve = late_reserve;
             state.spec = Arc::new(spec.clone());
             state.changed(asked, Operation::Update, now_ms);
             if update.replans {
@@ -276,7 +287,9 @@ impl Book {
         if let Some(reply) = reply_to_retry(state, asked, operation) {
             return reply;
         }
-        let (revision, logged) = (state.revision, asked.caller.map(|caller| (state.clone(), caller)));
+        // The feed has every change, even one without a caller.
+        let is_logged = asked.caller.is_some() || self.feed.has_readers();
+        let (revision, before) = (state.revision, is_logged.then(|| state.clone()));
         let current = Version { incarnation: state.incarnation, revision };
         let done = if expected.admits(current) {
             change(self, at)
@@ -294,8 +307,11 @@ impl Book {
                 Reply { campaign: Some(self.state(at).to_proto()), ..Reply::default() }
             }
             Ok(()) => {
-                if let Some((before, caller)) = logged {
-                    self.record_change(at, &before, caller);
+                if let Some(before) = before {
+                    asked.caller.into_iter().for_each(|caller| self.record_change(at, &before, caller));
+                    let event =
+                        if self.state(at).state == State::Deleting { FeedEvent::Deleted } else { FeedEvent::Updated };
+                    self.feed_change(at, event, Some(&before), asked.caller);
                 }
                 self.after_change(at)
             }

@@ -1,4 +1,5 @@
-//! The archive: an ordered map of small encoded records beside the campaigns. It holds their histories.
+//! The archive: an ordered map of small encoded records beside the campaigns. It holds their histories, their tails
+//! and the older rows of the feed.
 //!
 //! The records stay outside [`CampaignState`](super::CampaignState), so that an idle campaign remains small and a
 //! history can outlive its campaign. The recent history of the campaigns with the latest outcomes is also kept decoded.
@@ -7,6 +8,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     mem,
+    ops::RangeBounds,
     sync::Arc,
 };
 
@@ -19,10 +21,10 @@ use super::{
         key_hash::KeyState,
         proto::{ArchiveRecord, RecentHistory},
     },
-    records::ARCHIVE,
+    records::{FEED, HISTORY, TAIL},
 };
 
-/// The recent histories that a book keeps decoded. Each takes about 1.5 KB.
+/// The recent histories that a book keeps decoded. Each takes about 2 KB.
 const DECODED_MAX: usize = 1_024;
 /// Every record is checked when it enters the book from a disk or a backup.
 pub(super) const CHECKED: &str = "the archive holds only valid records";
@@ -46,7 +48,16 @@ impl Section {
     }
 }
 
-type Key = (u64, u32, Section);
+/// The key of a record. Keys sort like their encoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    /// A campaign, its incarnation and a part of its history.
+    History(u64, u32, Section),
+    /// A campaign, its incarnation and the lowest number that an allowance in the record may have.
+    Tail(u64, u32, u32),
+    /// The position of the first row.
+    Feed(u64),
+}
 
 /// The value of a record. Cloning it copies only a reference.
 #[derive(Debug, Clone)]
@@ -135,47 +146,64 @@ pub(super) struct Archive {
 }
 
 impl Archive {
+    /// The records with these keys, which must not be those of recent histories.
+    pub(super) fn range(&self, keys: impl RangeBounds<Key>) -> impl DoubleEndedIterator<Item = (Key, &Arc<[u8]>)> {
+        self.encoded.range(keys).map(|(key, bytes)| (*key, bytes))
+    }
+
+    /// Writes a record. A recent history that exists must be changed with [`Archive::recent_mut`] instead.
+    pub(super) fn write(&mut self, key: Key, bytes: &[u8]) {
+        self.encoded.insert(key, bytes.into());
+        self.changed.insert(key);
+    }
+
+    /// Removes a record and returns it.
+    pub(super) fn take(&mut self, key: Key) -> Option<Arc<[u8]>> {
+        let bytes = self.encoded.remove(&key)?;
+        self.changed.insert(key);
+        Some(bytes)
+    }
+
+    /// The history of a campaign.
     pub(super) fn records(&self, (campaign, incarnation): CampaignId) -> Records {
-        let mut records = Records::default();
-        let keys = (campaign, incarnation, Section::Past)..=(campaign, incarnation, Section::Changes);
-        for (key, bytes) in self.encoded.range(keys) {
-            records.0[key.2 as usize - 1] = Some(self.value(*key, bytes));
+        let (mut records, key) = (Records::default(), |section| Key::History(campaign, incarnation, section));
+        for (key, bytes) in self.range(key(Section::Past)..=key(Section::Changes)) {
+            if let Key::History(.., section) = key {
+                records.0[section as usize - 1] = Some(self.value(key, bytes));
+            }
         }
         records
     }
 
-    /// The campaigns that have records, in the order of their keys.
+    /// The campaigns that have a history, in the order of their keys.
     pub(super) fn campaigns(&self) -> Vec<CampaignId> {
-        let mut campaigns: Vec<CampaignId> = self.encoded.keys().map(|key| (key.0, key.1)).collect();
+        let id = |key: &Key| if let Key::History(key, incarnation, _) = *key { Some((key, incarnation)) } else { None };
+        let mut campaigns: Vec<CampaignId> = self.encoded.keys().map_while(id).collect();
         campaigns.dedup();
         campaigns
     }
 
-    /// Writes a record. A recent history that exists must be changed with [`Archive::recent_mut`] instead.
+    /// Writes a part of a history.
     pub(super) fn put(&mut self, (campaign, incarnation): CampaignId, section: Section, value: &impl Message) {
-        self.encoded.insert((campaign, incarnation, section), value.encode_to_vec().into());
-        self.changed.insert((campaign, incarnation, section));
+        self.write(Key::History(campaign, incarnation, section), &value.encode_to_vec());
     }
 
-    /// Writes all records of a campaign that has none yet.
+    /// Writes the history of a campaign that has none yet.
     pub(super) fn put_all(&mut self, (campaign, incarnation): CampaignId, records: &Records) {
         for (value, section) in records.0.iter().zip(Section::ALL) {
             if let Some(value) = value {
-                self.encoded.insert((campaign, incarnation, section), value.to_bytes().into());
-                self.changed.insert((campaign, incarnation, section));
+                self.write(Key::History(campaign, incarnation, section), &value.to_bytes());
             }
         }
     }
 
-    /// Removes all records of a campaign.
+    /// Removes the history of a campaign.
     pub(super) fn remove(&mut self, (campaign, incarnation): CampaignId) {
         if self.decoded.get(&campaign).is_some_and(|decoded| decoded.incarnation == incarnation) {
             self.decoded.remove(&campaign);
         }
-        for key in Section::ALL.map(|section| (campaign, incarnation, section)) {
-            if self.encoded.remove(&key).is_some() {
-                self.changed.insert(key);
-            }
+        for section in Section::ALL {
+            self.take(Key::History(campaign, incarnation, section));
         }
     }
 
@@ -187,13 +215,13 @@ impl Archive {
         }
         let decoded = self.decoded.get_mut(&campaign)?;
         if !mem::replace(&mut decoded.is_marked, true) {
-            self.changed.insert((campaign, incarnation, Section::Recent));
+            self.changed.insert(Key::History(campaign, incarnation, Section::Recent));
         }
         Some(Arc::make_mut(&mut decoded.recent))
     }
 
     fn decode(&mut self, (campaign, incarnation): CampaignId) -> Option<()> {
-        let bytes = self.encoded.get(&(campaign, incarnation, Section::Recent))?;
+        let bytes = self.encoded.get(&Key::History(campaign, incarnation, Section::Recent))?;
         let recent = Recent::from_proto(RecentHistory::decode(&**bytes).expect(CHECKED)).expect(CHECKED);
         // The entry may belong to an earlier campaign of the same name.
         self.encode(campaign);
@@ -209,22 +237,26 @@ impl Archive {
 
     fn encode(&mut self, campaign: u64) {
         if let Some(Decoded { incarnation, recent, .. }) = self.decoded.remove(&campaign) {
-            self.encoded.insert((campaign, incarnation, Section::Recent), recent.to_proto().encode_to_vec().into());
+            let key = Key::History(campaign, incarnation, Section::Recent);
+            self.encoded.insert(key, recent.to_proto().encode_to_vec().into());
         }
     }
 
-    fn value(&self, (campaign, incarnation, section): Key, bytes: &Arc<[u8]>) -> Value {
-        let decoded = (section == Section::Recent).then(|| self.decoded.get(&campaign)).flatten();
-        match decoded.filter(|decoded| decoded.incarnation == incarnation) {
-            Some(decoded) => Value::Decoded(decoded.recent.clone()),
-            None => Value::Encoded(bytes.clone()),
+    fn value(&self, key: Key, bytes: &Arc<[u8]>) -> Value {
+        if let Key::History(campaign, incarnation, Section::Recent) = key
+            && let Some(decoded) = self.decoded.get(&campaign).filter(|decoded| decoded.incarnation == incarnation)
+        {
+            return Value::Decoded(decoded.recent.clone());
         }
+        Value::Encoded(bytes.clone())
     }
 
     /// Returns the records that changed since the last call. They are encoded when the iterator is read.
     pub(super) fn cut_changes(&mut self) -> impl Iterator<Item = RecordChange> + Send + use<> {
         let changed = mem::take(&mut self.changed).into_iter().map(|key| {
-            self.decoded.entry(key.0).and_modify(|decoded| decoded.is_marked = false);
+            if let Key::History(campaign, ..) = key {
+                self.decoded.entry(campaign).and_modify(|decoded| decoded.is_marked = false);
+            }
             (key, self.encoded.get(&key).map(|bytes| self.value(key, bytes)))
         });
         let changed: Vec<(Key, Option<Value>)> = changed.collect();
@@ -249,14 +281,30 @@ impl Archive {
 /// A record of the archive that was read from a disk.
 pub(super) type Stored = (Key, Arc<[u8]>);
 
-/// Reads a record. `id` is its key without the first byte.
-pub(super) fn stored(id: &[u8], value: &[u8]) -> Option<Stored> {
-    let (campaign, rest) = id.split_first_chunk()?;
-    let (incarnation, &[section]) = rest.split_first_chunk()? else { return None };
-    let key = (u64::from_be_bytes(*campaign), u32::from_be_bytes(*incarnation), Section::from_number(section.into())?);
-    Some((key, value.into()))
+/// Reads a record. It is `None` if its key is invalid.
+pub(super) fn stored(record: &Record) -> Option<Stored> {
+    let (kind, id) = record.key.split_first()?;
+    let (first, rest) = id.split_first_chunk()?;
+    let first = u64::from_be_bytes(*first);
+    let key = match (*kind, rest.split_first_chunk().map(|(bytes, rest)| (u32::from_be_bytes(*bytes), rest))) {
+        (HISTORY, Some((incarnation, &[part]))) => Key::History(first, incarnation, Section::from_number(part.into())?),
+        (TAIL, Some((incarnation, number))) => {
+            Key::Tail(first, incarnation, u32::from_be_bytes(number.try_into().ok()?))
+        }
+        (FEED, _) if rest.is_empty() => Key::Feed(first),
+        _ => return None,
+    };
+    Some((key, record.value[..].into()))
 }
 
-fn record_key((campaign, incarnation, section): Key) -> Vec<u8> {
-    [&[ARCHIVE], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &[section as u8]].concat()
+fn record_key(key: Key) -> Vec<u8> {
+    match key {
+        Key::History(campaign, incarnation, section) => {
+            [&[HISTORY], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &[section as u8]].concat()
+        }
+        Key::Tail(campaign, incarnation, number) => {
+            [&[TAIL], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &number.to_be_bytes()].concat()
+        }
+        Key::Feed(position) => [&[FEED], &position.to_be_bytes()[..]].concat(),
+    }
 }

@@ -15,7 +15,7 @@ use super::{
         allowance::{Allowance, Note},
         limits::*,
         proto::{
-            self, CampaignBackup, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration, Restore,
+            self, CampaignBackup, FeedEvent, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration, Restore,
             RestoreCampaigns, RestoreFinish, command::Kind, restore::Step,
         },
         token::campaign_key,
@@ -76,8 +76,12 @@ impl CampaignState {
     fn to_backup(&self, archive: &Archive) -> CampaignBackup {
         let archive = archive.records(self.id()).to_backup();
         let control = self.control.as_deref().cloned();
-        let open =
-            |allowance: &Arc<Allowance>| proto::Allowance { holder: Some(NO_HOLDER), ..allowance.to_proto(0, 0) };
+        // No old token is valid in the new cluster, so none can come late.
+        let open = |allowance: &Arc<Allowance>| proto::Allowance {
+            holder: Some(NO_HOLDER),
+            late_window_ms: 0,
+            ..allowance.to_proto(0, 0)
+        };
         CampaignBackup {
             campaign: Some(proto::Campaign { incarnation: 0, control, archive, ..self.to_proto() }),
             open: self.open.values().map(open).collect(),
@@ -114,8 +118,14 @@ impl CampaignState {
         }
         let mut counters = state.counters;
         let outcomes = Note::ALL.map(|note| *note.counter(&mut counters));
-        let counts =
-            [state.revision, counters.granted, counters.refused_closed, counters.held_out, counters.held_out_streams];
+        let counts = [
+            state.revision,
+            counters.granted,
+            counters.refused_closed,
+            counters.held_out,
+            counters.held_out_streams,
+            counters.unfunded,
+        ];
         if outcomes.into_iter().chain(counts).any(|count| count >= COUNT_MAX) {
             return Err("one of its counts is too high".into());
         }
@@ -223,6 +233,7 @@ impl Book {
             let open: Vec<u32> = state.open.keys().copied().collect();
             let at = self.insert(state);
             self.archive.put_all((key, incarnation), &history);
+            self.feed_totals(FeedEvent::Restored, &self.state(at).to_proto(), self.shard_time_ms);
             for part in Part::ALL {
                 self.mark(at, part);
             }
@@ -241,7 +252,9 @@ impl Book {
         }
         let (id, history) = ((removed.key, removed.incarnation), history_of(removed));
         if !history.is_empty() && self.archive.records(id).is_empty() {
-            self.removed.add(&removed_campaign(id, &history).expect(VALID), &mut self.archive);
+            let campaign = removed_campaign(id, &history).expect(VALID);
+            self.removed.add(&campaign, &mut self.archive);
+            self.feed_totals(FeedEvent::Restored, &campaign, self.shard_time_ms);
             self.archive.put_all(id, &history);
         }
     }

@@ -7,6 +7,7 @@ use super::super::{
     day::Today,
     guardrails::Heard,
     history::Tally,
+    late::LateReserve,
     ledger::Ledger,
     limits::{RECALL_MS, REQUESTS_REMEMBERED},
     proto::{self, Author, Control, Counters, Operation, Request, Spec, State, TrackPlays},
@@ -41,6 +42,10 @@ pub struct CampaignState {
     pub plan_from_micros: u64,
     /// The budget, and the money that is settled and reserved.
     pub ledger: Ledger,
+    /// The longest late window that it has ever had.
+    pub longest_late_window_ms: u64,
+    /// The money that grants leave for late plays, as of the latest grant or update.
+    pub late_reserve: LateReserve,
     /// Number the next allowance gets, from 1.
     pub next_allowance: u32,
     /// Holders must return the unissued tokens of all allowances with a lower number.
@@ -87,18 +92,28 @@ impl CampaignState {
         self.open.values().filter(|allowance| allowance.touches(day)).map(|open| open.outstanding_micros()).sum()
     }
 
-    /// The money that the daily cap leaves for grants on a day on which `settled_micros` have been billed.
-    pub fn free_micros_on(&self, day: u32, settled_micros: u64) -> u64 {
+    /// The money that the daily cap leaves for late plays of a day on which `settled_micros` have been billed.
+    pub(super) fn left_micros_on(&self, day: u32, settled_micros: u64) -> u64 {
         match self.spec.daily_cap_micros {
             0 => u64::MAX,
             cap_micros => cap_micros.saturating_sub(settled_micros).saturating_sub(self.open_micros_on(day)),
         }
     }
 
+    /// The money that the daily cap leaves for grants on a day on which `settled_micros` have been billed.
+    pub fn free_micros_on(&self, day: u32, settled_micros: u64) -> u64 {
+        self.left_micros_on(day, settled_micros).saturating_sub(self.late_reserve.day_micros)
+    }
+
+    /// The money that the budget leaves for grants.
+    pub fn free_micros(&self) -> u64 {
+        self.ledger.free_micros().saturating_sub(self.late_reserve.flight_micros)
+    }
+
     /// The money that both the budget and the daily cap leave for grants.
     pub fn grantable_micros(&self, today: Option<Today>) -> u64 {
         let on_day = today.map_or(u64::MAX, |today| self.free_micros_on(today.day.number, today.settled_micros));
-        self.ledger.free_micros().min(on_day)
+        self.free_micros().min(on_day)
     }
 
     /// Whether the moment is within its flight.
@@ -138,9 +153,9 @@ impl CampaignState {
     }
 
     /// Returns the time from which the purge age counts. It is when the campaign was ended, or else the end of its
-    /// flight.
+    /// flight, plus its longest late window.
     pub fn over_since_ms(&self) -> u64 {
-        if self.ended_ms > 0 { self.ended_ms } else { self.spec.end_ms }
+        self.longest_late_window_ms + if self.ended_ms > 0 { self.ended_ms } else { self.spec.end_ms }
     }
 
     /// Returns when the latest play leaves the frequency window, or `None` if no play is recorded. The time is rounded
@@ -217,6 +232,9 @@ impl CampaignState {
             tracks: Vec::new(),
             creator: self.creator.as_deref().cloned(),
             archive: Vec::new(),
+            longest_late_window_ms: self.longest_late_window_ms,
+            late_reserve_micros: self.late_reserve.flight_micros,
+            daily_late_reserve_micros: self.late_reserve.day_micros,
         }
     }
 }

@@ -10,7 +10,9 @@ use super::{
     },
     Book, CampaignState, Due,
     archive::{CampaignId, Records},
+    feed::Feed,
     histories,
+    tails::Tails,
 };
 
 impl Book {
@@ -56,7 +58,26 @@ impl Book {
         if self.removed_campaigns()?.len() != self.removed.len() {
             return Err("the index of removed campaigns does not match the archive".into());
         }
+        if Tails::load(&self.archive)? != self.tails {
+            return Err("the index of the tails does not match the archive".into());
+        }
+        if Feed::load(self.feed.state().clone(), &self.archive)? != self.feed {
+            return Err("the size of the feed does not match the archive".into());
+        }
+        self.check_tails()?;
         self.check_deleted()
+    }
+
+    /// Checks that every tail belongs to an existing campaign.
+    pub(super) fn check_tails(&self) -> Result<(), String> {
+        match self
+            .tails
+            .campaigns()
+            .find(|(key, incarnation)| self.stored(*key).is_none_or(|c| c.incarnation() != *incarnation))
+        {
+            Some((key, _)) => Err(format!("campaign {key:016x} has a tail, but it does not exist")),
+            None => Ok(()),
+        }
     }
 
     /// Checks the histories that belong to no existing campaign, and returns their campaigns.
@@ -159,6 +180,8 @@ impl CampaignState {
             (self.open.values().all(|allowance| allowance.is_open()), "open allowances are open"),
             (!self.closed.values().any(|allowance| allowance.is_open()), "closed allowances are closed"),
             (self.ledger.holds(), "settled + open <= budget"),
+            (counters.credited_micros <= self.ledger.settled_micros(), "only billed money is credited"),
+            (counters.reversed.max(counters.billed_late) <= counters.billed, "late and reversed plays are billed"),
             (self.ledger.open_micros() == open_micros, "the reserved money equals that of the open allowances"),
             (self.ledger.budget_micros() == self.spec.budget_micros, "ledger and settings have the same budget"),
             (

@@ -38,6 +38,8 @@ impl Book {
             }
         }
 
+        self.tails.expire(now_ms.saturating_sub(close.skew_margin_ms), &mut self.archive);
+
         let over: Vec<u64> = self
             .purges
             .iter()
@@ -74,13 +76,16 @@ impl Book {
         self.remove_if_deleted(at);
     }
 
-    /// Drops a closed allowance with its bitmaps.
+    /// Drops a closed allowance with its bitmaps. If it has a late window, the fates of its tokens move to the archive.
     fn forget(&mut self, due: Due) {
         self.closed_expiries.remove(&due);
         let at = self.by_key[&due.campaign];
         let state = self.state_mut(at);
-        state.closed.remove(&due.number).expect("only closed allowances are forgotten");
-        let incarnation = state.incarnation;
+        let allowance = state.closed.remove(&due.number).expect("only closed allowances are forgotten");
+        let (incarnation, min_stream_ms) = (state.incarnation, state.spec.min_stream_ms);
+        if allowance.late_window_ms > 0 && allowance.n > 0 {
+            self.tails.add((due.campaign, incarnation), allowance.remembered(min_stream_ms), &mut self.archive);
+        }
         self.changes.remove_allowance(due.campaign, incarnation, due.number);
         self.queue_for_packing(at);
     }

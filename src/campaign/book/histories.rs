@@ -12,9 +12,10 @@ use super::{
             recent::{Entry, Recent, add_to_past},
             rows::{RowKey, Rows},
         },
+        lift::Count,
         limits::{CHANGE_LOG_BYTES_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
         proto::{Caller, Campaign, Change, ChangeLog, FieldChange, PastHistory, Plan, RecentHistory, Spec, State},
-        token::{TRACK_MASK, track_key},
+        token::{TRACK_MASK, campaign_key, track_key},
     },
     Book, CampaignState, StoredCampaign,
     archive::{CHECKED, CampaignId, Records, Section},
@@ -50,10 +51,23 @@ pub(super) fn read(state: Option<&CampaignState>, records: &Records) -> Result<H
     History::new(campaign, past, records.recent()?, changes)
 }
 
+/// The last state of a removed campaign.
+pub(super) fn removed(records: &Records) -> Result<Campaign, String> {
+    records.decode::<PastHistory>(Section::Past)?.removed.ok_or_else(|| "its history lacks its final state".into())
+}
+
 impl Book {
     /// The histories of all campaigns that have or had this name, oldest first.
     pub fn histories_of(&self, name: &str) -> Vec<StoredHistory> {
         self.histories_within(Bound::Included(name), Some(name))
+    }
+
+    /// The history of one incarnation of the campaign with this name.
+    pub fn history_of(&self, name: &str, incarnation: u32) -> Option<StoredHistory> {
+        let key = campaign_key(name);
+        let campaign = self.stored(key).filter(|campaign| campaign.incarnation() == incarnation);
+        let records = self.archive.records((key, incarnation));
+        (campaign.is_some() || !records.is_empty()).then(|| StoredHistory { name: name.into(), campaign, records })
     }
 
     /// The histories of the next names after `after` in order, for at most `limit` existing and about as many removed
@@ -96,22 +110,39 @@ impl Book {
         recent.rows.micros_on(day).saturating_add(past.unwrap_or(0))
     }
 
-    /// Enters an outcome that the campaign's ledger and counters already contain. A campaign without a history begins
-    /// one at `begins_ms`. If that is `None`, the outcome becomes part of a later opening row.
-    pub(super) fn record_outcome(&mut self, at: u32, entry: Entry<'_>, begins_ms: Option<u64>) {
+    /// Enters an outcome that the campaign's ledger and counters already contain, for its owner or for `other_owner`. A
+    /// campaign without a history begins one at `begins_ms`. If that is `None`, the outcome becomes part of a later
+    /// opening row.
+    pub(super) fn record_outcome(
+        &mut self,
+        at: u32,
+        other_owner: Option<&str>,
+        entry: &Entry<'_>,
+        begins_ms: Option<u64>,
+    ) {
         let state = self.slots[at as usize].as_ref().expect("indexes point at campaigns").unpacked();
-        let id = state.id();
-        match (self.archive.recent_mut(id).map(|recent| recent.add(&state.spec.owner, &entry)), begins_ms) {
+        let (id, owner) = (state.id(), other_owner.unwrap_or(&state.spec.owner));
+        match (self.archive.recent_mut(id).map(|recent| recent.add(owner, entry)), begins_ms) {
             (Some(Some(older)), _) => {
                 self.change_past(id, |past| add_to_past(past, &older, entry.hour).expect(CHECKED))
             }
             (None, Some(now_ms)) => {
                 let state = state.clone();
                 self.begin_history(&state, state.tally() - entry.tally, now_ms);
-                self.record_outcome(at, entry, None);
+                self.record_outcome(at, other_owner, entry, None);
             }
             (Some(None), _) | (None, None) => {}
         }
+    }
+
+    /// Raises one of the counts for lift. The history must have every outcome that the campaign's counters contain.
+    pub(super) fn record_lift(&mut self, at: u32, listener: u64, count: Count, amount: u64, now_ms: u64) {
+        let id = self.state(at).id();
+        if self.archive.recent_mut(id).is_none() {
+            let state = self.state(at).clone();
+            self.begin_history(&state, state.tally(), now_ms);
+        }
+        self.archive.recent_mut(id).expect("the history has begun").measure(listener, count, amount);
     }
 
     /// Begins a campaign's history with this opening row, unless it has one.
@@ -122,7 +153,7 @@ impl Book {
         self.archive.put(state.id(), Section::Recent, &RecentHistory::default());
         if !opening.is_empty() {
             let mut rows = Rows::default();
-            rows.add(RowKey::new(Dimension::Opening, 0), opening);
+            rows.add(RowKey::new(Dimension::Opening, 0), &opening);
             self.change_past(state.id(), |past| {
                 (past.opening_owner, past.opening, past.opening_ms) = (state.spec.owner.clone(), rows.encode(), now_ms);
             });
@@ -146,17 +177,7 @@ impl Book {
         if before.next_allowance > 1 && !Arc::ptr_eq(&before.spec, &after.spec) {
             self.remember_dropped_tracks(id, &before.spec, &after.spec);
         }
-        let fields = if before.state == after.state {
-            caller.changes.clone()
-        } else {
-            let name = |state: State| state.as_str_name().trim_start_matches("STATE_").to_owned();
-            vec![FieldChange {
-                field: "state".into(),
-                before: name(before.state),
-                after: name(after.state),
-                before_hash: 0,
-            }]
-        };
+        let fields = changed_fields(before, &after, Some(caller));
         let plan = Plan::of(&before.to_proto());
         let mut log: ChangeLog = self.archive.records(id).decode(Section::Changes).expect(CHECKED);
         log.changes.push(Change { at_ms, revision: after.revision, author: caller.author.clone(), fields, plan });
@@ -210,6 +231,19 @@ impl Book {
             past.removed = Some(removed);
         });
     }
+}
+
+/// What a change of settings or state has changed.
+pub(super) fn changed_fields(
+    before: &CampaignState,
+    after: &CampaignState,
+    caller: Option<&Caller>,
+) -> Vec<FieldChange> {
+    if before.state == after.state {
+        return caller.map(|caller| caller.changes.clone()).unwrap_or_default();
+    }
+    let name = |state: State| state.as_str_name().trim_start_matches("STATE_").to_owned();
+    vec![FieldChange { field: "state".into(), before: name(before.state), after: name(after.state), before_hash: 0 }]
 }
 
 fn has_row(recent: &Recent, track: &str) -> bool {

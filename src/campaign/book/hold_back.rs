@@ -10,7 +10,8 @@
 //!   allowance or a new campaign.
 //!
 //! Tokens of known allowances bill as before. An ended campaign gets no more allowances, so nothing is held back from
-//! it.
+//! it, unless it has a late window. Late plays bill from free money, so such a campaign also holds back what they may
+//! have billed, and holds everything until its window has passed. The feed skips positions, so its readers see a gap.
 
 use andante_machine::{Record, mutant};
 use prost::Message;
@@ -18,7 +19,7 @@ use prost::Message;
 use super::{
     super::{
         allowance::grant_size,
-        limits::OPEN_ALLOWANCES_MAX,
+        limits::{OPEN_ALLOWANCES_MAX, TIME_MAX_MS},
         proto::{Allowance, Campaign, Holder, ShardMeta, State},
     },
     Book, CampaignState, RestoreError,
@@ -30,6 +31,8 @@ const SKIPPED: u32 = 1 << 20;
 /// How many of a campaign's newest open allowances stay open, which leaves room for new grants. Older ones are closed.
 /// Their money is still held back, but their tokens no longer bill.
 const KEPT_MAX: usize = OPEN_ALLOWANCES_MAX / 2;
+/// The fewest late billings that are assumed to be lost. A device that comes online reports some dozen plays at once.
+const LATE_PLAYS_MIN: u64 = 20;
 
 /// What is known about the log entries that a surviving replica may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +72,7 @@ pub struct HeldBack {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unseen {
     /// The replica followed the log until the others were lost. Each campaign that has allowances may have got one
-    /// more, as large as its largest one.
+    /// more, as large as its largest one, and as many late plays may have billed.
     OneAllowance,
     /// The replica was behind, so all free money may have been granted.
     Everything,
@@ -134,7 +137,8 @@ fn reserve_unseen(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), 
         };
         records.push(Record { key, value });
     }
-    let book = Book::restore(records.into_iter().chain(reserves))?;
+    let mut book = Book::restore(records.into_iter().chain(reserves))?;
+    book.skip_feed_positions();
     let held_back = book.campaigns().filter(|state| can_deliver(state)).filter_map(|state| {
         let until_ms = state.open.values().map(|allowance| allowance.promised_until_ms()).max()?;
         Some(HeldBack { campaign: state.spec.name.clone(), micros: state.ledger.open_micros(), until_ms })
@@ -143,23 +147,32 @@ fn reserve_unseen(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), 
     Ok((book, held_back))
 }
 
-/// Returns whether a campaign may get allowances, now or after it is resumed.
+/// Returns whether a campaign may spend its free money: on allowances, now or after it is resumed, or on late plays.
 fn can_deliver(state: &CampaignState) -> bool {
     matches!(state.state, State::Active | State::Paused)
+        || state.state == State::Ended && state.longest_late_window_ms > 0
 }
 
 /// Returns the money that the lost replicas may have reserved for a campaign.
 fn unseen_micros(state: &CampaignState, unseen: Unseen, now_ms: u64) -> u64 {
     let (free_micros, price_micros) = (state.ledger.free_micros(), state.spec.price_micros);
     match unseen {
-        _ if state.spec.end_ms <= now_ms => 0,
+        _ if spends_until_ms(state) <= now_ms => 0,
         Unseen::Everything => free_micros,
         Unseen::OneAllowance => {
             let known = state.open.values().chain(state.closed.values());
             let largest = known.map(|allowance| u64::from(allowance.n)).max();
-            largest.map_or(0, |n| u64::from(grant_size(free_micros, price_micros, n)) * price_micros)
+            let granted = largest.map_or(0, |n| u64::from(grant_size(free_micros, price_micros, n)) * price_micros);
+            let late_plays =
+                if state.longest_late_window_ms > 0 { largest.unwrap_or(0).max(LATE_PLAYS_MIN) } else { 0 };
+            granted.saturating_add(late_plays.saturating_mul(price_micros)).min(free_micros)
         }
     }
+}
+
+/// Returns the end of a campaign's flight and late window.
+fn spends_until_ms(state: &CampaignState) -> u64 {
+    (state.spec.end_ms + state.longest_late_window_ms).min(TIME_MAX_MS)
 }
 
 /// The number of the oldest open allowance that stays open.
@@ -211,15 +224,15 @@ fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> 
 fn extend_or_close(allowance: Allowance, state: &CampaignState, now_ms: u64) -> Allowance {
     if allowance.number < oldest_kept(state) {
         // 0 means "open".
-        return Allowance { closed_ms: now_ms.max(1), ..allowance };
+        return Allowance { closed_ms: now_ms.max(1), late_window_ms: 0, ..allowance };
     }
     let issue_until_ms = issue_until_ms(state, allowance.hold_ms).max(allowance.issue_until_ms);
     Allowance { issue_until_ms, ..allowance }
 }
 
-/// Returns the end of issuing with which an allowance closes when the flight is over.
+/// Returns the end of issuing with which an allowance closes when the campaign can spend no more.
 fn issue_until_ms(state: &CampaignState, hold_ms: u64) -> u64 {
-    state.spec.end_ms.saturating_sub(hold_ms)
+    spends_until_ms(state).saturating_sub(hold_ms)
 }
 
 fn decode<M: Message + Default>(value: &[u8]) -> M {

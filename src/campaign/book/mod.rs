@@ -9,9 +9,12 @@
 //! | `apply` | Dispatches commands. Creates and updates campaigns and sets their state. |
 //! | `tick` | Shrinks and grants allowances, and stores pacing checkpoints. |
 //! | `settle` | Applies outcomes. |
+//! | `late`, `reverse` | Bill late outcomes, and credit billed plays. |
+//! | `tails` | Remembers the tokens of forgotten allowances during their late window. |
+//! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
-//! | `archive` | The map of encoded records that holds the histories. |
+//! | `archive` | The map of encoded records that holds the histories, the tails and the feed. |
 //! | `heard` | Records plays for frequency caps. |
 //! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
 //! | `final_ledgers` | Keeps the ledgers of deleted campaigns. |
@@ -52,20 +55,25 @@ mod close;
 mod delete;
 mod effects;
 mod expiring;
+mod feed;
 mod final_ledgers;
 mod heard;
 mod histories;
 mod hold_back;
+mod late;
 mod records;
 mod removed;
 mod restore;
+mod reverse;
 mod settle;
 mod stored;
+mod tails;
 mod tick;
 
 pub use backup::{ShardBackup, hold_back_backups, is_final_ledger};
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
+pub use feed::{Backlog, FeedPage};
 pub use histories::StoredHistory;
 pub use hold_back::{HeldBack, Loss, RecoveredBook};
 pub use restore::RestoreError;
@@ -78,7 +86,7 @@ use super::{
     key_hash::KeyState,
     ledger::{Ledger, Totals},
     limits::TIME_MAX_MS,
-    proto::{Deletion, Restoration},
+    proto::{Deletion, LateCounts, Restoration},
 };
 use stored::Slot;
 
@@ -96,8 +104,11 @@ pub struct Book {
     deletions: delete::Deletions,
     /// The ledgers of deleted campaigns.
     final_ledgers: final_ledgers::FinalLedgers,
-    /// The histories of existing and removed campaigns.
+    /// The histories of existing and removed campaigns, the tails, and the older rows of the feed.
     archive: archive::Archive,
+    feed: feed::Feed,
+    /// How many plays come late.
+    late: LateCounts,
 
     // ---- derived from it
     free_slots: Vec<u32>,
@@ -114,6 +125,9 @@ pub struct Book {
     /// Campaigns with recorded plays, by the time at which the last play leaves the frequency window.
     listener_expiries: BTreeSet<(u64, u64)>,
     removed: removed::RemovedHistories,
+    tails: tails::Tails,
+    /// The longest late window of the campaigns that the book has had since it was opened.
+    longest_late_window_ms: u64,
     totals: Totals,
 
     // ---- bookkeeping for the caller
@@ -148,6 +162,10 @@ impl Book {
             deletions: delete::Deletions::default(),
             final_ledgers: final_ledgers::FinalLedgers::default(),
             archive: archive::Archive::default(),
+            feed: feed::Feed::default(),
+            late: LateCounts::default(),
+            tails: tails::Tails::default(),
+            longest_late_window_ms: 0,
             removed: removed::RemovedHistories::default(),
             free_slots: Vec::new(),
             by_key: HashMap::default(),
@@ -243,7 +261,18 @@ impl Book {
         let lapse = self.listener_expiries.first().map(|(at_ms, _)| *at_ms);
         let close = self.next_close_due_ms(skew_margin_ms);
         let history = self.removed.due_ms(purge_after_ms);
-        [close, forget, purge, deletion, final_ledger, lapse, history].into_iter().flatten().min()
+        let tail = self.tails.due_ms().map(|until_ms| until_ms.saturating_add(skew_margin_ms));
+        [close, forget, purge, deletion, final_ledger, lapse, history, tail].into_iter().flatten().min()
+    }
+
+    /// The longest late window of its campaigns. The keys of their tokens are needed for that long.
+    pub fn longest_late_window_ms(&self) -> u64 {
+        self.longest_late_window_ms
+    }
+
+    /// When the first late window ends that is still open, among those of forgotten allowances.
+    pub fn first_late_window_end_ms(&self) -> Option<u64> {
+        self.tails.due_ms()
     }
 
     /// What the latest command changed.
@@ -285,6 +314,7 @@ impl Book {
             self.closed_expiries.insert(Due::forgetting(key, allowance));
         }
         self.totals.add(state.money());
+        self.longest_late_window_ms = self.longest_late_window_ms.max(state.longest_late_window_ms);
         let slot = Some(Slot::new(Arc::new(state)));
         let at = match self.free_slots.pop() {
             Some(at) => {
@@ -338,6 +368,7 @@ impl Book {
         self.deletions.campaign_removed(state, self.shard_time_ms, &mut self.changes);
         self.final_ledgers.campaign_removed(state, self.shard_time_ms, &mut self.changes);
         self.record_removal(state);
+        self.tails.remove(state.id(), &mut self.archive);
         let (key, incarnation, spec) = (state.key, state.incarnation, state.spec.clone());
         self.effects.events.push(Effect::Removed { key, incarnation, spec });
     }

@@ -11,7 +11,9 @@
 //! | 7, campaign, incarnation, number | `Allowance` of a deleted campaign, beside its `Deletion` |
 //! | 8, campaign, group | `HeardGroup`, from feature level 3 on |
 //! | 9, campaign | `Campaign` with a final ledger, from feature level 3 on |
-//! | 10, campaign, incarnation, part | A record of the archive, from feature level 4 on |
+//! | 10, campaign, incarnation, part | A record of a history, from feature level 4 on |
+//! | 11, campaign, incarnation, number | `Tail`, from feature level 4 on |
+//! | 12, position | `FeedChunk`, from feature level 4 on |
 //!
 //! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
 //! records because they are large and rarely change, while the ledger changes with every outcome.
@@ -53,7 +55,9 @@ pub(super) const DELETION: u8 = 6;
 pub(super) const DELETED_ALLOWANCE: u8 = 7;
 pub(super) const HEARD: u8 = 8;
 pub(super) const FINAL_LEDGER: u8 = 9;
-pub(super) const ARCHIVE: u8 = 10;
+pub(super) const HISTORY: u8 = 10;
+pub(super) const TAIL: u8 = 11;
+pub(super) const FEED: u8 = 12;
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -319,6 +323,8 @@ impl Book {
             next_incarnation: self.next_incarnation,
             format: FORMAT,
             restoration: self.restoration.clone(),
+            feed: Some(self.feed.state()).filter(|feed| **feed != Default::default()).cloned(),
+            late: Some(&self.late).filter(|late| late.period > 0 || !late.late.is_empty()).cloned(),
         }
     }
 }

@@ -12,8 +12,9 @@ use super::{
     super::{
         allowance::Allowance,
         guardrails::Heard,
+        late::LateReserve,
         ledger::Ledger,
-        limits::TIME_MAX_MS,
+        limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
         proto::{self, Deletion, ShardMeta, Spec},
         spec::check_safe,
         token::campaign_key,
@@ -21,11 +22,13 @@ use super::{
     Book, CampaignState,
     archive::{self, Archive},
     delete::{DeletedCampaign, DeletionKey},
+    feed::Feed,
     heard,
     records::{
-        ALLOWANCE, ARCHIVE, CONTROL, DELETED_ALLOWANCE, DELETION, FINAL_LEDGER, FORMAT, HEARD, LEDGER, META, SETTINGS,
-        allowance_record_key, deletion_record_key,
+        ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY, LEDGER, META,
+        SETTINGS, TAIL, allowance_record_key, deletion_record_key,
     },
+    tails::Tails,
 };
 
 /// How many campaigns are packed together. This many still fit in the processor's cache.
@@ -109,7 +112,7 @@ impl Reader {
                 }
                 self.final_ledgers.push(campaign);
             }
-            ARCHIVE => self.archived.push(archive::stored(id, &record.value).ok_or("its key is invalid")?),
+            HISTORY | TAIL | FEED => self.archived.push(archive::stored(record).ok_or("its key is invalid")?),
             _ => return Err("its kind is unknown".into()),
         }
         Ok(())
@@ -120,9 +123,10 @@ impl Reader {
         if meta.format != FORMAT {
             return Err(format!("format {} is unknown", meta.format));
         }
-        let ShardMeta { shard_time_ms, next_incarnation, restoration, .. } = meta;
-        let archive = Archive::load(self.archived);
-        let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, ..Book::new() };
+        let ShardMeta { shard_time_ms, next_incarnation, restoration, feed, late, .. } = meta;
+        let (archive, late) = (Archive::load(self.archived), late.unwrap_or_default());
+        let (feed, tails) = (Feed::load(feed.unwrap_or_default(), &archive)?, Tails::load(&archive)?);
+        let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, feed, late, tails, ..Book::new() };
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }
@@ -154,6 +158,7 @@ impl Reader {
             book.removed.load(&removed);
         }
         book.check_deleted()?;
+        book.check_tails()?;
         Ok(book)
     }
 }
@@ -222,6 +227,9 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
     if record.ended_ms > TIME_MAX_MS {
         return Err("its end time is out of range".into());
     }
+    if !(spec.late_window_ms..=LATE_WINDOW_MAX_MS).contains(&record.longest_late_window_ms) {
+        return Err("its longest late window is out of range".into());
+    }
     // Decoding leaves spare capacity, which would stay allocated for as long as the campaign delivers.
     [&mut spec.tracks, &mut spec.surfaces, &mut spec.markets].into_iter().for_each(Vec::shrink_to_fit);
     record.requests.shrink_to_fit();
@@ -239,6 +247,11 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         plan_from_ms: record.plan_from_ms,
         plan_from_micros: record.plan_from_micros,
         ledger: ledger.ok_or("it is overspent")?,
+        longest_late_window_ms: record.longest_late_window_ms,
+        late_reserve: LateReserve {
+            flight_micros: record.late_reserve_micros,
+            day_micros: record.daily_late_reserve_micros,
+        },
         next_allowance: record.next_allowance,
         recalled_below: record.recalled_below,
         recall_ms: record.recall_ms,

@@ -9,19 +9,21 @@ use super::{
         allowance::{Allowance, Note, TokenState},
         guardrails::FrequencyLimit,
         history::{Tally, recent::Entry},
+        lift::Count,
         limits::{OUTCOMES_PER_COMMAND_MAX, TIME_MAX_MS},
-        proto::{Counters, Kind, Outcome, OutcomeStatus, Refusal, Reply, Settle},
+        proto::{Counters, FeedEvent, Kind, Outcome, OutcomeStatus, Refusal, Reply, Settle},
         quality::plays::{self, Change},
         traffic::HOUR_MS,
     },
     Book, Played,
     apply::refused,
     delete::DeletedCampaign,
+    feed::TokenRow,
 };
 
 /// What an outcome does to its token.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Action {
+pub(super) enum Action {
     /// Debits the budget, and counts as this kind.
     Bill(Note),
     /// Records the outcome without billing.
@@ -36,7 +38,7 @@ enum Action {
 
 /// One of the facts that an outcome states. An ordinary outcome states only its kind.
 #[derive(Clone, Copy)]
-enum Fact {
+pub(super) enum Fact {
     /// This kind of event happened.
     Event(Kind),
     /// The track was shown or played. This matters only to a campaign that pays for impressions.
@@ -46,8 +48,9 @@ enum Fact {
 }
 
 /// The rules that a command sets for all its outcomes.
-#[derive(Clone, Copy)]
-struct Rules<'a> {
+pub(super) struct Rules<'a> {
+    /// The time of the command.
+    pub(super) now_ms: u64,
     /// Whether several reports about the same play count as one play.
     one_play: bool,
     /// The time at which the plays count for frequency caps and tracks. `None` means that they do not count.
@@ -55,7 +58,7 @@ struct Rules<'a> {
     /// Whether a full group of listeners overflows into further groups.
     overflows: bool,
     /// The time at which a campaign without a history begins one. `None` means that it does not.
-    archives_ms: Option<u64>,
+    pub(super) archives_ms: Option<u64>,
     /// The names of the surfaces by number.
     surfaces: &'a BTreeMap<u32, String>,
 }
@@ -68,35 +71,88 @@ impl Book {
         if settle.outcomes.len() > OUTCOMES_PER_COMMAND_MAX {
             return refused(Refusal::Invalid, "too many outcomes in one command");
         }
-        let heard_ms = (settle.now_ms > 0).then(|| self.time(settle.now_ms));
-        let Settle { one_play, overflows, ref surfaces, .. } = *settle;
-        let archives_ms = settle.archives.then(|| self.time(settle.now_ms));
-        let rules = Rules { one_play, heard_ms, overflows, archives_ms, surfaces };
+        let rules = self.rules(settle);
         let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
         for outcome in &settle.outcomes {
-            let status = self.outcome(outcome, rules, &mut reply.billed_micros);
+            let status = self.outcome(outcome, &rules, &mut reply.billed_micros);
             reply.outcomes.push(status.into());
         }
         reply
     }
 
+    pub(super) fn rules<'a>(&self, settle: &'a Settle) -> Rules<'a> {
+        let (Settle { one_play, overflows, surfaces, .. }, now_ms) = (settle, self.time(settle.now_ms));
+        let (heard_ms, archives_ms) = ((settle.now_ms > 0).then_some(now_ms), settle.archives.then_some(now_ms));
+        Rules { now_ms, one_play: *one_play, heard_ms, overflows: *overflows, archives_ms, surfaces }
+    }
+
     /// Applies each fact of an outcome, and returns the status that matters most. If the outcome bills, its amount is
     /// appended to `billed`.
-    fn outcome(&mut self, outcome: &Outcome, rules: Rules<'_>, billed: &mut Vec<u64>) -> OutcomeStatus {
+    fn outcome(&mut self, outcome: &Outcome, rules: &Rules<'_>, billed: &mut Vec<u64>) -> OutcomeStatus {
+        if outcome.measured {
+            let is_new = self.count_placement(outcome, rules.now_ms);
+            if outcome.kind() == Kind::Claimed {
+                return if is_new { OutcomeStatus::Recorded } else { OutcomeStatus::Duplicate };
+            }
+        }
         let statuses = facts(outcome).into_iter().flatten().map(|fact| self.fact(outcome, fact, rules, billed));
         let rank = |status: &OutcomeStatus| match status {
-            OutcomeStatus::Billed => 5,
+            OutcomeStatus::Billed | OutcomeStatus::BilledLate | OutcomeStatus::Unfunded => 5,
             OutcomeStatus::RefusedClosed => 4,
             // Every hold-out is released, so its events say what else happened.
             OutcomeStatus::Released if outcome.hold_out => 0,
             OutcomeStatus::Released => 3,
             OutcomeStatus::Duplicate => 1,
+            // A tail knows only what has become of the money.
+            OutcomeStatus::ClosedUnknown => 0,
             _ => 2,
         };
         statuses.max_by_key(rank).expect("an outcome states at least one fact")
     }
 
-    fn fact(&mut self, outcome: &Outcome, fact: Fact, rules: Rules<'_>, billed: &mut Vec<u64>) -> OutcomeStatus {
+    /// Counts a token as a placement for lift, unless that was done before. Returns whether it was counted now.
+    fn count_placement(&mut self, outcome: &Outcome, now_ms: u64) -> bool {
+        let Outcome { number, sequence, listener, hold_out, .. } = *outcome;
+        let Some(at) = self.position(outcome.campaign, outcome.incarnation) else { return false };
+        let state = self.state_mut(at);
+        let allowance = state.open.get_mut(&number).or_else(|| state.closed.get_mut(&number));
+        let is_new =
+            allowance.is_some_and(|allowance| sequence < allowance.n && Arc::make_mut(allowance).measure(sequence));
+        if is_new {
+            self.mark_allowance(at, number);
+            self.record_lift(at, listener, if hold_out { Count::HeldOut } else { Count::Placements }, 1, now_ms);
+        }
+        is_new
+    }
+
+    /// Applies a fact that concerns a forgotten allowance, or the money of a closed one with a late window.
+    #[cold]
+    fn fact_after_closing(
+        &mut self,
+        at: u32,
+        outcome: &Outcome,
+        fact: Fact,
+        rules: &Rules<'_>,
+        billed: &mut Vec<u64>,
+    ) -> OutcomeStatus {
+        match self.known_token(at, outcome) {
+            // A hold-out has no money, and a tail records nothing else.
+            Ok(token) if outcome.hold_out && token.is_in_tail() => OutcomeStatus::ClosedUnknown,
+            Ok(token) => match action(outcome, fact, self.state(at).spec.billable, token.min_stream_ms) {
+                Some(action) => self.late_fact(at, outcome, (token, action), rules, billed),
+                None => OutcomeStatus::InvalidEvent,
+            },
+            Err(status) => status,
+        }
+    }
+
+    pub(super) fn fact(
+        &mut self,
+        outcome: &Outcome,
+        fact: Fact,
+        rules: &Rules<'_>,
+        billed: &mut Vec<u64>,
+    ) -> OutcomeStatus {
         let Some(at) = self.by_key.get(&outcome.campaign).copied() else {
             return self.status_after_deletion(outcome, fact, rules).unwrap_or(OutcomeStatus::UnknownCampaign);
         };
@@ -118,19 +174,26 @@ impl Book {
             return OutcomeStatus::InvalidEvent;
         };
         let Some(allowance) = allowance else {
-            return OutcomeStatus::ClosedUnknown;
+            return self.fact_after_closing(at, outcome, fact, rules, billed);
         };
         if sequence >= allowance.n {
             return OutcomeStatus::InvalidToken;
         }
+        let may_be_late = allowance.late_window_ms > 0 && !outcome.on_time_only;
+        let moves_money = matches!(action, Action::Bill(_) | Action::Release | Action::Finish);
+        if !is_open && may_be_late && moves_money && allowance.token(sequence) == TokenState::Outstanding {
+            return self.fact_after_closing(at, outcome, fact, rules, billed);
+        }
+        let issued_ms = issued_ms(outcome, allowance.granted_ms);
+        let day = allowance.day_of(issued_ms);
         #[cfg(andante_mutants)]
         if matches!(action, Action::Bill(_)) && bills_again(allowance, sequence) {
             billed.push(allowance.price_micros);
             let tally = Tally { micros: allowance.price_micros.cast_signed(), billed: 1, ..Tally::default() };
-            let entry = history_entry(outcome, allowance, tally, rules);
+            let entry = history_entry(outcome, issued_ms, day, tally, rules);
             let status = self.bill_again(at, number);
             if status == OutcomeStatus::Billed {
-                self.record_outcome(at, entry, rules.archives_ms);
+                self.record_outcome(at, None, &entry, rules.archives_ms);
             }
             return status;
         }
@@ -164,7 +227,6 @@ impl Book {
         counted.into_iter().for_each(|note| *note.counter(&mut added) += 1);
         taken_back.into_iter().flatten().for_each(|note| *note.counter(&mut removed) += 1);
         let tally = Tally::of(if is_billed { price_micros } else { 0 }, &added) - Tally::of(0, &removed);
-        let entry = (!tally.is_empty()).then(|| history_entry(outcome, allowance, tally, rules));
         let allowance = Arc::make_mut(allowance);
         let status = match action {
             Action::Bill(_) => {
@@ -210,9 +272,23 @@ impl Book {
             Action::Note(_) | Action::Nothing => {}
         }
 
-        if let Some(entry) = entry {
-            self.record_outcome(at, entry, rules.archives_ms);
+        if !tally.is_empty() {
+            self.record_outcome(at, None, &history_entry(outcome, issued_ms, day, tally, rules), rules.archives_ms);
         }
+        if outcome.measured && action.note() == Some(Note::Stream) {
+            let count = if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams };
+            self.record_lift(at, outcome.listener, count, 1, rules.now_ms);
+        }
+        if is_billed && outcome.measured {
+            self.record_lift(at, outcome.listener, Count::Micros, price_micros, rules.now_ms);
+        }
+        if is_billed && may_be_late {
+            self.late.observe(issued_ms, rules.now_ms, false);
+            self.changes.meta = true;
+        }
+        let event = if is_billed { FeedEvent::Billed } else { FeedEvent::Recorded };
+        let row = TokenRow { event, outcome, note: action.note(), price_micros, issued_ms, day };
+        self.feed_token(at, row, rules.now_ms, |_| {});
         self.mark_allowance(at, number);
         let delta = self.delta(at);
         match action {
@@ -247,7 +323,7 @@ impl Book {
 
     /// Returns the status for a token of a deleted campaign, or `None` if the deletion is no longer remembered. The
     /// status is the same as if all the campaign's allowances were closed, except that nothing new is recorded.
-    fn status_after_deletion(&self, outcome: &Outcome, fact: Fact, rules: Rules<'_>) -> Option<OutcomeStatus> {
+    fn status_after_deletion(&self, outcome: &Outcome, fact: Fact, rules: &Rules<'_>) -> Option<OutcomeStatus> {
         let DeletedCampaign { deletion, closed } = &**self.deletions.get((outcome.campaign, outcome.incarnation))?;
         let (number, sequence) = (outcome.number, outcome.sequence);
         if number == 0 || number >= deletion.next_allowance {
@@ -338,15 +414,27 @@ fn status_if_unchanged(
     }
 }
 
-/// Returns an outcome as the campaign's history counts it.
-fn history_entry<'a>(outcome: &Outcome, allowance: &Allowance, tally: Tally, rules: Rules<'a>) -> Entry<'a> {
-    let issued_ms = match outcome.issued_s {
-        0 => allowance.granted_ms.min(TIME_MAX_MS),
+/// When a token was issued. The time of its grant stands in if the token does not say.
+pub(super) fn issued_ms(outcome: &Outcome, granted_ms: u64) -> u64 {
+    match outcome.issued_s {
+        0 => granted_ms.min(TIME_MAX_MS),
         seconds => u64::from(seconds) * 1_000,
-    };
+    }
+}
+
+/// Returns an outcome as the campaign's history counts it.
+#[inline]
+pub(super) fn history_entry<'a>(
+    outcome: &Outcome,
+    issued_ms: u64,
+    day: u32,
+    tally: Tally,
+    rules: &Rules<'a>,
+) -> Entry<'a> {
     Entry {
         hour: (issued_ms / HOUR_MS) as u32,
-        day: allowance.day_of(issued_ms),
+        day,
+        late_in_hour: None,
         track: outcome.track,
         surface: rules.surfaces.get(&outcome.surface).map_or("", String::as_str),
         market: outcome.market as u16,
@@ -378,7 +466,7 @@ fn facts(outcome: &Outcome) -> [Option<Fact>; 4] {
     // A track that was shown and never played is no short stream.
     let length = (outcome.last && kind != Kind::Stream && outcome.stream_ms > 0).then_some(Fact::Event(Kind::Stream));
     match kind {
-        Kind::ShortStream | Kind::Unspecified => [event, None, None, None],
+        Kind::ShortStream | Kind::Claimed | Kind::Unspecified => [event, None, None, None],
         Kind::NotUsed if outcome.hold_out => [Some(Fact::Over), None, None, None],
         Kind::NotUsed => [event, None, None, None],
         _ if outcome.hold_out && !mutant!(HoldOutBills) => [event, length, Some(Fact::Over), None],
@@ -396,7 +484,7 @@ fn action(outcome: &Outcome, fact: Fact, billable: i32, min_stream_ms: u64) -> O
         Fact::Event(Kind::Skip) => Note::Skip,
         Fact::Event(Kind::Save) => Note::Save,
         Fact::Event(Kind::NotUsed) => return Some(Action::Release),
-        Fact::Event(Kind::ShortStream | Kind::Unspecified) => return None,
+        Fact::Event(Kind::ShortStream | Kind::Claimed | Kind::Unspecified) => return None,
         Fact::Started if billable == Kind::Impression as i32 => Note::Impression,
         Fact::Started => return Some(Action::Nothing),
         Fact::Over => return Some(Action::Finish),

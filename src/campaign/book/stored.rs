@@ -45,6 +45,13 @@ impl StoredCampaign {
         }
     }
 
+    pub(super) fn has_billed(&self) -> bool {
+        match &self.0 {
+            Form::Whole(state) => state.ledger.settled_micros() > 0,
+            Form::Packed(packed) => packed.decode::<CampaignHead>(Part::Ledger).expect(OWN_BYTES).settled_micros > 0,
+        }
+    }
+
     /// Whether it promotes this track.
     pub fn has_track(&self, track: &str) -> bool {
         let is_in = |tracks: &[String]| tracks.iter().any(|own| own == track);
@@ -112,6 +119,8 @@ struct CampaignHead {
     incarnation: u32,
     #[prost(enumeration = "State", tag = "5")]
     state: i32,
+    #[prost(uint64, tag = "9")]
+    settled_micros: u64,
 }
 
 fn encode(state: &CampaignState, part: Part) -> Option<Vec<u8>> {

@@ -7,7 +7,7 @@ use super::{
     super::{
         allowance::{Allowance, Terms, Times},
         limits::*,
-        proto::{Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Tick},
+        proto::{Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
     },
     Book, Due, Effect,
     apply::refused,
@@ -81,16 +81,20 @@ impl Book {
         }
         let spec = &state.spec;
         let min_stream_ms = tick.freezes_terms.then_some(spec.min_stream_ms);
-        let terms = Terms { price_micros: spec.price_micros, hold_ms: spec.hold_ms, min_stream_ms };
+        let Spec { price_micros, hold_ms, late_window_ms, .. } = **spec;
+        let terms = Terms { price_micros, hold_ms, late_window_ms, min_stream_ms };
         let free_on_day_micros = capped_day
             .map_or(u64::MAX, |Day { number, .. }| state.free_micros_on(number, self.settled_on(state, number)));
-        if state.ledger.free_micros().min(free_on_day_micros) < terms.price_micros {
+        let free_micros = state.free_micros().min(free_on_day_micros);
+        if free_micros < price_micros {
             return Err(GrantStatus::NothingFree);
         }
 
-        let n = (free_on_day_micros / terms.price_micros).min(grant.n.min(ALLOWANCE_TOKENS_MAX).into()) as u32;
-        let n = self.change_ledger(at, |ledger| ledger.grant(n, terms.price_micros));
+        let late_reserve = self.late.reserve(spec);
+        let n = (free_micros / price_micros).min(grant.n.min(ALLOWANCE_TOKENS_MAX).into()) as u32;
+        let n = self.change_ledger(at, |ledger| ledger.grant(n, price_micros));
         let state = self.state_mut(at);
+        state.late_reserve = late_reserve;
         state.next_allowance += 1;
         state.counters.granted += u64::from(n);
         let times = Times { granted_ms: now_ms, issue_until_ms, day: grant.day };
@@ -148,7 +152,7 @@ impl Book {
     }
 
     /// The position of this incarnation of a campaign.
-    fn position(&self, key: u64, incarnation: u32) -> Option<u32> {
+    pub(super) fn position(&self, key: u64, incarnation: u32) -> Option<u32> {
         let at = *self.by_key.get(&key)?;
         (self.state(at).incarnation == incarnation).then_some(at)
     }

@@ -301,7 +301,9 @@ impl Controller {
             self.pacer.set(Settings::from(campaign));
         }
         let (before, after) = (std::mem::replace(&mut self.counters, campaign.counters), campaign.counters);
-        let expired = if after.expired > before.expired { self.expired(campaign) } else { 0 };
+        self.pacer.set_late_reserve(campaign.late_reserve);
+        let ever_expired = |counters: Counters| counters.expired + counters.billed_late;
+        let expired = if ever_expired(after) > ever_expired(before) { self.expired(campaign) } else { 0 };
         self.closed_until_ms = time.shard_time_ms;
         if time.now_ms < campaign.spec.start_ms {
             // The pacer must not take the silence before the flight for low traffic.
@@ -433,6 +435,7 @@ pub fn restore_pacer(campaign: &CampaignState, week: Arc<Shape>) -> Pacer {
         Some(control) => Pacer::restore(settings, week, control),
         None => Pacer::new(settings, week),
     };
+    pacer.set_late_reserve(campaign.late_reserve);
     // The plays have faded up to their latest outcome. The first step lets them fade until now.
     pacer.set_quality(quality::of_campaign(&campaign.tracks, 0));
     pacer

@@ -20,6 +20,10 @@ pub const LOOKAHEAD_TICKS: u64 = 3;
 const FOLLOWER_LOOKAHEAD_MS: u64 = 3_000;
 /// A follower without an allowance repeats its request after this many ticks, as long as the leader has tokens.
 const TICKS_BETWEEN_REQUESTS: u64 = 2;
+/// The opportunities for whose time a due step may wait.
+const PATIENT_OPPORTUNITIES: u64 = 4;
+/// The longest patience of a cell for which a claim or another node waits.
+const URGENT_PATIENCE_MS: u64 = 500;
 
 /// One moment, read from both clocks of a node.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +87,14 @@ impl Cadence {
         };
         let interval_ms = interval_ms.max(site.tick_ms).min(flight_ms / STEPS_MIN);
         Self { last_step_ms: monotonic_ms, interval_ms, learned }
+    }
+
+    /// How long a due step may wait if a node cannot make all steps at once, as at midnight. That is the time in which
+    /// the cell usually gets a few opportunities, so each waiting cell loses about the same number.
+    pub fn patience_ms(self, monotonic_ms: u64, backlog: Backlog) -> u64 {
+        let since_step_ms = monotonic_ms.saturating_sub(self.last_step_ms).checked_div(backlog.opportunities);
+        let between_ms = (self.interval_ms / step_threshold(self.learned)).min(since_step_ms.unwrap_or(u64::MAX));
+        (PATIENT_OPPORTUNITIES * between_ms).min(if backlog.is_urgent { URGENT_PATIENCE_MS } else { u64::MAX })
     }
 }
 

@@ -90,6 +90,10 @@ pub struct Spec {
     /// A name for people. Feature level 4.
     #[prost(string, tag = "23")]
     pub display_name: ::prost::alloc::string::String,
+    /// How long after its hold time a token can still bill from free money. Each allowance keeps the value that applied at
+    /// its grant. Feature level 4.
+    #[prost(uint64, tag = "24")]
+    pub late_window_ms: u64,
 }
 /// A calendar day in a campaign's time zone. Feature level 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -162,7 +166,10 @@ pub struct Control {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
     /// Exactly one.
-    #[prost(oneof = "command::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(
+        oneof = "command::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+    )]
     pub kind: ::core::option::Option<command::Kind>,
 }
 /// Nested message and enum types in `Command`.
@@ -206,6 +213,12 @@ pub mod command {
         /// Recalls a campaign's unissued tokens before a budget cut. Feature level 4.
         #[prost(message, tag = "12")]
         Recall(super::Recall),
+        /// Credits billed plays. Feature level 4.
+        #[prost(message, tag = "13")]
+        Reverse(super::Reverse),
+        /// Changes a reader or the limit of the feed. Feature level 4.
+        #[prost(message, tag = "14")]
+        Feed(super::FeedCommand),
     }
 }
 /// Recalls all allowances that a campaign has, and refuses new grants for three seconds or until its next update. The
@@ -504,6 +517,12 @@ pub struct Outcome {
     /// The arm of the caller's experiment. Feature level 4.
     #[prost(uint32, tag = "15")]
     pub arm: u32,
+    /// Whether the token cannot bill in a late window, because its request set a hold time. Feature level 4.
+    #[prost(bool, tag = "16")]
+    pub on_time_only: bool,
+    /// Whether the token counts for lift. Feature level 4.
+    #[prost(bool, tag = "17")]
+    pub measured: bool,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -533,6 +552,70 @@ pub struct Settle {
         ::prost::alloc::string::String,
     >,
 }
+/// Reverses plays. A billed token is credited once. Any other token is released. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Reverse {
+    /// The tokens. Their kinds are ignored.
+    #[prost(message, optional, tag = "1")]
+    pub tokens: ::core::option::Option<Settle>,
+    /// The reason, for the feed.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The name of the caller's access token.
+    #[prost(string, tag = "3")]
+    pub author: ::prost::alloc::string::String,
+}
+/// Changes a reader or the limit of the shard's feed. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedCommand {
+    /// The name of the reader. `limit_bytes` ignores it.
+    #[prost(string, tag = "1")]
+    pub reader: ::prost::alloc::string::String,
+    /// The id of the reader. `acknowledge` and `reserve` are refused if it has another one.
+    #[prost(fixed64, tag = "2")]
+    pub reader_id: u64,
+    /// The proposer's time.
+    #[prost(uint64, tag = "3")]
+    pub now_ms: u64,
+    /// Exactly one.
+    #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8")]
+    pub action: ::core::option::Option<feed_command::Action>,
+}
+/// Nested message and enum types in `FeedCommand`.
+pub mod feed_command {
+    /// Exactly one.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Action {
+        /// Creates the reader with this value of `all_outcomes`, unless it exists.
+        #[prost(bool, tag = "4")]
+        Create(bool),
+        /// Deletes the reader. The value is ignored.
+        #[prost(bool, tag = "5")]
+        Delete(bool),
+        /// Raises the reader's position to this one.
+        #[prost(uint64, tag = "6")]
+        Acknowledge(u64),
+        /// Reserves a batch, if it begins at the reader's position and no other one is reserved.
+        #[prost(message, tag = "7")]
+        Reserve(super::FeedBatch),
+        /// Sets the limit of the backlog.
+        #[prost(uint64, tag = "8")]
+        LimitBytes(u64),
+    }
+}
+/// The rows that a reader is about to store together. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedBatch {
+    /// The first position.
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    /// The position after the last row.
+    #[prost(uint64, tag = "2")]
+    pub until: u64,
+    /// The reader's name for it.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
+}
 /// Advances shard time and removes what has expired. No other command advances shard time, because a leader sends only
 /// this one with a trusted clock. It never moves shard time back.
 ///
@@ -545,6 +628,8 @@ pub struct Settle {
 /// - A deletion is forgotten skew_margin_ms + retry_window_ms after its time, and a final ledger after purge_after_ms.
 /// - The history of a removed campaign is forgotten after purge_after_ms, and 400 days later if it has billings.
 /// - The plays of a campaign are forgotten when all of them have left its frequency window.
+/// - When an allowance with a late window is forgotten, the states of its tokens move to the archive. They are dropped
+///    at issue_until_ms + hold_ms + late_window_ms + skew_margin_ms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseExpired {
     /// The leader's time.
@@ -681,10 +766,13 @@ pub struct Reply {
     /// Campaigns of a CreateMany that were not created, in order.
     #[prost(message, repeated, tag = "9")]
     pub not_created: ::prost::alloc::vec::Vec<NotCreated>,
-    /// The amount of each outcome of a Settle whose status is BILLED, in order. Programs before feature level 4 leave it
-    /// empty.
+    /// The amount of each outcome whose status is BILLED, BILLED_LATE or REVERSED, in order. Programs before feature level 4
+    /// leave it empty.
     #[prost(uint64, repeated, tag = "10")]
     pub billed_micros: ::prost::alloc::vec::Vec<u64>,
+    /// The reader after a FeedCommand. Feature level 4.
+    #[prost(message, optional, tag = "11")]
+    pub reader: ::core::option::Option<FeedReader>,
 }
 /// Why a campaign of a CreateMany was not created.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -777,6 +865,15 @@ pub struct Campaign {
     /// Its records of the archive, sorted by part. Only a backup has them. Feature level 4.
     #[prost(message, repeated, tag = "24")]
     pub archive: ::prost::alloc::vec::Vec<ArchiveRecord>,
+    /// The longest late window that it has ever had. Feature level 4.
+    #[prost(uint64, tag = "25")]
+    pub longest_late_window_ms: u64,
+    /// The part of the budget that grants leave for late plays. Feature level 4.
+    #[prost(uint64, tag = "26")]
+    pub late_reserve_micros: u64,
+    /// The part of each day's cap that grants leave for late plays. Feature level 4.
+    #[prost(uint64, tag = "27")]
+    pub daily_late_reserve_micros: u64,
 }
 /// A record of the archive in a backup. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -805,6 +902,9 @@ pub struct RecentHistory {
     /// PastHistory has no row for a later day than this.
     #[prost(uint32, tag = "4")]
     pub past_until_day: u32,
+    /// The counts for lift. It is empty, or it has five counts for each of 20 buckets of listeners.
+    #[prost(uint64, repeated, tag = "5")]
+    pub buckets: ::prost::alloc::vec::Vec<u64>,
 }
 /// The part of a campaign's history that changes at most a few times an hour. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -939,6 +1039,18 @@ pub struct Counters {
     /// Streams of hold-out tokens that are long enough. Feature level 4.
     #[prost(uint64, tag = "13")]
     pub held_out_streams: u64,
+    /// Tokens that were billed in their late window. They are part of `billed` and no longer of `expired`. Feature level 4.
+    #[prost(uint64, tag = "14")]
+    pub billed_late: u64,
+    /// Late plays for which no money was free. Feature level 4.
+    #[prost(uint64, tag = "15")]
+    pub unfunded: u64,
+    /// Billed tokens that were reversed. Feature level 4.
+    #[prost(uint64, tag = "16")]
+    pub reversed: u64,
+    /// The money of the reversed tokens. Feature level 4.
+    #[prost(uint64, tag = "17")]
+    pub credited_micros: u64,
 }
 /// A write request that was applied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1021,6 +1133,15 @@ pub struct Allowance {
     /// The day on which it begins. If it is unset, that is the day of the grant in UTC. Feature level 4.
     #[prost(message, optional, tag = "20")]
     pub day: ::core::option::Option<Day>,
+    /// The late window at the time of the grant. Feature level 4.
+    #[prost(uint64, tag = "21")]
+    pub late_window_ms: u64,
+    /// The settled tokens that were reversed, and the tokens that were given up after the closing. Feature level 4.
+    #[prost(bytes = "vec", tag = "22")]
+    pub cancelled: ::prost::alloc::vec::Vec<u8>,
+    /// The tokens that have been counted as placements for lift. Feature level 4.
+    #[prost(bytes = "vec", tag = "23")]
+    pub measured: ::prost::alloc::vec::Vec<u8>,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
 /// same upper 12 bits. From feature level 4 on, there are also overflow groups, whose number is 4,096 plus the upper 15
@@ -1065,7 +1186,7 @@ pub struct Deletion {
     pub min_stream_ms: u64,
 }
 /// The state of a shard apart from its campaigns.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShardMeta {
     /// Latest time of a CloseExpired, or what an operator set.
     #[prost(uint64, tag = "1")]
@@ -1079,6 +1200,12 @@ pub struct ShardMeta {
     /// The backup from which its campaigns were restored, if any. Feature level 2.
     #[prost(message, optional, tag = "4")]
     pub restoration: ::core::option::Option<Restoration>,
+    /// The feed, once it has had a reader or a limit. Feature level 4.
+    #[prost(message, optional, tag = "5")]
+    pub feed: ::core::option::Option<FeedState>,
+    /// How many plays come late, once a campaign with a late window has billed. Feature level 4.
+    #[prost(message, optional, tag = "6")]
+    pub late: ::core::option::Option<LateCounts>,
 }
 /// The progress of a restore from a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1095,6 +1222,138 @@ pub struct Restoration {
     /// Their digest.
     #[prost(bytes = "vec", tag = "4")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
+}
+/// The forgotten allowances of a campaign whose late windows have not ended. The key consists of the campaign, the
+/// incarnation and a number that is not above that of the first allowance. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tail {
+    /// Seven terms for each allowance: its number, n, price, minimum stream length, first day, the time at which its tokens
+    /// begin to belong to the next day or 0, and the end of its window in seconds. Each is the difference from the
+    /// previous allowance.
+    #[prost(sint64, repeated, tag = "1")]
+    pub terms: ::prost::alloc::vec::Vec<i64>,
+    /// Two bits for each token: 0 for unused, 1 for billed, 2 for void and 3 for reversed. Each allowance begins a new byte.
+    #[prost(bytes = "vec", tag = "2")]
+    pub states: ::prost::alloc::vec::Vec<u8>,
+}
+/// The plays of a shard's campaigns with a late window, in thousandths. Time is divided into periods of six hours, and
+/// older plays fade. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LateCounts {
+    /// The current period, counted from 1970.
+    #[prost(uint64, tag = "1")]
+    pub period: u64,
+    /// The plays that billed on time, by the number of periods since their tokens were issued. The last entry also has all
+    /// older ones.
+    #[prost(uint64, repeated, tag = "2")]
+    pub on_time: ::prost::alloc::vec::Vec<u64>,
+    /// The late plays, by the number of periods between their tokens and their outcomes.
+    #[prost(uint64, repeated, tag = "3")]
+    pub late: ::prost::alloc::vec::Vec<u64>,
+}
+/// A shard's feed without the older rows, which are in the archive. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedState {
+    /// The readers, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub readers: ::prost::alloc::vec::Vec<FeedReader>,
+    /// The position of the next row.
+    #[prost(uint64, tag = "2")]
+    pub next_position: u64,
+    /// The limit of the backlog, or 0 for the default.
+    #[prost(uint64, tag = "3")]
+    pub limit_bytes: u64,
+    /// The latest rows, as an encoded FeedChunk.
+    #[prost(bytes = "vec", tag = "4")]
+    pub latest: ::prost::alloc::vec::Vec<u8>,
+    /// Their number.
+    #[prost(uint64, tag = "5")]
+    pub latest_rows: u64,
+}
+/// A reader of a shard's feed. Feature level 4.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedReader {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// A random number that is the same in all shards.
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    /// Whether it reads the outcomes that do not bill.
+    #[prost(bool, tag = "3")]
+    pub all_outcomes: bool,
+    /// When it was created.
+    #[prost(uint64, tag = "4")]
+    pub created_ms: u64,
+    /// It has acknowledged all rows before this position.
+    #[prost(uint64, tag = "5")]
+    pub position: u64,
+    /// The opening rows from this position on belong to later readers.
+    #[prost(uint64, tag = "6")]
+    pub opening_until: u64,
+    /// The number of rows that were dropped before it had acknowledged them.
+    #[prost(uint64, tag = "7")]
+    pub dropped_rows: u64,
+    /// The batch that it has reserved.
+    #[prost(message, optional, tag = "8")]
+    pub batch: ::core::option::Option<FeedBatch>,
+}
+/// Rows with consecutive positions. In the archive, the key is the first position. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedChunk {
+    /// The rows.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<FeedRow>,
+}
+/// A row of the feed. Feature level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedRow {
+    /// What it says.
+    #[prost(enumeration = "FeedEvent", tag = "1")]
+    pub event: i32,
+    /// The time of its command.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    /// The name of the campaign.
+    #[prost(string, tag = "3")]
+    pub campaign: ::prost::alloc::string::String,
+    /// The incarnation of the campaign.
+    #[prost(uint32, tag = "4")]
+    pub incarnation: u32,
+    /// The owner.
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether the campaign's amounts are plays.
+    #[prost(bool, tag = "6")]
+    pub counts_plays: bool,
+    /// The campaign's settled money after this row.
+    #[prost(uint64, tag = "7")]
+    pub settled_micros: u64,
+    /// The campaign's credited money after this row.
+    #[prost(uint64, tag = "8")]
+    pub credited_micros: u64,
+    /// The outcome, without its campaign and incarnation. Its kind is the one that was counted, and its time of issue is
+    /// never 0.
+    #[prost(message, optional, tag = "9")]
+    pub outcome: ::core::option::Option<Outcome>,
+    /// The price of the token.
+    #[prost(uint64, tag = "10")]
+    pub price_micros: u64,
+    /// The day of the token.
+    #[prost(uint32, tag = "11")]
+    pub day: u32,
+    /// For an opening row, the billed plays minus the reversed ones.
+    #[prost(uint64, tag = "12")]
+    pub plays: u64,
+    /// The reason for a reversal.
+    #[prost(string, tag = "13")]
+    pub reason: ::prost::alloc::string::String,
+    /// The name of the access token that made a reversal or a change.
+    #[prost(string, tag = "14")]
+    pub author: ::prost::alloc::string::String,
+    /// What a change has changed.
+    #[prost(message, repeated, tag = "15")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
 }
 /// The kinds of outcomes. Each token has one bit for each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1114,6 +1373,8 @@ pub enum Kind {
     Save = 5,
     /// The token will not be used, so its money is released.
     NotUsed = 6,
+    /// The placement was claimed. It only counts for lift. Feature level 4.
+    Claimed = 7,
 }
 impl Kind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1129,6 +1390,7 @@ impl Kind {
             Self::Skip => "KIND_SKIP",
             Self::Save => "KIND_SAVE",
             Self::NotUsed => "KIND_NOT_USED",
+            Self::Claimed => "KIND_CLAIMED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1141,6 +1403,7 @@ impl Kind {
             "KIND_SKIP" => Some(Self::Skip),
             "KIND_SAVE" => Some(Self::Save),
             "KIND_NOT_USED" => Some(Self::NotUsed),
+            "KIND_CLAIMED" => Some(Self::Claimed),
             _ => None,
         }
     }
@@ -1212,6 +1475,12 @@ pub enum OutcomeStatus {
     UnknownCampaign = 8,
     /// Callers cannot report this kind. Nothing was changed.
     InvalidEvent = 9,
+    /// The outcome came in the late window and billed from free money. Feature level 4.
+    BilledLate = 10,
+    /// The outcome came in the late window, but no money was free. The token will never bill. Feature level 4.
+    Unfunded = 11,
+    /// A Reverse credited the token. Feature level 4.
+    Reversed = 12,
 }
 impl OutcomeStatus {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1230,6 +1499,9 @@ impl OutcomeStatus {
             Self::InvalidToken => "OUTCOME_STATUS_INVALID_TOKEN",
             Self::UnknownCampaign => "OUTCOME_STATUS_UNKNOWN_CAMPAIGN",
             Self::InvalidEvent => "OUTCOME_STATUS_INVALID_EVENT",
+            Self::BilledLate => "OUTCOME_STATUS_BILLED_LATE",
+            Self::Unfunded => "OUTCOME_STATUS_UNFUNDED",
+            Self::Reversed => "OUTCOME_STATUS_REVERSED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1245,6 +1517,9 @@ impl OutcomeStatus {
             "OUTCOME_STATUS_INVALID_TOKEN" => Some(Self::InvalidToken),
             "OUTCOME_STATUS_UNKNOWN_CAMPAIGN" => Some(Self::UnknownCampaign),
             "OUTCOME_STATUS_INVALID_EVENT" => Some(Self::InvalidEvent),
+            "OUTCOME_STATUS_BILLED_LATE" => Some(Self::BilledLate),
+            "OUTCOME_STATUS_UNFUNDED" => Some(Self::Unfunded),
+            "OUTCOME_STATUS_REVERSED" => Some(Self::Reversed),
             _ => None,
         }
     }
@@ -1418,6 +1693,71 @@ impl Operation {
             "OPERATION_END" => Some(Self::End),
             "OPERATION_DELETE" => Some(Self::Delete),
             "OPERATION_DELETE_ONCE" => Some(Self::DeleteOnce),
+            _ => None,
+        }
+    }
+}
+/// What a row of the feed says. Feature level 4.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FeedEvent {
+    /// Never used.
+    Unspecified = 0,
+    /// A campaign's totals when a reader was created.
+    Opening = 1,
+    /// A token billed within its hold time.
+    Billed = 2,
+    /// A token billed in its late window.
+    BilledLate = 3,
+    /// No money was free for a late play.
+    Unfunded = 4,
+    /// A billed token was credited.
+    Reversed = 5,
+    /// An outcome was recorded without billing.
+    Recorded = 6,
+    /// A campaign was created.
+    Created = 7,
+    /// A campaign's settings or state changed.
+    Updated = 8,
+    /// A campaign's deletion was requested.
+    Deleted = 9,
+    /// A campaign's totals when it was restored from a backup.
+    Restored = 10,
+}
+impl FeedEvent {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FEED_EVENT_UNSPECIFIED",
+            Self::Opening => "FEED_EVENT_OPENING",
+            Self::Billed => "FEED_EVENT_BILLED",
+            Self::BilledLate => "FEED_EVENT_BILLED_LATE",
+            Self::Unfunded => "FEED_EVENT_UNFUNDED",
+            Self::Reversed => "FEED_EVENT_REVERSED",
+            Self::Recorded => "FEED_EVENT_RECORDED",
+            Self::Created => "FEED_EVENT_CREATED",
+            Self::Updated => "FEED_EVENT_UPDATED",
+            Self::Deleted => "FEED_EVENT_DELETED",
+            Self::Restored => "FEED_EVENT_RESTORED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FEED_EVENT_UNSPECIFIED" => Some(Self::Unspecified),
+            "FEED_EVENT_OPENING" => Some(Self::Opening),
+            "FEED_EVENT_BILLED" => Some(Self::Billed),
+            "FEED_EVENT_BILLED_LATE" => Some(Self::BilledLate),
+            "FEED_EVENT_UNFUNDED" => Some(Self::Unfunded),
+            "FEED_EVENT_REVERSED" => Some(Self::Reversed),
+            "FEED_EVENT_RECORDED" => Some(Self::Recorded),
+            "FEED_EVENT_CREATED" => Some(Self::Created),
+            "FEED_EVENT_UPDATED" => Some(Self::Updated),
+            "FEED_EVENT_DELETED" => Some(Self::Deleted),
+            "FEED_EVENT_RESTORED" => Some(Self::Restored),
             _ => None,
         }
     }

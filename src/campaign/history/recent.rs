@@ -4,6 +4,7 @@ use andante_machine::mutant;
 
 use super::rows::{Dimension, OTHER, OWNERS_MAX, RowKey, Rows, Tally};
 use crate::{
+    lift::{self, Count},
     limits::{HISTORY_HOURS, HISTORY_SURFACES_MAX, MARKETS_MAX, SURFACE_BYTES_MAX, TRACKS_REMEMBERED},
     proto::{PastHistory, RecentHistory},
     token::TRACK_MASK,
@@ -25,6 +26,8 @@ pub(crate) struct Entry<'a> {
     pub(crate) market: u16,
     pub(crate) arm: u16,
     pub(crate) tally: Tally,
+    /// The current hour, if this is a late outcome or a reversal.
+    pub(crate) late_in_hour: Option<u32>,
 }
 
 /// A decoded [`RecentHistory`].
@@ -34,19 +37,24 @@ pub(crate) struct Recent {
     pub(crate) owners: Vec<String>,
     pub(crate) surfaces: Vec<String>,
     pub(crate) past_until_day: u32,
+    /// The counts for lift. It is empty until a placement has been measured.
+    pub(crate) buckets: Vec<u64>,
 }
 
 impl Recent {
     /// Counts an outcome for an owner. If its hour is new and there is no room for it, the result has the rows that the
     /// caller must pass to [`add_to_past`].
     pub(crate) fn add(&mut self, owner: &str, entry: &Entry<'_>) -> Option<Rows> {
-        let Entry { hour, day, tally, .. } = *entry;
+        let Entry { hour, day, ref tally, late_in_hour, .. } = *entry;
         // Beyond the limit, a row without a known owner keeps the sums right.
         let owner = position(&mut self.owners, owner, OWNERS_MAX - 1).unwrap_or(OWNERS_MAX - 1);
+        let is_too_old = late_in_hour.is_some_and(|now| u64::from(now.saturating_sub(hour)) > HISTORY_HOURS);
         let hour = RowKey::of_period(Dimension::Hour, owner, hour);
         let mut older = None;
-        if !self.rows.add_to_existing(hour, tally) {
-            older = (self.rows.of(Dimension::Hour).len() >= RECENT_HOURS).then(|| self.take_older(day));
+        if !self.rows.add_to_existing(hour, tally) && !is_too_old {
+            // Only a punctual outcome shows which hours and days are the latest ones.
+            let is_full = late_in_hour.is_none() && self.rows.of(Dimension::Hour).len() >= RECENT_HOURS;
+            older = is_full.then(|| self.take_older(day));
             self.rows.add(hour, tally);
         }
         self.rows.add(RowKey::of_period(Dimension::Day, owner, day), tally);
@@ -61,7 +69,15 @@ impl Recent {
         older
     }
 
-    fn add_total(&mut self, dimension: Dimension, id: u64, rows_max: usize, tally: Tally) {
+    /// Raises one of the counts for lift in a listener's bucket.
+    pub(crate) fn measure(&mut self, listener: u64, count: Count, amount: u64) {
+        self.buckets.resize(lift::BUCKETS * lift::COUNTS, 0);
+        let count = &mut self.buckets[count.position(listener)];
+        *count = count.saturating_add(amount);
+    }
+
+    #[inline]
+    fn add_total(&mut self, dimension: Dimension, id: u64, rows_max: usize, tally: &Tally) {
         if !self.rows.add_to_existing(RowKey::new(dimension, id), tally) {
             let has_room = self.rows.of(dimension).len() < rows_max;
             self.rows.add(RowKey::new(dimension, if has_room { id } else { OTHER }), tally);
@@ -73,24 +89,25 @@ impl Recent {
         let is_older_day =
             |key: RowKey| key.is(Dimension::Day) && !(today.saturating_sub(1)..=today).contains(&key.period());
         let older = self.rows.extract(|key| key.is(Dimension::Hour) || is_older_day(key));
-        let days = older.of(Dimension::Day).iter().map(|(key, _)| key.period());
+        let days = older.of(Dimension::Day).map(|(key, _)| key.period());
         self.past_until_day = days.fold(self.past_until_day, u32::max);
         older
     }
 
     pub(crate) fn to_proto(&self) -> RecentHistory {
-        let Self { rows, owners, surfaces, past_until_day } = self;
+        let Self { rows, owners, surfaces, past_until_day, buckets } = self;
         RecentHistory {
             rows: rows.encode(),
             owners: owners.clone(),
             surfaces: surfaces.clone(),
             past_until_day: *past_until_day,
+            buckets: buckets.clone(),
         }
     }
 
     pub(crate) fn from_proto(record: RecentHistory) -> Result<Self, String> {
-        let RecentHistory { rows, owners, surfaces, past_until_day } = record;
-        Ok(Self { rows: Rows::decode(&rows)?, owners, surfaces, past_until_day })
+        let RecentHistory { rows, owners, surfaces, past_until_day, buckets } = record;
+        Ok(Self { rows: Rows::decode(&rows)?, owners, surfaces, past_until_day, buckets })
     }
 }
 

@@ -12,7 +12,7 @@ const PERIOD_BITS: u32 = 28;
 pub(crate) const OTHER: u64 = (1 << ID_BITS) - 1;
 /// The owners that the rows of one history can tell apart.
 pub(crate) const OWNERS_MAX: usize = 1 << (ID_BITS - PERIOD_BITS);
-const COUNTS: usize = 9;
+const COUNTS: usize = 12;
 
 /// What the rows of a history are grouped by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,81 +38,89 @@ impl Dimension {
     pub const COMPLETE: [Self; 5] = [Self::Day, Self::Track, Self::Surface, Self::Market, Self::Arm];
 }
 
-/// Money and outcomes. A single row can have a negative count, because a skip is taken back when its play becomes a
-/// stream.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// The money that was billed. In a campaign that counts plays, it equals `billed`.
-    pub micros: i64,
+macro_rules! tally {
+    ($($(#[$doc:meta])+ $count:ident,)+) => {
+        /// Money and outcomes. A single row can have a negative count, because a skip is taken back when its play becomes
+        /// a stream.
+        #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+        pub struct Tally {
+            /// The money that was billed. In a campaign that counts plays, it equals `billed`.
+            pub micros: i64,
+            $($(#[$doc])+ pub $count: i64,)+
+        }
+
+        impl Tally {
+            /// The tally of this money and these counters.
+            #[inline]
+            pub fn of(micros: u64, counters: &Counters) -> Self {
+                Self { micros: micros.cast_signed(), $($count: counters.$count.cast_signed(),)+ }
+            }
+
+            /// The counts in the order of their encoding.
+            #[inline]
+            pub fn counts(self) -> [i64; COUNTS] {
+                [self.micros, $(self.$count,)+]
+            }
+
+            /// The reverse of [`Tally::counts`].
+            #[inline]
+            pub fn from_counts([micros, $($count,)+]: [i64; COUNTS]) -> Self {
+                Self { micros, $($count,)+ }
+            }
+        }
+
+        /// Real counts are far below the limit. The sum wraps so that a damaged record is refused instead of causing a
+        /// panic.
+        impl AddAssign for Tally {
+            #[inline]
+            fn add_assign(&mut self, other: Self) {
+                self.micros = self.micros.wrapping_add(other.micros);
+                $(self.$count = self.$count.wrapping_add(other.$count);)+
+            }
+        }
+
+        impl Sub for Tally {
+            type Output = Self;
+
+            #[inline]
+            fn sub(self, other: Self) -> Self {
+                Self { micros: self.micros.wrapping_sub(other.micros), $($count: self.$count.wrapping_sub(other.$count),)+ }
+            }
+        }
+    };
+}
+
+// The frequent counts come first, so that most masks have one byte.
+tally! {
     /// The tokens that were billed.
-    pub billed: i64,
+    billed,
     /// Streams that are long enough.
-    pub streams: i64,
+    streams,
     /// Shorter streams.
-    pub short_streams: i64,
+    short_streams,
     /// Skips.
-    pub skips: i64,
+    skips,
     /// Impressions.
-    pub impressions: i64,
+    impressions,
     /// Saves.
-    pub saves: i64,
+    saves,
     /// Hold-out tokens.
-    pub held_out: i64,
+    held_out,
     /// Streams of hold-out tokens.
-    pub held_out_streams: i64,
+    held_out_streams,
+    /// Late plays for which no money was free.
+    unfunded,
+    /// Billed tokens that were reversed.
+    reversed,
+    /// The money of the reversed tokens.
+    credited_micros,
 }
 
 impl Tally {
-    /// The tally of this money and these counters.
-    pub fn of(micros: u64, counters: &Counters) -> Self {
-        let Counters { billed, streams, short_streams, skips, impressions, saves, held_out, held_out_streams, .. } =
-            *counters;
-        let counts = [micros, billed, streams, short_streams, skips, impressions, saves, held_out, held_out_streams];
-        Self::from_counts(counts.map(u64::cast_signed))
-    }
-
     /// Whether every count is 0.
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// The counts in the order of their encoding. The frequent ones come first, so that most masks have one byte.
-    pub fn counts(self) -> [i64; COUNTS] {
-        let Self { micros, billed, streams, short_streams, skips, impressions, saves, held_out, held_out_streams } =
-            self;
-        [micros, billed, streams, short_streams, skips, impressions, saves, held_out, held_out_streams]
-    }
-
-    /// The reverse of [`Tally::counts`].
-    pub fn from_counts(counts: [i64; COUNTS]) -> Self {
-        let [micros, billed, streams, short_streams, skips, impressions, saves, held_out, held_out_streams] = counts;
-        Self { micros, billed, streams, short_streams, skips, impressions, saves, held_out, held_out_streams }
-    }
-
-    #[inline]
-    fn combine(self, other: Self, operation: fn(i64, i64) -> i64) -> Self {
-        let (mut counts, other) = (self.counts(), other.counts());
-        for at in 0..COUNTS {
-            counts[at] = operation(counts[at], other[at]);
-        }
-        Self::from_counts(counts)
-    }
-}
-
-/// Real counts are far below the limit. The sum saturates so that a damaged record is refused instead of causing a
-/// panic.
-impl AddAssign for Tally {
-    #[inline]
-    fn add_assign(&mut self, other: Self) {
-        *self = self.combine(other, i64::saturating_add);
-    }
-}
-
-impl Sub for Tally {
-    type Output = Self;
-
-    fn sub(self, other: Self) -> Self {
-        self.combine(other, i64::saturating_sub)
+        self.counts().into_iter().fold(0, |any, count| any | count) == 0
     }
 }
 
@@ -147,73 +155,85 @@ impl RowKey {
     }
 }
 
-/// Rows in the order of their keys.
+/// Rows in the order of their keys. The keys have their own list, so that a search reads little memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Rows(Vec<(RowKey, Tally)>);
+pub(crate) struct Rows {
+    keys: Vec<RowKey>,
+    tallies: Vec<Tally>,
+}
 
 impl Rows {
     /// Adds to a row if it exists, and returns whether it does.
     #[inline]
-    pub(crate) fn add_to_existing(&mut self, key: RowKey, tally: Tally) -> bool {
-        self.0.binary_search_by_key(&key, |(key, _)| *key).map(|at| self.0[at].1 += tally).is_ok()
+    pub(crate) fn add_to_existing(&mut self, key: RowKey, tally: &Tally) -> bool {
+        self.keys.binary_search(&key).map(|at| self.tallies[at] += *tally).is_ok()
     }
 
     /// Adds to a row, which is created if necessary.
-    pub(crate) fn add(&mut self, key: RowKey, tally: Tally) {
+    #[inline]
+    pub(crate) fn add(&mut self, key: RowKey, tally: &Tally) {
         if !self.add_to_existing(key, tally) {
-            self.0.reserve_exact(1);
-            self.0.insert(self.0.partition_point(|(other, _)| *other < key), (key, tally));
+            self.insert(key, *tally);
         }
+    }
+
+    fn insert(&mut self, key: RowKey, tally: Tally) {
+        let at = self.keys.partition_point(|other| *other < key);
+        self.tallies.reserve_exact(1);
+        self.keys.insert(at, key);
+        self.tallies.insert(at, tally);
+    }
+
+    fn push(&mut self, key: RowKey, tally: Tally) {
+        self.keys.push(key);
+        self.tallies.push(tally);
     }
 
     /// Adds all rows of `other`.
     pub(crate) fn merge(&mut self, other: &Self) {
-        self.0.extend(&other.0);
-        self.0.sort_by_key(|(key, _)| *key);
-        self.0.dedup_by(|later, earlier| {
-            let is_same = later.0 == earlier.0;
-            if is_same {
-                earlier.1 += later.1;
-            }
-            is_same
-        });
+        self.tallies.reserve(other.keys.len());
+        other.rows(0..other.keys.len()).for_each(|(key, tally)| self.add(key, tally));
     }
 
     /// Removes and returns the rows whose key passes the test.
     pub(crate) fn extract(&mut self, test: impl Fn(RowKey) -> bool) -> Self {
-        Self(self.0.extract_if(.., |(key, _)| test(*key)).collect())
+        let (all, mut extracted) = (std::mem::take(self), Self::default());
+        for (key, tally) in all.keys.into_iter().zip(all.tallies) {
+            if test(key) { &mut extracted } else { &mut *self }.push(key, tally);
+        }
+        extracted
     }
 
     /// The rows of one dimension.
-    pub(crate) fn of(&self, dimension: Dimension) -> &[(RowKey, Tally)] {
-        &self.0[self.range(dimension)]
+    pub(crate) fn of(&self, dimension: Dimension) -> impl ExactSizeIterator<Item = (RowKey, &Tally)> {
+        let first = |dimension: u64| self.keys.partition_point(|key| key.0 >> ID_BITS < dimension);
+        self.rows(first(dimension as u64)..first(dimension as u64 + 1))
+    }
+
+    fn rows(&self, range: Range<usize>) -> impl ExactSizeIterator<Item = (RowKey, &Tally)> {
+        self.keys[range.clone()].iter().copied().zip(&self.tallies[range])
     }
 
     pub(crate) fn contains(&self, key: RowKey) -> bool {
-        self.0.binary_search_by_key(&key, |(key, _)| *key).is_ok()
+        self.keys.binary_search(&key).is_ok()
     }
 
     pub(crate) fn sum(&self, dimension: Dimension) -> Tally {
         let mut sum = Tally::default();
-        self.of(dimension).iter().for_each(|(_, tally)| sum += *tally);
+        self.of(dimension).for_each(|(_, tally)| sum += *tally);
         sum
     }
 
     /// The money of one day, over all owners.
     pub(crate) fn micros_on(&self, day: u32) -> u64 {
-        let rows = self.of(Dimension::Day).iter().filter(|(key, _)| key.period() == day);
+        let rows = self.of(Dimension::Day).filter(|(key, _)| key.period() == day);
         rows.fold(0, |sum: u64, (_, tally)| sum.saturating_add(tally.micros.unsigned_abs()))
-    }
-
-    fn range(&self, dimension: Dimension) -> Range<usize> {
-        let first = |dimension: u64| self.0.partition_point(|(key, _)| key.0 >> ID_BITS < dimension);
-        first(dimension as u64)..first(dimension as u64 + 1)
     }
 
     /// The field `rows` of a record.
     pub(crate) fn encode(&self) -> Vec<u64> {
-        let (mut numbers, mut previous) = (Vec::with_capacity(self.0.len() * 8), 0);
-        for (key, tally) in &self.0 {
+        let (mut numbers, mut previous) = (Vec::with_capacity(self.keys.len() * 8), 0);
+        for (key, tally) in self.rows(0..self.keys.len()) {
             let mask_at = numbers.len() + 1;
             numbers.extend([key.0 - previous, 0]);
             previous = key.0;
@@ -228,19 +248,22 @@ impl Rows {
     /// The reverse of [`Rows::encode`].
     pub(crate) fn decode(numbers: &[u64]) -> Result<Self, String> {
         let damaged = || "the rows of its history are damaged".to_owned();
-        let (mut rows, mut numbers, mut key) = (Vec::new(), numbers.iter().copied(), 0_u64);
+        // A usual row has a key, a mask and four or more counts.
+        let usual = numbers.len() / 6;
+        let mut rows = Self { keys: Vec::with_capacity(usual), tallies: Vec::with_capacity(usual) };
+        let (mut numbers, mut key) = (numbers.iter().copied(), 0_u64);
         while let Some(step) = numbers.next() {
-            key = key.checked_add(step).filter(|_| step > 0 || rows.is_empty()).ok_or_else(damaged)?;
-            let mask = numbers.next().filter(|mask| mask >> COUNTS == 0).ok_or_else(damaged)?;
+            key = key.checked_add(step).filter(|_| step > 0 || rows.keys.is_empty()).ok_or_else(damaged)?;
+            let mut mask = numbers.next().filter(|mask| mask >> COUNTS == 0).ok_or_else(damaged)?;
             let mut counts = [0; COUNTS];
-            for (_, count) in counts.iter_mut().enumerate().filter(|(bit, _)| mask >> bit & 1 == 1) {
+            while mask != 0 {
                 let zigzag = numbers.next().ok_or_else(damaged)?;
-                *count = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+                counts[mask.trailing_zeros() as usize] = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+                mask &= mask - 1;
             }
-            rows.push((RowKey(key), Tally::from_counts(counts)));
+            rows.push(RowKey(key), Tally::from_counts(counts));
         }
-        rows.shrink_to_fit();
-        Ok(Self(rows))
+        Ok(rows)
     }
 }
 
@@ -253,11 +276,11 @@ mod tests {
     proptest! {
         #[test]
         fn rows_survive_their_encoding(
-            added in prop::collection::vec((0..5_usize, any::<u64>(), prop::array::uniform9(-3..300_i64)), 0..40),
+            added in prop::collection::vec((0..5_usize, any::<u64>(), prop::array::uniform12(-3..300_i64)), 0..40),
         ) {
             let mut rows = Rows::default();
             for (dimension, id, counts) in added {
-                rows.add(RowKey::new(Dimension::COMPLETE[dimension], id >> (id % 64)), Tally::from_counts(counts));
+                rows.add(RowKey::new(Dimension::COMPLETE[dimension], id >> (id % 64)), &Tally::from_counts(counts));
             }
             prop_assert_eq!(Rows::decode(&rows.encode()), Ok(rows));
         }
@@ -267,7 +290,7 @@ mod tests {
             numbers in prop::collection::vec(prop_oneof![0..4_u64, any::<u64>()], 0..30),
         ) {
             if let Ok(rows) = Rows::decode(&numbers) {
-                prop_assert!(rows.0.is_sorted_by(|one, other| one.0 < other.0));
+                prop_assert!(rows.keys.is_sorted_by(|one, other| one < other));
                 prop_assert_eq!(Rows::decode(&rows.encode()), Ok(rows));
             }
         }

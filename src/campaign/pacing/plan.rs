@@ -59,9 +59,11 @@ impl Pacer {
         self.settings.planned_micros(self.traffic.shape(), now_ms)
     }
 
-    /// The plan for the whole budget.
+    /// The plan for the whole budget, except for the late reserve.
     pub(super) fn flight(&self) -> Plan<'_> {
-        Plan { pacer: self, settings: self.settings, settled_micros: self.last.settled_micros, holds: self.last.holds }
+        let budget_micros = self.settings.budget_micros.saturating_sub(self.late_reserve.flight_micros);
+        let settings = Settings { budget_micros, ..self.settings };
+        Plan { pacer: self, settings, settled_micros: self.last.settled_micros, holds: self.last.holds }
     }
 
     /// The plan for the budget, and the plan for the current day if there is a daily cap.
@@ -69,7 +71,7 @@ impl Pacer {
         let day = self.last.day.map(|DaySpend { starts_ms, ends_ms, settled_micros, holds }| {
             let end_ms = ends_ms.min(self.settings.end_ms);
             let start_ms = starts_ms.max(self.settings.start_ms).min(end_ms);
-            let budget_micros = self.settings.daily_cap_micros;
+            let budget_micros = self.settings.daily_cap_micros.saturating_sub(self.late_reserve.day_micros);
             let settings =
                 Settings { start_ms, end_ms, budget_micros, plan_from_ms: 0, plan_from_micros: 0, ..self.settings };
             Plan { pacer: self, settings, settled_micros, holds }

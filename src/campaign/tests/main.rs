@@ -3,11 +3,16 @@
 mod archive;
 mod backup;
 mod driver;
+mod feed;
 mod history;
+mod late;
+mod late_pacing;
+mod lift;
 mod limits;
 mod model;
 mod ops;
 mod plays;
 mod properties;
 mod purity;
+mod stage;
 mod stories;

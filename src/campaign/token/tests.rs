@@ -21,6 +21,7 @@ const ORIGIN: Origin = Origin {
     issued_s: 0x6162_6364,
     hold_out: true,
     own_hold: false,
+    measured: false,
 };
 
 const FIELDS_V2: TokenFields = TokenFields { sequence: 0x3132, details: TokenDetails::V2(ORIGIN), ..FIELDS };
@@ -77,9 +78,9 @@ proptest! {
     #[test]
     fn every_field_of_version_2_comes_back(
         (campaign, incarnation, number, sequence, listener) in any::<(u64, u32, u32, u16, u64)>(),
-        (surface, market, arm, track, issued_s, hold_out, own_hold) in any::<(u16, [u8; 2], u16, u64, u32, bool, bool)>(),
+        (surface, market, arm, track, issued_s, [hold_out, own_hold, measured]) in any::<(u16, [u8; 2], u16, u64, u32, [bool; 3])>(),
     ) {
-        let origin = Origin { surface, market, arm, track, issued_s, hold_out, own_hold };
+        let origin = Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured };
         let details = TokenDetails::V2(origin);
         let fields = TokenFields { campaign, incarnation, number, sequence: sequence.into(), listener, details };
         let details = TokenDetails::V2(Origin { track: track & TRACK_MASK, ..origin });

@@ -15,11 +15,16 @@ pub enum Role {
     Operator = 4,
     /// Read and watch campaigns, their changes and their reports.
     Reader = 5,
+    /// Read the feed and the decision log.
+    Feed = 6,
+    /// Reverse billed plays.
+    Reversal = 7,
 }
 
 impl Role {
     /// All roles.
-    pub const ALL: [Role; 5] = [Role::Score, Role::Outcome, Role::Campaign, Role::Operator, Role::Reader];
+    pub const ALL: [Role; 7] =
+        [Role::Score, Role::Outcome, Role::Campaign, Role::Operator, Role::Reader, Role::Feed, Role::Reversal];
 
     /// Its name for people.
     pub fn name(self) -> &'static str {
@@ -29,6 +34,8 @@ impl Role {
             Role::Campaign => "campaign",
             Role::Operator => "operator",
             Role::Reader => "reader",
+            Role::Feed => "feed",
+            Role::Reversal => "reversal",
         }
     }
 

@@ -48,8 +48,8 @@ pub(super) struct Children {
     /// When busy actors may be parked, monotonic time.
     parkings: TimerQueue,
     quota: Quota,
-    /// The actors that wait for a tick, by the monotonic time since which they wait. Busy ones have the time 0 and go
-    /// first.
+    /// The actors that wait for a tick. They are ordered by the monotonic time since which they wait plus their
+    /// patience, so the busiest go first and none waits for ever.
     steps: TimerQueue,
     /// Campaigns that wait for an actor to be started. Campaigns with traffic at this tick go before them.
     backlog: BTreeSet<u64>,
@@ -135,12 +135,12 @@ impl Children {
         due.extend(from_fn(|| self.wakes.pop(now_ms)));
         due.retain(|key| {
             let Some(child) = self.children.get(key) else { return true };
-            self.steps.set_earlier(*key, if child.cell.schedule().is_busy() { 0 } else { monotonic_ms });
+            self.steps.set_earlier(*key, monotonic_ms + child.cell.schedule().patience_ms(monotonic_ms));
             false
         });
         self.pending_requests.clear();
         for _ in 0..quota {
-            let Some(key) = self.steps.pop(monotonic_ms) else { break };
+            let Some(key) = self.steps.pop(u64::MAX) else { break };
             self.step(key, monotonic_ms);
         }
         if starting {

@@ -1,10 +1,10 @@
-//! Reads the change log of a campaign, and collects a report from all shards.
+//! Reads the change log of a campaign, and collects a report or the lift from all shards.
 //!
 //! A shard answers in parts of a few hundred campaigns, so that no read holds up other work for long. Each campaign is
 //! read as of one moment after the call began.
 
 use andante_api::v1::GetReportResponse;
-use andante_campaign::proto::Caller;
+use andante_campaign::{history::History, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
@@ -51,9 +51,8 @@ impl Campaigns {
     pub(super) fn changes_here(&self, query: &ReadChanges) -> Vec<ChangesPart> {
         let Some(shard) = self.topology.shards.get(self.shard_of(&query.name)) else { return Vec::new() };
         let histories = shard.book().histories_of(&query.name);
-        let is_covered = |owner: &String| query.owners.is_empty() || query.owners.contains(owner);
         let histories = histories.iter().rev().map(|stored| stored.read().0);
-        let histories = histories.filter(|history| history.campaign.spec.iter().any(|spec| is_covered(&spec.owner)));
+        let histories = histories.filter(|history| is_owned_by(history, &query.owners));
         let logs = histories.map(|history| ChangesPart { campaign: Some(history.campaign), changes: history.changes });
         let mut logs: Vec<ChangesPart> = logs.take(LOGS_MAX).collect();
         logs.reverse();
@@ -63,33 +62,55 @@ impl Campaigns {
     /// Makes a report. The fields `shard` and `after` of the query are ignored. The summary of the result is that of a
     /// [`ReportPart`], with the total.
     pub(crate) async fn report(&self, query: ReadReport, deadline: Instant) -> Result<GetReportResponse, ReportError> {
+        let report = Mutex::new(Report::default());
+        let merge = |part: ReportPart| {
+            let rows = GetReportResponse::decode(&part.report[..]).map_err(|error| unavailable(error.to_string()))?;
+            if report.lock().merge(rows) > ROWS_MAX { Err(ReportError::TooLarge) } else { Ok(()) }
+        };
+        self.read_parts(&query, &merge, deadline).await?;
+        Ok(report.into_inner().finish(&query))
+    }
+
+    /// Adds up the lift of the campaigns that a query selects.
+    pub(crate) async fn lift(&self, query: ReadReport, deadline: Instant) -> Result<Lift, ReadError> {
+        let lift = Mutex::new(Lift::default());
+        let add = |part: ReportPart| {
+            *lift.lock() += Lift::from_numbers(&part.lift);
+            Ok::<_, ReadError>(())
+        };
+        self.read_parts(&ReadReport { lift: true, ..query }, &add, deadline).await?;
+        Ok(lift.into_inner())
+    }
+
+    /// Passes all parts of all shards that a query concerns to `take`.
+    async fn read_parts<E: From<ReadError>>(
+        &self,
+        query: &ReadReport,
+        take: &(impl Fn(ReportPart) -> Result<(), E> + Sync),
+        deadline: Instant,
+    ) -> Result<(), E> {
         let shards: Vec<u32> = match &*query.campaign {
             "" => (0..self.topology.shards.count() as u32).collect(),
             name => vec![self.shard_of(name).0],
         };
-        let report = Mutex::new(Report::default());
         let read =
-            |shard| self.add_shard(ReadReport { shard, after: String::new(), ..query.clone() }, &report, deadline);
-        stream::iter(shards).map(read).buffer_unordered(SHARDS_AT_ONCE).try_collect::<()>().await?;
-        Ok(report.into_inner().finish(&query))
+            |shard| self.read_shard_parts(ReadReport { shard, after: String::new(), ..query.clone() }, take, deadline);
+        stream::iter(shards).map(read).buffer_unordered(SHARDS_AT_ONCE).try_collect().await
     }
 
-    async fn add_shard(
+    async fn read_shard_parts<E: From<ReadError>>(
         &self,
         mut query: ReadReport,
-        report: &Mutex<Report>,
+        take: &(impl Fn(ReportPart) -> Result<(), E> + Sync),
         deadline: Instant,
-    ) -> Result<(), ReportError> {
+    ) -> Result<(), E> {
         let shard = ShardId(query.shard);
         loop {
             let (read, remote) = (Read::Report(query.clone()), |response: ReadCampaignsResponse| response.report);
             let part = Box::pin(self.read_one(shard, &read, deadline, || self.report_here(&query), remote)).await?;
-            let part = part.and_then(|part| Some((GetReportResponse::decode(&part.report[..]).ok()?, part.until)));
-            let (rows, until) =
-                part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the report")))?;
-            if report.lock().merge(rows) > ROWS_MAX {
-                return Err(ReportError::TooLarge);
-            }
+            let mut part = part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the report")))?;
+            let until = part.until.take();
+            take(part)?;
             match until {
                 Some(until) => query.after = until,
                 None => return Ok(()),
@@ -105,16 +126,28 @@ impl Campaigns {
             name => (shard.book().histories_of(name), None),
         };
         let (mut report, mut until) = (Report::default(), until.map(|name| name.to_string()));
+        let (mut lift, first_window_end_ms) = (Lift::default(), shard.book().first_late_window_end_ms());
         for (position, stored) in histories.iter().enumerate() {
             let (history, state) = stored.read();
+            if query.lift {
+                lift += if is_owned_by(&history, &query.owners) { history.lift() } else { Lift::default() };
+                continue;
+            }
             let week = shard.week(history.campaign.spec.as_ref().map_or(&[], |spec| &spec.markets));
-            report.add(query, &history, state.as_deref(), &week);
+            report.add(query, &history, &week);
+            state.inspect(|state| report.add_unsettled(query, state, first_window_end_ms));
             if report.len() >= PART_ROWS && histories.get(position + 1).is_some_and(|next| next.name != stored.name) {
                 until = Some(stored.name.to_string());
                 break;
             }
         }
-        let report = report.into_part().encode_to_vec();
-        self.topology.host.has_replica(shard.id).then_some(ReportPart { report, until })
+        let (report, lift) =
+            (report.into_part().encode_to_vec(), if query.lift { lift.to_numbers() } else { Vec::new() });
+        self.topology.host.has_replica(shard.id).then_some(ReportPart { report, until, lift })
     }
+}
+
+/// Whether a campaign's latest owner is among these. An empty list admits all.
+fn is_owned_by(history: &History, owners: &[String]) -> bool {
+    history.campaign.spec.as_ref().is_some_and(|spec| admits(owners, &spec.owner))
 }

@@ -4,11 +4,13 @@
 //! - `reads` answers linearizable reads. It lists with a `scan` and adds an `explanation` to each campaign.
 //! - `checklist` checks every condition for one campaign's delivery.
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
+//! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `backup` reads and restores whole shards.
 
 mod backup;
 mod checklist;
 mod explanation;
+mod feed;
 mod histories;
 mod reads;
 mod report;
@@ -21,8 +23,10 @@ use tokio::sync::Semaphore;
 
 pub use self::backup::ShardParts;
 pub(crate) use self::{
+    feed::{FeedShard, reader_id},
     histories::ReportError,
     reads::{Named, Read},
+    report::billable_until_ms,
 };
 use crate::{
     settings::{Settings, SettingsInForce},

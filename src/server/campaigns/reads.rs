@@ -69,6 +69,8 @@ pub(crate) enum Read {
     List(List),
     Changes(v1::ReadChanges),
     Report(v1::ReadReport),
+    Feed(v1::ReadFeed),
+    Decisions(v1::TakeDecisions),
 }
 
 /// A part of a list.
@@ -89,6 +91,8 @@ impl Read {
             Wire::Checklist(name) => Read::Checklist(name),
             Wire::Changes(changes) => Read::Changes(changes),
             Wire::Report(report) => Read::Report(report),
+            Wire::Feed(feed) => Read::Feed(feed),
+            Wire::Decisions(take) => Read::Decisions(take),
             Wire::List(list) => {
                 let state = Some(list.state()).filter(|state| *state != proto::State::Unspecified);
                 let v1::ListCampaigns { shards, after, limit, owner, label, label_value, owners, track, .. } = list;
@@ -105,7 +109,7 @@ impl Read {
         })
     }
 
-    fn to_wire(&self) -> v1::ReadCampaignsRequest {
+    pub(super) fn to_wire(&self) -> v1::ReadCampaignsRequest {
         use v1::read_campaigns_request::Read as Wire;
         let read = match self {
             Read::Campaign(name) => Wire::Campaign(name.clone()),
@@ -113,6 +117,8 @@ impl Read {
             Read::Checklist(name) => Wire::Checklist(name.clone()),
             Read::Changes(changes) => Wire::Changes(changes.clone()),
             Read::Report(report) => Wire::Report(report.clone()),
+            Read::Feed(feed) => Wire::Feed(feed.clone()),
+            Read::Decisions(take) => Wire::Decisions(take.clone()),
             Read::List(List { shards, filter, after, limit }) => {
                 let (label, label_value) = filter.label.clone().unwrap_or_default();
                 Wire::List(v1::ListCampaigns {
@@ -332,6 +338,11 @@ impl Campaigns {
             Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) => &[self.shard_of(name)][..],
             Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
             Read::Report(report) => &[ShardId(report.shard)][..],
+            Read::Feed(feed) => &[ShardId(feed.shard)][..],
+            Read::Decisions(take) => {
+                response.decisions = self.topology.decisions.take(take).map(|taken| taken.encode_to_vec());
+                return response;
+            }
             Read::List(list) => &list.shards,
         };
         let mut confirmed = Vec::new();
@@ -369,6 +380,11 @@ impl Campaigns {
                 response.report = self.report_here(report);
                 Vec::new()
             }
+            Read::Feed(feed) => {
+                response.feed = self.feed_here(feed);
+                Vec::new()
+            }
+            Read::Decisions(_) => Vec::new(),
             Read::List(list) => {
                 let (answered, views) = self.list_here(&List { shards: confirmed.clone(), ..list.clone() }).await;
                 let gone = confirmed.into_iter().filter(|shard| !answered.contains(shard));
@@ -470,12 +486,10 @@ impl Campaigns {
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
         let (shard, blocked) = (shard.map(|shard| &**shard), self.topology.blocked.hashes());
         let explanation = explanation::explain(&campaign, shard, &blocked, disk_full, now_ms).into();
-        let planned_micros = campaign.spec.as_ref().zip(shard).map(|(spec, shard)| {
+        let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             // The plan does not advance while the campaign is paused or ended.
             let at_ms = if campaign.state() == proto::State::Active { now_ms } else { campaign.updated_ms };
-            let proto::Campaign { plan_from_ms, plan_from_micros, .. } = campaign;
-            let settings = Settings { plan_from_ms, plan_from_micros, ..Settings::from(spec) };
-            settings.planned_micros(&shard.week(&spec.markets), at_ms)
+            Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), at_ms))
         });
         CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros }
     }

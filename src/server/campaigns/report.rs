@@ -5,9 +5,11 @@ use std::{cmp::Reverse, collections::BTreeMap, ops::RangeInclusive};
 use andante_api::v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
 use andante_campaign::{
     book::CampaignState,
+    day::DAY_MS,
     history::{Dimension, History, Member, Tally},
-    limits::HISTORY_HOURS,
+    limits::{ALLOWANCE_LIFE_MAX_MS, HISTORY_HOURS, HOLD_MAX_MS},
     proto::{Plan, Spec},
+    request::admits,
     traffic::{HOUR_MS, Shape},
 };
 
@@ -20,8 +22,10 @@ type Group = (String, String, ReportRowKind, String);
 #[derive(Default)]
 pub(super) struct Report {
     rows: BTreeMap<Group, Sum>,
+    /// The rows by owner and day, which many campaigns share. They get their keys as text only at the end.
+    days: BTreeMap<String, BTreeMap<u32, ReportFigures>>,
     undated_micros: u64,
-    /// The latest expiry of an open allowance of the period, or 0.
+    /// The time until which tokens of the period may still bill or be reversed, or 0.
     open_until_ms: u64,
 }
 
@@ -44,11 +48,11 @@ struct Rows<'a> {
 
 impl Report {
     pub(super) fn len(&self) -> usize {
-        self.rows.len()
+        self.rows.len() + self.days.values().map(BTreeMap::len).sum::<usize>()
     }
 
-    /// Adds a campaign. `state` is `None` if it was removed, and `week` is the expected shape of its traffic.
-    pub(super) fn add(&mut self, query: &ReadReport, history: &History, state: Option<&CampaignState>, week: &Shape) {
+    /// Adds a campaign. `week` is the expected shape of its traffic.
+    pub(super) fn add(&mut self, query: &ReadReport, history: &History, week: &Shape) {
         let Some(spec) = &history.campaign.spec else { return };
         let mut rows = Rows { report: self, query, history, spec, week };
         match detail(query) {
@@ -59,10 +63,30 @@ impl Report {
             ReportDimension::Arm => rows.add_totals(Dimension::Arm),
             _ => rows.add_days(),
         }
-        if let Some(days) = query.days.filter(|_| rows.covers(&spec.owner) && !spec.counts_plays) {
-            let open = state.iter().flat_map(|state| state.open.values());
-            let open = open.filter(|open| open.day_of(0) <= days.last && open.day_of(u64::MAX) >= days.first);
-            self.open_until_ms = open.map(|open| open.promised_until_ms()).fold(self.open_until_ms, u64::max);
+    }
+
+    /// Notes until when a campaign's money of the period can change. `first_window_end_ms` is the end of the oldest late
+    /// window that its shard still has open.
+    pub(super) fn add_unsettled(
+        &mut self,
+        query: &ReadReport,
+        state: &CampaignState,
+        first_window_end_ms: Option<u64>,
+    ) {
+        let spec = &state.spec;
+        let Some(days) = query.days.filter(|_| admits(&query.owners, &spec.owner) && !spec.counts_plays) else {
+            return;
+        };
+        let known = state.open.values().chain(state.closed.values());
+        let known = known.filter(|known| known.day_of(0) <= days.last && known.day_of(u64::MAX) >= days.first);
+        self.open_until_ms = known.map(|known| known.promised_until_ms()).fold(self.open_until_ms, u64::max);
+        // A date begins and ends less than a day from its times in UTC.
+        let ran = (state.created_ms / DAY_MS).saturating_sub(1)..=spec.end_ms / DAY_MS + 1;
+        if state.longest_late_window_ms > 0 && *ran.start() <= days.last.into() && u64::from(days.first) <= *ran.end() {
+            let until_ms = billable_until_ms(days.last).min(spec.end_ms + HOLD_MAX_MS) + state.longest_late_window_ms;
+            if query.now_ms.min(first_window_end_ms.unwrap_or(u64::MAX)) <= until_ms {
+                self.open_until_ms = self.open_until_ms.max(until_ms);
+            }
         }
     }
 
@@ -91,7 +115,13 @@ impl Report {
     }
 
     /// The rows in the order of their groups, as [`ReportPart`](crate::peer::v1::ReportPart) has them.
-    pub(super) fn into_part(self) -> GetReportResponse {
+    pub(super) fn into_part(mut self) -> GetReportResponse {
+        for (owner, days) in std::mem::take(&mut self.days) {
+            for (day, figures) in days {
+                let group = (owner.clone(), String::new(), ReportRowKind::Named, calendar::date(day).to_string());
+                self.add_row(group, Sum { display_name: String::new(), deleted: false, figures });
+            }
+        }
         let row = |((owner, campaign, kind, key), Sum { display_name, deleted, figures }): (Group, Sum)| ReportRow {
             owner,
             campaign,
@@ -130,7 +160,7 @@ impl Report {
 
 impl Rows<'_> {
     fn covers(&self, owner: &str) -> bool {
-        self.query.owners.is_empty() || self.query.owners.iter().any(|own| own == owner)
+        admits(&self.query.owners, owner)
     }
 
     /// Adds outcomes and planned spend to the row of this owner and key.
@@ -146,6 +176,22 @@ impl Rows<'_> {
         let deleted = is_described && self.history.campaign.deleted_ms > 0;
         let figures = figures(tally, planned, spec.counts_plays);
         self.report.add_row(group, Sum { display_name: text(is_described, &spec.display_name), deleted, figures });
+    }
+
+    /// Like [`Rows::add`], for the row of a day, or for that of the whole period if the report has no days.
+    fn add_day(&mut self, owner: &str, day: u32, tally: Tally, planned: u64) {
+        let is_by_day = detail(self.query) == ReportDimension::Day;
+        if !is_by_day || self.query.by_campaign {
+            let key = if is_by_day { calendar::date(day).to_string() } else { String::new() };
+            self.add(owner, (ReportRowKind::Named, key), tally, planned);
+        } else if self.covers(owner) && (!tally.is_empty() || planned > 0) {
+            let (owner, days) = (if self.query.by_owner { owner } else { "" }, &mut self.report.days);
+            let days = match days.get_mut(owner) {
+                Some(days) => days,
+                None => days.entry(owner.to_owned()).or_default(),
+            };
+            add_figures(days.entry(day).or_default(), &figures(tally, planned, self.spec.counts_plays));
+        }
     }
 
     fn add_opening(&mut self) {
@@ -194,21 +240,22 @@ impl Rows<'_> {
         let days: RangeInclusive<u32> = self.query.days.map_or(0..=u32::MAX - 1, |days| days.first..=days.last);
         let (zone, is_by_day) =
             (calendar::stored_zone(&self.spec.time_zone), detail(self.query) == ReportDimension::Day);
-        let key = |day| (ReportRowKind::Named, if is_by_day { calendar::date(day).to_string() } else { String::new() });
         let rows: Vec<_> = self.history.periods(Dimension::Day).filter(|row| days.contains(&row.number)).collect();
         for rows in rows.chunk_by(|one, other| !is_by_day && one.owner == other.owner) {
             let mut tally = Tally::default();
             rows.iter().for_each(|row| tally += row.tally);
-            self.add(rows[0].owner, key(rows[0].number), tally, 0);
+            self.add_day(rows[0].owner, rows[0].number, tally, 0);
         }
         for (plan, until_ms) in self.plans() {
             let first = calendar::day_at(&zone, plan.from_ms).max(*days.start());
             let last = calendar::day_at(&zone, until_ms).min(*days.end());
             let step = if is_by_day { 1 } else { last.saturating_sub(first) + 1 };
+            let mut starts_ms = calendar::start_ms(&zone, first);
             for day in (first..=last).step_by(step as usize) {
-                let [starts_ms, ends_ms] = [day, day + step].map(|day| calendar::start_ms(&zone, day));
+                let ends_ms = calendar::start_ms(&zone, day + step);
                 let planned = self.planned(&plan, starts_ms, ends_ms.min(until_ms));
-                self.add(&plan.owner, key(day), Tally::default(), planned);
+                self.add_day(&plan.owner, day, Tally::default(), planned);
+                starts_ms = ends_ms;
             }
         }
         let Some(opening) = self.history.opening.as_ref().filter(|opening| self.covers(&opening.owner)) else { return };
@@ -239,6 +286,12 @@ impl Rows<'_> {
     }
 }
 
+/// Until when the tokens of a date can bill within their hold time. The date ends 12 hours later in the westernmost time
+/// zone than in UTC, and an allowance may last beyond midnight.
+pub(crate) fn billable_until_ms(day: u32) -> u64 {
+    (u64::from(day) + 1) * DAY_MS + DAY_MS / 2 + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS
+}
+
 fn detail(query: &ReadReport) -> ReportDimension {
     ReportDimension::try_from(query.detail).unwrap_or_default()
 }
@@ -257,6 +310,8 @@ fn figures(tally: Tally, planned: u64, counts_plays: bool) -> ReportFigures {
         saves: count(tally.saves),
         held_out: count(tally.held_out),
         held_out_streams: count(tally.held_out_streams),
+        reversed: count(tally.reversed),
+        unfunded: count(tally.unfunded),
         ..ReportFigures::default()
     };
     if counts_plays {
@@ -264,6 +319,7 @@ fn figures(tally: Tally, planned: u64, counts_plays: bool) -> ReportFigures {
     } else {
         ReportFigures {
             spent_micros: count(tally.micros),
+            credited_micros: count(tally.credited_micros),
             billed: count(tally.billed),
             planned_micros: planned,
             ..outcomes
@@ -279,6 +335,6 @@ fn add_figures(sum: &mut ReportFigures, added: &ReportFigures) {
     }
     add!(
         spent_micros planned_micros billed goal_plays planned_plays impressions streams short_streams skips saves held_out
-        held_out_streams
+        held_out_streams credited_micros reversed unfunded
     );
 }

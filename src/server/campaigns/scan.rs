@@ -68,7 +68,7 @@ fn passes(filter: &ListFilter, campaign: &StoredCampaign) -> bool {
         });
         has_label
             && filter.owner.as_ref().is_none_or(|want| want == owner)
-            && (filter.owners.is_empty() || filter.owners.iter().any(|own| own == owner))
+            && andante_campaign::request::admits(&filter.owners, owner)
             && filter.state.is_none_or(|want| want == state)
     });
     passes_head && filter.track.as_ref().is_none_or(|track| campaign.has_track(track))

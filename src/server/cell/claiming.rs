@@ -108,7 +108,7 @@ impl Cell {
     /// return money, or if it has not installed its latest grant yet.
     pub fn awaits_allowance(&self, campaign: &CampaignState, node_id: u64, now_ms: u64) -> bool {
         let (_, installed) = self.tokens().newest_installed();
-        campaign.ledger.free_micros() >= campaign.spec.price_micros && !self.is_capped(now_ms)
+        campaign.free_micros() >= campaign.spec.price_micros && !self.is_capped(now_ms)
             || self.tokens().has_shrinks()
             || self.tokens().block().is_some_and(|block| block.has_left())
             || campaign.open.range(installed + 1..).any(|(_, allowance)| allowance.holder.node_id == node_id)

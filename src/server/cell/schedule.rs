@@ -121,8 +121,13 @@ impl<'a> Schedule<'a> {
     }
 
     /// Whether the opportunities since the previous step have reached the step threshold.
-    pub(crate) fn is_busy(self) -> bool {
+    pub(super) fn is_busy(self) -> bool {
         self.opportunities() >= self.step_threshold()
+    }
+
+    /// How long the cell's step may wait while the steps of other cells are due too.
+    pub(crate) fn patience_ms(self, monotonic_ms: u64) -> u64 {
+        self.cadence().patience_ms(monotonic_ms, self.backlog())
     }
 
     /// Whether there were opportunities since the previous step.

@@ -198,6 +198,14 @@ impl Cell {
         (multiple * query.typical_relevance).max(view.weights.relevance_floor)
     }
 
+    /// The score that a candidate of this request would get without the random factor.
+    pub(crate) fn steady_score(&self, query: &ScoreQuery, track: u64, relevance: f64) -> f64 {
+        let view = self.view.load();
+        let value = f64::from(view.qualities.get(track).factor) * bounded(relevance / query.typical_relevance);
+        let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, view.settings.price_micros);
+        if relevance < view.settings.relative_floor * query.typical_relevance { 0.0 } else { verdict.score() }
+    }
+
     /// Issues one token for the query's listener. A refusal counts as a lost placement, unless the leader is to be
     /// asked.
     pub fn take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {

@@ -33,6 +33,9 @@ impl v1::access_service_server::AccessService for AccessHandler {
             if roles.has(Role::Reader) || !request.owners.is_empty() {
                 api.require_level(crate::feature::LABEL_ACCESS, "tokens that can only read or are bound to owners")?;
             }
+            if roles.has(Role::Feed) || roles.has(Role::Reversal) {
+                api.require_level(crate::feature::FEED, "the roles feed and reversal")?;
+            }
             let new = NewToken { name: request.name, roles, owners: request.owners, ttl_ms: request.ttl_ms };
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;
             let (id, name) = (id(info.id), &info.name);
@@ -102,14 +105,26 @@ impl v1::access_service_server::AccessService for AccessHandler {
         request: Request<v1::RotateTokenKeysRequest>,
     ) -> Result<Response<v1::RotateTokenKeysResponse>, Status> {
         let api = &*self.0;
-        let (metadata, extensions, _) = request.into_parts();
+        let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::RotateTokenKeys, &metadata, "", |deadline| async move {
+            if request.drop_old {
+                api.require_level(crate::feature::LATE_OUTCOMES, "rotations that drop the old keys")?;
+                let (next, dropped) = api.node.drop_token_keys(deadline).await?;
+                tracing::warn!(next, ?dropped, by = caller(&extensions), "all earlier token keys were dropped");
+                return Ok(v1::RotateTokenKeysResponse {
+                    current: next,
+                    next,
+                    mints_from_ms: api.node.now_ms(),
+                    dropped,
+                });
+            }
             let rotation = api.node.rotate_token_keys(deadline).await?;
             tracing::info!(next = rotation.next, by = caller(&extensions), "rotation of the token keys requested");
             Ok(v1::RotateTokenKeysResponse {
                 current: rotation.current.into(),
                 next: rotation.next.into(),
                 mints_from_ms: rotation.mints_from_ms,
+                dropped: Vec::new(),
             })
         })
         .await
@@ -212,7 +227,7 @@ impl From<AccessError> for ApiError {
 impl From<RotateError> for ApiError {
     fn from(error: RotateError) -> Self {
         match error {
-            RotateError::TooManyKeys => ApiError::TooManyKeys(error.to_string()),
+            RotateError::TooManyKeys(_) => ApiError::TooManyKeys(error.to_string()),
             RotateError::Setting(error) => error.into(),
             RotateError::Unusable(why) => {
                 tracing::error!(why, "the token keys in the directory can't be used");

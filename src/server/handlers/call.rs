@@ -46,6 +46,8 @@ pub(crate) struct Api {
     pub(crate) watches: Arc<Semaphore>,
     /// The reports that are being made or sent.
     pub(crate) reports: Arc<Semaphore>,
+    /// The streams of the feed and of the decision log.
+    pub(crate) feeds: Arc<Semaphore>,
     /// True once the server drains.
     pub(crate) draining: watch::Receiver<bool>,
 }
@@ -67,6 +69,8 @@ impl Drop for Events<'_> {
 const WATCHES_MAX: usize = 1_000;
 /// Most reports at once. The largest report takes some 400 MB.
 const REPORTS_MAX: usize = 8;
+/// Most streams of the feed at once. Each holds up to a megabyte for each shard.
+const FEEDS_MAX: usize = 128;
 
 impl Api {
     /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
@@ -95,6 +99,7 @@ impl Api {
             events,
             watches,
             reports: Arc::new(Semaphore::new(REPORTS_MAX)),
+            feeds: Arc::new(Semaphore::new(FEEDS_MAX)),
             draining,
         }
     }
@@ -202,7 +207,7 @@ impl Deadline {
             Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
             Method::ImportCampaigns => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
-            Method::GetReport => (REPORT_DEADLINE_MS, DEADLINE_MAX),
+            Method::GetReport | Method::GetLift => (REPORT_DEADLINE_MS, DEADLINE_MAX),
             _ => (settings.report_deadline_ms, DEADLINE_MAX),
         };
         let timeout = timeout(metadata)?.unwrap_or(Duration::from_millis(default_ms)).min(max);

@@ -56,7 +56,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (request, caller) = (&request, &book_caller(&extensions));
         api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| async move {
             let wire = validate::create(request).map_err(ApiError::Invalid)?;
-            let spec = new_spec(wire, api.node.agreed_ms())?;
+            let spec = new_spec(wire, api.node.agreed_ms(), api.node.cluster_settings().late_window_ms)?;
             check_owner("spec.owner", &spec.owner, caller)?;
             let warnings = [warnings(&spec), blocked_tracks(api, &spec)].concat();
             let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
@@ -247,6 +247,15 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         .await
     }
 
+    async fn get_lift(&self, request: Request<v1::GetLiftRequest>) -> Result<Response<v1::GetLiftResponse>, Status> {
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
+        api.answer(Method::GetLift, &metadata, "", |deadline| {
+            super::lift::get(api, request, book_caller(&extensions), deadline)
+        })
+        .await
+    }
+
     async fn block_track(
         &self,
         request: Request<v1::BlockTrackRequest>,
@@ -301,8 +310,9 @@ fn shown(api: &Api, view: &CampaignView) -> v1::Campaign {
 }
 
 /// Complete, valid settings of a new campaign.
-pub(super) fn new_spec(wire: &v1::CampaignSpec, now_ms: u64) -> Result<proto::Spec, ApiError> {
+pub(super) fn new_spec(wire: &v1::CampaignSpec, now_ms: u64, default_window_ms: u64) -> Result<proto::Spec, ApiError> {
     let spec = spec::from_wire(wire, now_ms).map_err(ApiError::Invalid)?;
+    let spec = proto::Spec { late_window_ms: wire.late_window_ms.unwrap_or(default_window_ms), ..spec };
     validate_new(&spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
     Ok(spec)
 }
@@ -364,9 +374,9 @@ async fn update(
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
         let now_ms = api.node.agreed_ms();
         let old_wire = spec::to_wire(old);
-        let given = spec::to_wire(
-            &spec::from_wire(&mask::merge(old_wire.clone(), new, paths), now_ms).map_err(ApiError::Invalid)?,
-        );
+        let mut given = mask::merge(old_wire.clone(), new, paths);
+        given.late_window_ms.get_or_insert(api.node.cluster_settings().late_window_ms);
+        let given = spec::to_wire(&spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?);
         let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &view.campaign, &given, deadline)).await?;
         let spec = spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?;
         validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
@@ -459,7 +469,7 @@ mod tests {
     #[test]
     fn new_settings_are_complete_or_every_bad_field_is_named() {
         let wire = v1::CampaignSpec { name: "A".into(), end_ms: 5, budget_micros: 1, ..Default::default() };
-        let Err(ApiError::Invalid(bad)) = new_spec(&wire, 10) else { panic!("accepted") };
+        let Err(ApiError::Invalid(bad)) = new_spec(&wire, 10, 0) else { panic!("accepted") };
         let fields: Vec<&str> = bad.iter().map(|v| v.field.as_str()).collect();
         for field in ["spec.name", "spec.owner", "spec.track_ids", "spec.end_ms", "spec.price_micros"] {
             assert!(fields.contains(&field), "{field} in {fields:?}");

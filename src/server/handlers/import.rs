@@ -46,7 +46,7 @@ const WAIT_MAX: Duration = Duration::from_millis(500);
 /// What is valid but probably meant otherwise in the settings of a campaign, as its creation would tell: the answer to
 /// an import has no place for it. Of a few settings, as they change a campaign, only what each tells by itself.
 pub fn doubts(settings: &v1::CampaignSpec, now_ms: u64) -> Vec<String> {
-    match new_spec(settings, now_ms) {
+    match new_spec(settings, now_ms, 0) {
         Ok(spec) => warnings::warnings(&spec),
         Err(_) => spec::from_wire(settings, now_ms).map_or(Vec::new(), |spec| warnings::wrong_units(&spec)),
     }
@@ -194,7 +194,11 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
         if record.earlier == Earlier::Nothing
             && let Ok(there @ Named { campaign: None, .. }) = there
             && changes::check_not_deleted(record.request.base.as_ref(), there, caller).is_ok()
-            && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| new_spec(wire, now_ms))
+            && let Some(Ok(spec)) = record
+                .request
+                .spec
+                .as_ref()
+                .map(|wire| new_spec(wire, now_ms, api.node.cluster_settings().late_window_ms))
             && caller.covers(&spec.owner)
         {
             positions.push(position);
@@ -321,7 +325,7 @@ async fn try_import(
     };
     changes::check_not_deleted(request.base.as_ref(), &there, caller)?;
     let Some(there) = there.campaign else {
-        let spec = new_spec(wire, now_ms)?;
+        let spec = new_spec(wire, now_ms, api.node.cluster_settings().late_window_ms)?;
         check_owner("spec.owner", &spec.owner, caller)?;
         if !writes {
             return Ok(Some(Imported::Created));
@@ -427,8 +431,8 @@ fn why_closed(phase: CampaignPhase) -> Option<String> {
     Some(format!("the campaign exists, but {why}"))
 }
 
-/// An existing campaign with the settings that a record gives. A start and a hold time that are left to the server keep
-/// their values, because the start is the moment of the creation and older programs had another default.
+/// An existing campaign with the settings that a record gives. A start, a hold time and a late window that are left to
+/// the server keep their values, because their defaults may have been others at the creation.
 fn given_settings(
     request: &v1::ImportCampaignsRequest,
     wire: &v1::CampaignSpec,
@@ -447,6 +451,7 @@ fn given_settings(
             *given_ms = old_ms;
         }
     }
+    merged.late_window_ms.get_or_insert(old.late_window_ms);
     Ok(spec::to_wire(&spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?))
 }
 

@@ -28,10 +28,10 @@ macro_rules! settings {
     };
 }
 
-const SETTINGS: [Setting; 24] = settings![
+const SETTINGS: [Setting; 25] = settings![
     name owner labels track_ids surfaces markets start_ms end_ms budget_micros price_micros billable min_stream_ms
     hold_ms relevance_floor boost_cap frequency_cap frequency_window_ms expected_billable_share relative_floor
-    daily_cap_micros time_zone goal_plays daily_cap_plays display_name
+    daily_cap_micros time_zone goal_plays daily_cap_plays display_name late_window_ms
 ];
 /// Those that are fixed at creation. A mask may name them, as it does after somebody edited what a read printed.
 const FIXED: [&str; 2] = ["name", "billable"];
@@ -57,6 +57,12 @@ macro_rules! one {
 }
 
 one!(String, u32, u64, f64);
+
+impl From<&Option<u64>> for Value {
+    fn from(value: &Option<u64>) -> Self {
+        Self::One(value.map(|value| value.to_string()).unwrap_or_default())
+    }
+}
 
 /// The only enum among the settings.
 impl From<&i32> for Value {

@@ -9,7 +9,7 @@
 //! - `http`, `monitor`: HTTP.
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
-//! - `score`, `outcome`, `campaign`, `import`, `watch`, `server`, `cluster`, `access`, `backup`: the handlers.
+//! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`, `backup`: the handlers.
 //!   `operation`: validation and errors of operations, for `cluster`.
 //! - `codec`: the encoding of `score`'s messages.
 //! - `error`, `details`: errors as gRPC statuses.
@@ -27,10 +27,12 @@ mod connections;
 mod contract;
 mod details;
 mod error;
+mod feed;
 mod health;
 mod home;
 mod import;
 mod incoming;
+mod lift;
 mod mask;
 mod monitor;
 mod operation;

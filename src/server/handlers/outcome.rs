@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 
-use super::{call::Api, error::ApiError, validate};
-use crate::rpc::Method;
-use andante_api::v1;
+use super::{access::book_caller, call::Api, error::ApiError, validate};
+use crate::{feature, rpc::Method};
+use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1};
+use andante_campaign::spec::is_text;
 
 pub(crate) struct OutcomeHandler(pub(crate) Arc<Api>);
 
@@ -21,6 +22,31 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
             validate::report(request).map_err(ApiError::Invalid)?;
             let _admitted = api.admit_events(request.events.len())?;
             Ok(v1::ReportResponse { results: api.node.router().report(request, deadline).await })
+        })
+        .await
+    }
+
+    async fn reverse(&self, request: Request<v1::ReverseRequest>) -> Result<Response<v1::ReverseResponse>, Status> {
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
+        api.answer(Method::Reverse, &metadata, "", |deadline| async move {
+            let count = request.tokens.len();
+            if !(1..=EVENTS_MAX).contains(&count) {
+                return Err(ApiError::invalid(
+                    "tokens",
+                    format!("must have 1 to {EVENTS_MAX} entries, but has {count}"),
+                ));
+            }
+            if !is_text(&request.reason, REVERSAL_REASON_BYTES_MAX) || request.reason.trim().is_empty() {
+                let rule =
+                    format!("must have 1 to {REVERSAL_REASON_BYTES_MAX} bytes of text and no control characters");
+                return Err(ApiError::invalid("reason", rule));
+            }
+            api.require_level(feature::LATE_OUTCOMES, "reversals")?;
+            let _admitted = api.admit_events(count)?;
+            let author = book_caller(&extensions).author.unwrap_or_default().name;
+            tracing::info!(tokens = count, reason = request.reason, by = author, "reversal requested");
+            Ok(v1::ReverseResponse { results: api.node.router().reverse(&request, &author, deadline).await })
         })
         .await
     }

@@ -3,12 +3,7 @@
 use std::sync::Arc;
 
 use andante_api::v1::{self, ReportDimension};
-use andante_campaign::{
-    day::DAY_MS,
-    limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, OWNER_BYTES_MAX},
-    proto::Caller,
-    spec::is_name,
-};
+use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name};
 use futures::{Stream, stream};
 use tokio::time::Instant;
 use tonic::Status;
@@ -16,7 +11,7 @@ use tonic::Status;
 use super::{call::Api, error::ApiError};
 use crate::{
     calendar,
-    campaigns::ReportError,
+    campaigns::{ReportError, billable_until_ms},
     feature,
     peer::v1::{Days, ReadReport},
     settings::SKEW_MARGIN_MAX_MS,
@@ -24,9 +19,6 @@ use crate::{
 
 /// The rows of one message. With the longest names they have about 2 MB.
 const MESSAGE_ROWS: usize = 3_000;
-/// How long after a date has ended in UTC its tokens can still bill. The date ends 12 hours later in the westernmost
-/// time zone, an allowance may last beyond midnight, and its tokens then have their hold time.
-const FINAL_AFTER_MS: u64 = DAY_MS / 2 + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS + SKEW_MARGIN_MAX_MS;
 
 pub(super) async fn run(
     api: &Api,
@@ -46,7 +38,7 @@ pub(super) async fn run(
     let mut summary = report.summary.unwrap_or_default();
     summary.currency = api.node.cluster_settings().currency.into();
     if let Some(Days { first, last }) = days {
-        let (open_until_ms, over_ms) = (summary.final_from_ms, (u64::from(last) + 1) * DAY_MS + FINAL_AFTER_MS);
+        let (open_until_ms, over_ms) = (summary.final_from_ms, billable_until_ms(last) + SKEW_MARGIN_MAX_MS);
         [summary.first_day, summary.last_day] = [first, last].map(|day| calendar::date(day).to_string());
         summary.is_final = now_ms >= over_ms && open_until_ms == 0;
         summary.final_from_ms = over_ms.max(open_until_ms + SKEW_MARGIN_MAX_MS);
@@ -62,7 +54,7 @@ pub(super) async fn run(
 }
 
 /// Checks a request, and limits it to the owners that the caller may see.
-fn query(request: &v1::GetReportRequest, caller: &Caller, now_ms: u64) -> Result<ReadReport, ApiError> {
+pub(super) fn query(request: &v1::GetReportRequest, caller: &Caller, now_ms: u64) -> Result<ReadReport, ApiError> {
     let v1::GetReportRequest { group_by, period, time_zone, owner, campaign } = request;
     let mut query =
         ReadReport { campaign: campaign.clone(), owners: caller.owners.clone(), now_ms, ..Default::default() };

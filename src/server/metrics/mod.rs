@@ -11,7 +11,7 @@ mod registrar;
 mod rpc;
 mod transport;
 
-use std::fmt::Write as _;
+use std::{collections::BTreeMap, fmt::Write as _};
 
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -61,6 +61,8 @@ macro_rules! metrics {
             cluster_settings: Vec<SettingGauge>,
             /// Campaigns in `campaign_stranded_micros`.
             stranded_campaigns: Mutex<Vec<String>>,
+            /// The readers in the metrics of the feed.
+            feed_readers: Mutex<Vec<String>>,
         }
 
         impl Metrics {
@@ -81,6 +83,7 @@ macro_rules! metrics {
                         })
                         .collect(),
                     stranded_campaigns: Mutex::default(),
+                    feed_readers: Mutex::default(),
                     registry: registrar.registry,
                     descriptions: registrar.descriptions,
                 }
@@ -219,6 +222,17 @@ metrics! {
         "Reserved money that is not expected to be billed, by shard. It returns when its allowances close";
     campaign_stranded_micros: GaugeBy<String> = "campaign_stranded", "micros",
         "Reserved money that is not expected to be billed, for the 20 campaigns with the largest amounts";
+
+    feed_lag: GaugeBy<String> = "feed_lag", "seconds",
+        "Age of the oldest row that a reader of the feed has not acknowledged, in the shards that this node leads";
+    feed_dropped: GaugeBy<String> = "feed_dropped", "rows",
+        "Rows that were dropped before a reader had acknowledged them, in the shards that this node leads";
+    pub feed_backlog: Gauge = "feed_backlog", "bytes",
+        "Size of the largest backlog of the feed among the shards that this node leads";
+    pub feed_limit: Gauge = "feed_limit", "bytes",
+        "Limit of that backlog, beyond which its oldest rows are dropped";
+    pub decisions_dropped: Counter = "decisions", "dropped",
+        "Records of the decision log that were dropped, because a reader was too slow or had gone";
 }
 
 /// Money of a shard's campaigns, micros.
@@ -317,6 +331,20 @@ impl Metrics {
         }
         *shown = top.iter().map(|(name, _)| name.clone()).collect();
     }
+
+    /// Shows the lag in seconds and the dropped rows of these readers of the feed, and of no others.
+    pub fn set_feed_readers(&self, readers: &BTreeMap<String, [u64; 2]>) {
+        let mut shown = self.feed_readers.lock();
+        for (position, gauges) in [&self.feed_lag, &self.feed_dropped].into_iter().enumerate() {
+            for name in shown.iter().filter(|old| !readers.contains_key(*old)) {
+                gauges.remove(&[("reader", name.clone())]);
+            }
+            for (name, values) in readers {
+                gauges.get_or_create(&[("reader", name.clone())]).set(gauge_value(values[position]));
+            }
+        }
+        *shown = readers.keys().cloned().collect();
+    }
 }
 
 /// Money is at most 2^53-1 per campaign, but a shard's sum may exceed what a gauge holds.
@@ -339,6 +367,7 @@ mod tests {
         metrics.set_catalog_lag(0, Some(0));
         metrics.set_shard_money(0, ShardMoney::default());
         metrics.set_campaign_stranded(&[("c".to_owned(), 1)]);
+        metrics.set_feed_readers(&BTreeMap::from([("r".to_owned(), [1, 2])]));
         let text = metrics.encode();
         let mut names = std::collections::BTreeSet::new();
         for Description { name, unit, help, .. } in metrics.descriptions() {

@@ -78,6 +78,7 @@ fn encode(settings: ClusterSettings) -> Vec<u8> {
         promoted_share,
         skip_margin,
         currency: settings.currency.into(),
+        late_window_ms: settings.late_window_ms,
     }
     .encode_to_vec()
 }
@@ -105,6 +106,7 @@ fn find(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<Ve
         heal_after_ms,
         promoted_share,
         skip_margin,
+        late_window_ms: decoded.late_window_ms,
         currency,
     };
     settings.validate()?;
@@ -281,7 +283,9 @@ fn changed(
     if !problems.is_empty() {
         return Err(SettingsChangeError::Invalid(problems));
     }
-    let guardrails = |settings: ClusterSettings| (settings.promoted_share, settings.skip_margin, settings.currency);
+    let guardrails = |settings: ClusterSettings| {
+        (settings.promoted_share, settings.skip_margin, settings.late_window_ms, settings.currency)
+    };
     if level < GUARDRAILS && guardrails(settings) != guardrails(there.settings) {
         return Err(SettingsChangeError::FeatureLevel { level, needed: GUARDRAILS });
     }
@@ -299,6 +303,7 @@ mod tests {
 
     const DEFAULT: VersionedSettings = VersionedSettings {
         settings: ClusterSettings {
+            late_window_ms: 0,
             skew_margin_ms: 5_000,
             close_grace_ms: 30_000,
             retry_window_ms: 600_000,
@@ -319,6 +324,7 @@ mod tests {
     fn the_directory_gives_back_what_was_put_in_and_nothing_else() {
         assert_eq!(find(&Directory::default(), DEFAULT.settings).expect("nothing is no error"), None);
         let settings = ClusterSettings {
+            late_window_ms: 86_400_000,
             skew_margin_ms: 8_000,
             close_grace_ms: 0,
             retry_window_ms: 1_000,

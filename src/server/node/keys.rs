@@ -5,6 +5,9 @@
 //! 2. **switch** after [`KEY_LEAD_MS`]: nodes mint with the new key; the old one still opens tokens.
 //! 3. **drop** the old key after [`ClusterSettings::token_key_overlap_ms`], when its last tokens have expired.
 //!
+//! Late windows keep tokens in use for longer. Each node enters the longest window of its shards in the setting, and old
+//! keys are kept that much longer. After a leak, [`drop_all`] replaces all keys in one step.
+//!
 //! Every node follows the directory. A node that is so far behind that it lacks a token's key answers
 //! `TokenError::KeyAhead`, and the caller retries.
 
@@ -25,8 +28,10 @@ use tokio::{
 use crate::records::{TokenKey, TokenKeySet};
 use crate::{
     clock::NodeClock,
+    directory_setting,
     router::Router,
     settings::{ClusterSettings, KEY_LEAD_MS, Settings, SettingsInForce},
+    topology::Topology,
 };
 use andante_campaign::token::{TOKEN_KEYS_MAX, TokenKeys};
 
@@ -36,6 +41,8 @@ const SETTING: &str = "token_keys";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for a step; the next check tries again.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most keys of a cluster without late windows. Programs before feature level 4 accept no more.
+const PLAIN_KEYS_MAX: usize = 4;
 
 /// Lifetimes of keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,8 +83,8 @@ pub struct KeyRotation {
 #[derive(Debug, thiserror::Error)]
 pub enum RotateError {
     /// The keys of earlier rotations are still needed; nothing changed. Wait until the oldest is dropped.
-    #[error("the cluster already has the maximum of {TOKEN_KEYS_MAX} token keys, and the oldest is still needed")]
-    TooManyKeys,
+    #[error("the cluster already has the maximum of {0} token keys, and the oldest is still needed")]
+    TooManyKeys(usize),
     /// The directory's setting is missing or invalid.
     #[error("the token keys in the directory can't be used: {0}")]
     Unusable(String),
@@ -99,7 +106,7 @@ pub(super) async fn load_or_create(
             return keys.context("the token keys in the directory can't be used");
         }
         let key = TokenKey { id: 1, secret: secret(rng), published_ms: now_ms, retired_ms: 0 };
-        let set = TokenKeySet { keys: vec![key], current: 1, minting_since_ms: now_ms };
+        let set = TokenKeySet { keys: vec![key], current: 1, minting_since_ms: now_ms, late_window_ms: 0 };
         match host.put_setting(SETTING, Some(set.encode_to_vec().into()), Some(0), deadline).await {
             // Another node may have been first: its keys count.
             Ok(_) | Err(SettingError::Mismatch { .. }) => {}
@@ -133,24 +140,29 @@ fn token_keys(set: &TokenKeySet, cluster_incarnation: u32) -> anyhow::Result<Tok
 
 /// Follows the directory's keys, and makes the steps that are due while this node leads the directory.
 pub(super) fn start(
-    host: Arc<Host>,
+    topology: Arc<Topology>,
     router: Arc<Router>,
-    clock: Arc<NodeClock>,
     rng: Arc<dyn Rng>,
     lives: impl Fn() -> KeyLives + Send + Sync + 'static,
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
+        let Topology { host, clock, shards, .. } = &*topology;
         let mut directory = host.directory();
         let mut seen = None;
         let mut check = interval(CHECK_EVERY);
         check.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            use_keys_of(&directory.borrow_and_update().clone(), &router, &mut seen);
+            // The directory stays borrowed, so that older keys never replace those of `use_now`.
+            use_keys_of(&directory.borrow_and_update(), &router, &mut seen);
             tokio::select! {
                 changed = directory.changed() => if changed.is_err() {
                     return;
                 },
-                _ = check.tick() => step_if_due(&host, &clock, &*rng, lives()).await,
+                _ = check.tick() => {
+                    let windows = shards.iter().map(|shard| shard.book().longest_late_window_ms());
+                    keep_for(host, windows.max().unwrap_or(0)).await;
+                    step_if_due(host, clock, &*rng, lives()).await;
+                }
             }
         }
     })
@@ -158,6 +170,11 @@ pub(super) fn start(
 
 /// Revision of the keys and incarnation of the cluster.
 type Seen = Option<(u64, u64)>;
+
+/// Gives the directory's keys to the router without waiting for the task that follows them.
+pub(super) fn use_now(host: &Host, router: &Router) {
+    use_keys_of(&host.directory().borrow(), router, &mut None);
+}
 
 /// Gives the directory's keys to the router, if they are new.
 fn use_keys_of(directory: &Directory, router: &Router, seen: &mut Seen) {
@@ -174,6 +191,18 @@ fn use_keys_of(directory: &Directory, router: &Router, seen: &mut Seen) {
         }
         Some(Err(error)) => tracing::error!(error = format!("{error:#}"), "the directory's token keys can't be used"),
         None => {}
+    }
+}
+
+/// Has retired keys kept for this late window. A key is kept for hours in any case, so a failed write has time.
+async fn keep_for(host: &Host, late_window_ms: u64) {
+    let longer = |set: &TokenKeySet| {
+        Ok((late_window_ms > set.late_window_ms).then(|| TokenKeySet { late_window_ms, ..set.clone() }))
+    };
+    if late_window_ms > 0
+        && let Err(error) = change(host, Instant::now() + STEP_TIMEOUT, longer).await
+    {
+        tracing::debug!(%error, "the longest late window could not be stored yet");
     }
 }
 
@@ -210,13 +239,41 @@ pub(super) async fn rotate(
             return Ok(None);
         }
         let set = drop_old(set, now_ms, lives).unwrap_or_else(|| set.clone());
-        publish(&set, now_ms, secret(rng)).map(Some).ok_or(RotateError::TooManyKeys)
+        publish(&set, now_ms, secret(rng)).map(Some).ok_or(RotateError::TooManyKeys(keys_max(&set)))
     };
     match change(host, deadline, publish).await? {
         Some(set) => rotation(&set),
         None => in_progress,
     }
     .ok_or_else(|| RotateError::Unusable("there is no new token key to switch to".into()))
+}
+
+/// Replaces all keys with a new one, which signs at once. Returns its id and the ids of the dropped keys.
+pub(super) async fn drop_all(
+    host: &Host,
+    rng: &dyn Rng,
+    now_ms: u64,
+    deadline: Instant,
+) -> Result<(u32, Vec<u32>), RotateError> {
+    let secret = secret(rng);
+    let replaced = directory_setting::change(host, SETTING, deadline, |directory| {
+        let setting = directory.settings.get(SETTING).ok_or_else(|| RotateError::Unusable("there are none".into()))?;
+        let old = TokenKeySet::decode(&*setting.value).map_err(|error| RotateError::Unusable(error.to_string()))?;
+        let new = only_new(&old, now_ms, secret.clone());
+        Ok::<_, RotateError>((new.encode_to_vec(), (new.current, old.keys.iter().map(|key| key.id).collect())))
+    });
+    Ok(replaced.await?.0)
+}
+
+/// The set that has only the next key.
+fn only_new(set: &TokenKeySet, now_ms: u64, secret: Vec<u8>) -> TokenKeySet {
+    let id = TokenKeys::id_after(set.keys.last().map_or(0, |newest| newest.id as u8)).into();
+    let keys = vec![TokenKey { id, secret, published_ms: now_ms, retired_ms: 0 }];
+    TokenKeySet { keys, current: id, minting_since_ms: now_ms, late_window_ms: set.late_window_ms }
+}
+
+fn keys_max(set: &TokenKeySet) -> usize {
+    if set.late_window_ms > 0 { TOKEN_KEYS_MAX } else { PLAIN_KEYS_MAX }
 }
 
 /// Replaces the keys by those that `change` returns; `None`: nothing changes.
@@ -242,7 +299,9 @@ fn due(set: &TokenKeySet, now_ms: u64, lives: KeyLives, secret: impl FnOnce() ->
     if let Some(set) = drop_old(set, now_ms, lives) {
         return Some(set);
     }
-    let rotates = now_ms >= set.minting_since_ms.saturating_add(lives.rotation_ms);
+    // Scheduled rotations use at most half of the keys, so that an operator can still begin one.
+    let rotation_ms = lives.rotation_ms.max(set.late_window_ms / (TOKEN_KEYS_MAX as u64 / 2 - 2));
+    let rotates = now_ms >= set.minting_since_ms.saturating_add(rotation_ms);
     if rotates { publish(set, now_ms, secret()) } else { None }
 }
 
@@ -261,7 +320,7 @@ fn rotation(set: &TokenKeySet) -> Option<KeyRotation> {
 
 /// The set with a new key that does not mint yet; `None`: the set has its maximal size.
 fn publish(set: &TokenKeySet, now_ms: u64, secret: Vec<u8>) -> Option<TokenKeySet> {
-    if set.keys.len() >= TOKEN_KEYS_MAX {
+    if set.keys.len() >= keys_max(set) {
         return None;
     }
     let id = TokenKeys::id_after(set.keys.last()?.id.try_into().ok()?).into();
@@ -281,8 +340,9 @@ fn switch(set: &TokenKeySet, next: u8, now_ms: u64) -> TokenKeySet {
 
 /// The set without expired keys; `None`: there are none.
 fn drop_old(set: &TokenKeySet, now_ms: u64, lives: KeyLives) -> Option<TokenKeySet> {
+    let kept_ms = lives.overlap_ms.saturating_add(set.late_window_ms);
     let expired = |key: &TokenKey| {
-        key.id != set.current && key.retired_ms != 0 && now_ms >= key.retired_ms.saturating_add(lives.overlap_ms)
+        key.id != set.current && key.retired_ms != 0 && now_ms >= key.retired_ms.saturating_add(kept_ms)
     };
     if !set.keys.iter().any(expired) {
         return None;
@@ -305,7 +365,7 @@ mod tests {
 
     fn first() -> TokenKeySet {
         let key = TokenKey { id: 1, secret: vec![1; 32], published_ms: NOW, retired_ms: 0 };
-        TokenKeySet { keys: vec![key], current: 1, minting_since_ms: NOW }
+        TokenKeySet { keys: vec![key], current: 1, minting_since_ms: NOW, late_window_ms: 0 }
     }
 
     fn lives() -> KeyLives {
@@ -318,6 +378,32 @@ mod tests {
 
     fn ids(set: &TokenKeySet) -> (u32, Vec<u32>) {
         (set.current, set.keys.iter().map(|key| key.id).collect())
+    }
+
+    #[test]
+    fn every_key_outlasts_the_late_window_of_its_tokens_however_often_keys_rotate() {
+        const HOUR_MS: u64 = 3_600_000;
+        let late_window_ms = andante_campaign::limits::LATE_WINDOW_MAX_MS;
+        for rotation_ms in [5 * HOUR_MS, lives().rotation_ms] {
+            let (mut set, lives) = (TokenKeySet { late_window_ms, ..first() }, KeyLives { rotation_ms, ..lives() });
+            let mut last_signed = std::collections::BTreeMap::new();
+            for now_ms in (0..24 * 200).map(|hour| NOW + hour * HOUR_MS) {
+                last_signed.insert(set.current, now_ms);
+                set = due(&set, now_ms, lives, || vec![9; 32]).unwrap_or(set);
+                let needed =
+                    last_signed.iter().filter(|(_, at_ms)| now_ms < **at_ms + lives.overlap_ms + late_window_ms);
+                assert!(needed.into_iter().all(|(id, _)| ids(&set).1.contains(id)), "at {now_ms}");
+                assert!(set.keys.len() <= TOKEN_KEYS_MAX / 2, "{} keys", set.keys.len());
+            }
+            assert!(last_signed.len() > set.keys.len() + 3, "keys rotate and are dropped");
+        }
+    }
+
+    #[test]
+    fn dropping_all_keys_also_drops_one_that_was_only_published() {
+        let published = publish(&TokenKeySet { late_window_ms: 5, ..first() }, NOW, vec![8; 32]).expect("has room");
+        let set = only_new(&published, NOW + 1, vec![9; 32]);
+        assert_eq!((ids(&set), set.late_window_ms, rotation(&set)), ((3, vec![3]), 5, None));
     }
 
     #[test]
@@ -354,7 +440,7 @@ mod tests {
                 set = next;
             }
             minted.push((set.current, now_ms));
-            assert!(set.keys.len() <= TOKEN_KEYS_MAX);
+            assert!(set.keys.len() <= PLAIN_KEYS_MAX);
             let hold_ms = HOLD_MAX_MS + settings.skew_margin_ms;
             for (key, _) in minted.iter().filter(|(_, at)| now_ms <= at + hold_ms) {
                 assert!(set.keys.iter().any(|valid| valid.id == *key));
@@ -398,7 +484,7 @@ mod tests {
             now_ms += KEY_LEAD_MS;
             set = step(&published, now_ms).expect("switches");
         }
-        assert_eq!(set.keys.len(), TOKEN_KEYS_MAX);
+        assert_eq!(set.keys.len(), PLAIN_KEYS_MAX);
         let dropped = step(&set, now_ms + lives().overlap_ms);
         assert_eq!(dropped.map(|set| set.keys.len()), Some(1));
     }
@@ -406,7 +492,7 @@ mod tests {
     #[test]
     fn a_set_written_before_keys_rotated_is_due_at_once_and_loses_nothing() {
         let old = TokenKey { id: 1, secret: vec![1; 32], ..Default::default() };
-        let set = TokenKeySet { keys: vec![old], current: 1, minting_since_ms: 0 };
+        let set = TokenKeySet { keys: vec![old], current: 1, minting_since_ms: 0, late_window_ms: 0 };
         assert_eq!(ids(&step(&set, NOW).unwrap()), (1, vec![1, 2]));
     }
 

@@ -8,6 +8,7 @@ mod cluster_settings;
 mod condition;
 mod config;
 mod keys;
+mod listener_key;
 mod market_weeks;
 mod operations;
 mod peer_service;
@@ -231,6 +232,20 @@ impl Node {
     pub async fn rotate_token_keys(&self, deadline: Instant) -> Result<KeyRotation, RotateError> {
         let lives = KeyLives::of(&self.settings, &self.cluster_settings);
         keys::rotate(&self.host, &*self.rng, self.now_ms(), lives, deadline).await
+    }
+
+    /// Drops all keys of delivery tokens. Returns the id of the new key and those of the dropped ones.
+    pub(crate) async fn drop_token_keys(&self, deadline: Instant) -> Result<(u32, Vec<u32>), RotateError> {
+        let replaced = keys::drop_all(&self.host, &*self.rng, self.now_ms(), deadline).await?;
+        keys::use_now(&self.host, &self.router);
+        Ok(replaced)
+    }
+
+    /// A random number for an id that must not repeat.
+    pub(crate) fn random_id(&self) -> u64 {
+        let mut bytes = [0; 8];
+        self.rng.fill(&mut bytes);
+        u64::from_be_bytes(bytes)
     }
 
     /// Whether it can answer all requests: it is in the cluster, and every shard has a leader. An untrusted clock does

@@ -168,6 +168,7 @@ impl Node {
                 heal_after_ms: settings.heal_after_ms,
                 promoted_share: settings.promoted_share.min(backup.settings.promoted_share),
                 skip_margin: settings.skip_margin.min(backup.settings.skip_margin),
+                late_window_ms: settings.late_window_ms.max(backup.settings.late_window_ms),
                 currency: [backup.settings.currency, settings.currency]
                     .into_iter()
                     .find(|named| *named != Default::default())

@@ -1,6 +1,6 @@
 //! Looks at all parts of the node once a second: for its metrics, and for what it says of its own condition.
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use andante_cluster::{
     directory::{Directory, OperationState},
@@ -95,6 +95,7 @@ async fn sample(sampled: &Sampled) {
         metrics.catalog_tracks.set(topology.catalog.tracks() as i64);
         lag(topology, metrics);
         money(topology, metrics);
+        feed(topology, clock.now_ms(), metrics);
     }
 }
 
@@ -162,6 +163,22 @@ fn lag(topology: &Topology, metrics: &Metrics) {
     for (shard, lag) in topology.catalog_lag() {
         metrics.set_catalog_lag(shard.0, lag);
     }
+}
+
+fn feed(topology: &Topology, now_ms: u64, metrics: &Metrics) {
+    let (mut readers, mut largest) = (BTreeMap::new(), (0, 0));
+    for shard in topology.shards.iter().filter(|shard| shard.role() == Role::Leading) {
+        let backlog = shard.book().backlog();
+        largest = largest.max((backlog.bytes, backlog.limit_bytes));
+        for (reader, _, oldest_ms) in backlog.readers {
+            let [lag_s, dropped]: &mut [u64; 2] = readers.entry(reader.name).or_default();
+            *lag_s = (now_ms.saturating_sub(oldest_ms.unwrap_or(now_ms)) / 1_000).max(*lag_s);
+            *dropped += reader.dropped_rows;
+        }
+    }
+    metrics.set_feed_readers(&readers);
+    metrics.feed_backlog.set(largest.0.cast_signed());
+    metrics.feed_limit.set(largest.1.cast_signed());
 }
 
 /// Books and actors keep the sums: it costs the same with any number of campaigns.

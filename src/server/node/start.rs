@@ -134,7 +134,7 @@ impl Node {
         let lives = move || KeyLives::of(&settings, &in_force);
         self.tasks.extend([
             self.week_recorder.clone().start(),
-            keys::start(self.host.clone(), self.router.clone(), self.clock.clone(), self.rng.clone(), lives),
+            keys::start(self.topology.clone(), self.router.clone(), self.rng.clone(), lives),
             sampler::start(Sampled {
                 host: self.host.clone(),
                 topology: self.topology.clone(),

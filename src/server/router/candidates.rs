@@ -45,6 +45,11 @@ impl<'a> Candidates<'a> {
         self.call.is_packed()
     }
 
+    /// The relevances as the caller gave them.
+    pub(super) fn given_relevances(&self) -> &'a [f64] {
+        &self.call.relevances
+    }
+
     pub(super) fn track_id(&self, position: usize) -> &'a str {
         self.call.track_id(position)
     }

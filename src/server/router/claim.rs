@@ -28,13 +28,16 @@ use andante_campaign::{
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(40));
 /// No further attempt starts this close to the deadline, because its token could be lost.
 const LAST_ATTEMPT: Duration = Duration::from_millis(50);
-/// How long the node tries to free the money of a hold-out. Otherwise its first outcome or its expiry frees it.
-const HOLD_OUT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the node tries to count a placement for lift, and to free the money of a hold-out. Otherwise the token's
+/// first outcome does both.
+const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What applies to all quotes of a claim.
 #[derive(Clone, Copy)]
 struct Terms {
     hold_out: bool,
+    /// Whether the placements count for lift.
+    measured: bool,
     hold_ms: u64,
 }
 
@@ -47,7 +50,11 @@ type Open<'a> = (usize, Quote<'a>);
 impl Router {
     /// Claims the quotes of a valid request before `deadline`. Returns one result for each, in order.
     pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
-        let terms = Terms { hold_out: request.hold_out, hold_ms: request.hold_ms };
+        let terms = Terms {
+            hold_out: request.hold_out,
+            measured: request.hold_out || request.measures_lift,
+            hold_ms: request.hold_ms,
+        };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
         let (mut first_positions, mut repeats) = (BTreeMap::new(), Vec::new());
@@ -111,14 +118,23 @@ impl Router {
             self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
             results[position] = refused(ClaimStatus::PromotedShare);
         }
-        first_positions.into_values().for_each(|position| self.topology.metrics.claim(results[position].status()));
+        for (quote, position) in first_positions {
+            self.topology.metrics.claim(results[position].status());
+            if self.topology.decisions.is_read() {
+                self.log_claim(quote, request.hold_out, &results[position]);
+            }
+        }
         repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
         results
     }
 
     /// Makes one attempt for each quote that another node could not claim by itself.
     pub(super) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
-        let terms = Terms { hold_out: request.hold_out, hold_ms: request.hold_ms };
+        let terms = Terms {
+            hold_out: request.hold_out,
+            measured: request.hold_out || request.measures_lift,
+            hold_ms: request.hold_ms,
+        };
         let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, terms);
         let answers = request.quotes.iter().map(|quote| match attempt(quote) {
             Ok((token, campaign)) => peer::Taken { campaign, ..token.for_peer() },
@@ -128,7 +144,7 @@ impl Router {
         answers.collect()
     }
 
-    fn open_quote<'a>(&self, quote: &'a [u8]) -> Result<Quote<'a>, ClaimStatus> {
+    pub(super) fn open_quote<'a>(&self, quote: &'a [u8]) -> Result<Quote<'a>, ClaimStatus> {
         let keys = self.keys.load();
         let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
         Quote::open(quote, &keys, cluster, self.topology.clock.now_ms()).map_err(|error| match error {
@@ -140,7 +156,7 @@ impl Router {
     }
 
     /// This node's cell of the campaign with the quote's name. It may belong to another incarnation.
-    fn cell_of(&self, quote: &Quote) -> Option<Arc<Cell>> {
+    pub(super) fn cell_of(&self, quote: &Quote) -> Option<Arc<Cell>> {
         let shard = self.topology.shards.get(self.topology.host.shard_of(quote.campaign))?;
         shard.cell(quote.campaign).or_else(|| self.topology.catalog.cell(shard.id, quote.campaign))
     }
@@ -167,17 +183,18 @@ impl Router {
                 .is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me, query.now_ms))
         };
         let taken = cell.claim(&query, quote.revision, awaits_allowance)?;
-        if terms.hold_out
+        if terms.measured
             && let Some(proposer) = self.proposer(shard.id)
         {
-            let release = Outcome {
+            let claimed = Outcome {
                 campaign: cell.key,
                 incarnation: cell.incarnation,
                 number: taken.number,
                 sequence: taken.sequence,
-                kind: Kind::NotUsed.into(),
+                kind: if terms.hold_out { Kind::NotUsed } else { Kind::Claimed }.into(),
                 listener: quote.listener,
-                hold_out: true,
+                hold_out: terms.hold_out,
+                measured: true,
                 track: track & TRACK_MASK,
                 surface: surface.into(),
                 market: u16::from_be_bytes(quote.market).into(),
@@ -185,9 +202,10 @@ impl Router {
                 issued_s: u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX),
                 ..Outcome::default()
             };
-            proposer.post(vec![release], Instant::now() + HOLD_OUT_TIMEOUT);
+            proposer.post(vec![claimed], Instant::now() + POST_TIMEOUT);
         }
-        let origin = Origin { surface, arm, track, hold_out: terms.hold_out, ..Origin::default() };
+        let origin =
+            Origin { surface, arm, track, hold_out: terms.hold_out, measured: terms.measured, ..Origin::default() };
         Ok((self.mint(&query, &cell, taken, origin, terms.hold_ms), String::from(&*cell.view().settings.name)))
     }
 
@@ -202,6 +220,7 @@ impl Router {
         let call = peer::TakeRequest {
             quotes: quotes.iter().map(|(position, _)| request.quotes[*position].clone()).collect(),
             hold_out: request.hold_out,
+            measures_lift: request.measures_lift,
             hold_ms: request.hold_ms,
             ..peer::TakeRequest::default()
         };

@@ -3,39 +3,52 @@
 use std::collections::BTreeMap;
 
 use super::{place::Placing, score::Scoring};
-use crate::topology::Entry;
+use crate::{cell::Cell, topology::Entry};
 use andante_api::v1::{self, DecisionReason};
 use andante_campaign::{merge::Offer, score::Intent};
 
+/// What one campaign decided about the candidate at one position.
+#[derive(Clone, Copy)]
+pub(super) struct Decided<'a> {
+    pub(super) position: usize,
+    pub(super) cell: &'a Cell,
+    pub(super) reason: DecisionReason,
+    pub(super) score: f64,
+}
+
 /// The decisions of all campaigns that contain a candidate, in the order of the candidates.
-pub(super) fn decisions<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) -> Vec<v1::CampaignDecision> {
+pub(super) fn decided<'a, L: AsRef<[Entry]>>(scoring: &'a Scoring<L>, placing: &Placing) -> Vec<Decided<'a>> {
     let known = known_decisions(scoring, placing);
     let mut decisions = Vec::new();
     for position in 0..scoring.candidates.len() {
         let blocked = scoring.blocked.iter().find(|(blocked, _)| *blocked == position);
-        let is_blocked = blocked.is_some();
+        let unknown = if blocked.is_some() { DecisionReason::TrackBlocked } else { DecisionReason::Unknown };
         for Entry { cell } in blocked.map_or(scoring.entries(position), |(_, entries)| entries.as_ref()) {
-            let candidate = position as u32;
-            let unknown = if is_blocked { DecisionReason::TrackBlocked } else { DecisionReason::Unknown };
-            let (reason, score) = known.get(&(candidate, cell.key)).copied().unwrap_or((unknown, 0.0));
+            let (reason, score) = known.get(&(position as u32, cell.key)).copied().unwrap_or((unknown, 0.0));
             // The catalog may still list a campaign for a track that it no longer contains.
-            if reason == DecisionReason::Unspecified {
-                continue;
+            if reason != DecisionReason::Unspecified {
+                decisions.push(Decided { position, cell, reason, score });
             }
-            let view = cell.view();
-            decisions.push(v1::CampaignDecision {
-                candidate,
-                track_id: scoring.candidates.track_id(position).into(),
-                campaign: String::from(&*view.settings.name),
-                reason: reason.into(),
-                detail: detail(reason).into(),
-                score,
-                price_micros: view.settings.money(view.settings.price_micros),
-                relevance_needed: cell.relevance_needed(&scoring.query, scoring.candidates.tracks[position]),
-            });
         }
     }
     decisions
+}
+
+impl Decided<'_> {
+    /// The decision as a response explains it.
+    pub(super) fn explained<L>(&self, scoring: &Scoring<L>) -> v1::CampaignDecision {
+        let (Self { position, cell, reason, score }, view) = (*self, self.cell.view());
+        v1::CampaignDecision {
+            candidate: position as u32,
+            track_id: scoring.candidates.track_id(position).into(),
+            campaign: String::from(&*view.settings.name),
+            reason: reason.into(),
+            detail: detail(reason).into(),
+            score,
+            price_micros: view.settings.money(view.settings.price_micros),
+            relevance_needed: cell.relevance_needed(&scoring.query, scoring.candidates.tracks[position]),
+        }
+    }
 }
 
 /// The reason and the score by candidate and campaign. Later entries replace earlier ones.

@@ -8,6 +8,7 @@
 //! - `claim` exchanges quotes for tokens, and `mint` signs each token.
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
+//! - `reverse` credits billed plays, and `sampling` makes the records of the decision log.
 //! - `demand` counts requests by market, `sources` learns the scale of their relevance, and `surfaces` numbers their
 //!   surfaces.
 
@@ -23,6 +24,8 @@ mod mint;
 mod outcome;
 mod place;
 mod reply;
+mod reverse;
+mod sampling;
 mod score;
 mod settle;
 mod sources;

@@ -19,14 +19,14 @@ use andante_api::{
 };
 use andante_campaign::{
     proto::{self, Kind},
-    token::{Origin, TRACK_MASK, TokenDetails, TokenError},
+    token::{Origin, TRACK_MASK, TokenDetails, TokenError, TokenFields},
 };
 
 /// The events of one request for one shard: their positions, and the outcomes to settle.
 #[derive(Default)]
-struct Group {
-    positions: Vec<usize>,
-    outcomes: Vec<proto::Outcome>,
+pub(super) struct Group {
+    pub(super) positions: Vec<usize>,
+    pub(super) outcomes: Vec<proto::Outcome>,
 }
 
 impl Router {
@@ -51,27 +51,8 @@ impl Router {
                 Ok(token) => {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
-                    let origin = match token.details {
-                        TokenDetails::V1 { .. } => Origin::default(),
-                        TokenDetails::V2(origin) => origin,
-                    };
-                    let outcome = proto::Outcome {
-                        campaign: token.campaign,
-                        incarnation: token.incarnation,
-                        number: token.number,
-                        sequence: token.sequence,
-                        kind: kind.into(),
-                        stream_ms: event.stream_ms,
-                        listener: token.listener,
-                        last: event.last,
-                        hold_out: token.is_hold_out(),
-                        track: origin.track & TRACK_MASK,
-                        surface: origin.surface.into(),
-                        market: u16::from_be_bytes(origin.market).into(),
-                        arm: origin.arm.into(),
-                        issued_s: origin.issued_s,
-                        usual_skips_permille: 0,
-                    };
+                    let (kind, stream_ms, last) = (kind.into(), event.stream_ms, event.last);
+                    let outcome = proto::Outcome { kind, stream_ms, last, ..outcome_of(&token) };
                     group.outcomes.push(feature::outcome(level, outcome));
                 }
                 // Most likely the keys were rotated and this node has not received the new one yet.
@@ -111,8 +92,34 @@ impl Router {
     }
 }
 
+/// The fields of an outcome that come from its token.
+#[inline]
+pub(super) fn outcome_of(token: &TokenFields) -> proto::Outcome {
+    let origin = match token.details {
+        // Version 1 does not say whether its request has set a hold time.
+        TokenDetails::V1 { .. } => Origin { own_hold: true, ..Origin::default() },
+        TokenDetails::V2(origin) => origin,
+    };
+    proto::Outcome {
+        campaign: token.campaign,
+        incarnation: token.incarnation,
+        number: token.number,
+        sequence: token.sequence,
+        listener: token.listener,
+        hold_out: origin.hold_out,
+        track: origin.track & TRACK_MASK,
+        surface: origin.surface.into(),
+        market: u16::from_be_bytes(origin.market).into(),
+        arm: origin.arm.into(),
+        issued_s: origin.issued_s,
+        on_time_only: origin.own_hold,
+        measured: origin.measured,
+        ..proto::Outcome::default()
+    }
+}
+
 fn result(status: OutcomeStatus, detail: impl Into<String>) -> OutcomeResult {
-    OutcomeResult { status: status.into(), detail: detail.into(), retried: false, billed_micros: 0 }
+    OutcomeResult { status: status.into(), detail: detail.into(), retried: false, billed_micros: 0, late: false }
 }
 
 /// `apply` decides whether a stream is a short one: only the book knows the minimum length for its token.
@@ -131,6 +138,11 @@ fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
     use proto::OutcomeStatus as Book;
     match status {
         Book::Billed => result(OutcomeStatus::Billed, ""),
+        Book::BilledLate => OutcomeResult { late: true, ..result(OutcomeStatus::Billed, "") },
+        Book::Unfunded => {
+            let detail = "the event came in the late window, but the budget or the daily cap had no money left";
+            OutcomeResult { late: true, ..result(OutcomeStatus::RefusedClosed, detail) }
+        }
         Book::Recorded => result(OutcomeStatus::Recorded, ""),
         Book::Duplicate => result(OutcomeStatus::Duplicate, ""),
         Book::Released => result(OutcomeStatus::Released, ""),
@@ -147,6 +159,6 @@ fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
         ),
         Book::UnknownCampaign => result(OutcomeStatus::UnknownCampaign, "no such campaign"),
         Book::InvalidEvent => result(OutcomeStatus::InvalidEvent, "the event is malformed"),
-        Book::Unspecified => unreachable!("the book answers with a status"),
+        Book::Unspecified | Book::Reversed => unreachable!("the book answers an outcome with the status of one"),
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct Placing {
     pub(super) placed: Vec<(Offer, Token)>,
     /// The winners for which only the leader may have a token.
     pub(super) at_leaders: Vec<Offer>,
-    /// With `explain`, all bids.
+    /// All bids, if the request is explained.
     pub(super) bids: Vec<Offer>,
 }
 
@@ -41,7 +41,7 @@ impl Placing {
             None => max_placements(wanted, candidates.distinct(), share),
         };
         let lost = if winners_max < wanted as usize { LostReason::PromotedShare } else { LostReason::NoSlot };
-        let bids = if request.explain { offers.clone() } else { Vec::new() };
+        let bids = if scoring.explains { offers.clone() } else { Vec::new() };
         let highest = || best_per_candidate(candidates.len(), &offers).into_iter().flatten().collect();
         let (shown, selection) = match intent {
             Intent::Preview => (highest(), Selection::new(0, Vec::new(), 0)),

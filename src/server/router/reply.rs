@@ -1,6 +1,6 @@
 //! Makes the response of a score request from its winners.
 
-use super::{Router, decisions::decisions, mint::Token, place::Placing, score::Scoring};
+use super::{Router, decisions::decided, mint::Token, place::Placing, score::Scoring};
 use crate::topology::Entry;
 use andante_api::v1;
 use andante_campaign::{
@@ -14,7 +14,8 @@ impl Router {
     pub(super) fn response<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, mut placing: Placing) -> v1::ScoreResponse {
         let offers =
             if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
-        let decisions = if scoring.request.explain { decisions(scoring, &placing) } else { Vec::new() };
+        let decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };
+        let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
         let placement = |(offer, token): (Offer, Token)| v1::Placement {
             track_id: scoring.candidates.track_id(offer.candidate as usize).into(),
             campaign: scoring.entry(&offer).map(Entry::name).unwrap_or_default(),
@@ -32,14 +33,18 @@ impl Router {
         metrics.promotable.inc_by(placing.shown.len() as u64);
         metrics.offers.inc_by(offers.len() as u64);
         metrics.placements.inc_by(placements.len() as u64);
-        v1::ScoreResponse {
+        let response = v1::ScoreResponse {
             scores: scores(scoring, &placing.shown),
             placements,
             coverage: Some(scoring.coverage.report(metrics)),
             offers_expire_ms: if offers.is_empty() { 0 } else { scoring.query.now_ms + QUOTE_LIFE_MS },
             offers,
             decisions,
+        };
+        if scoring.explains && self.topology.decisions.samples(scoring.query.listener) {
+            self.log_score(scoring, &decided, &response);
         }
+        response
     }
 
     /// Signs a quote for each winner, and gives the winner the score of its quote. A winner is dropped if its campaign's

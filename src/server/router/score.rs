@@ -50,14 +50,16 @@ pub(super) struct Scoring<'a, L> {
     /// The request without its candidates.
     pub(super) request: &'a v1::ScoreRequest,
     pub(super) query: ScoreQuery,
+    /// Whether the reasons of all decisions are needed, for the caller or for the decision log.
+    pub(super) explains: bool,
     pub(super) surface: Surface,
     pub(super) candidates: Candidates<'a>,
     /// The campaigns of each candidate. A repeat or a blocked track has none.
     lists: Vec<Option<L>>,
-    /// With `explain`, the position and the campaigns of each blocked candidate.
+    /// With `explains`, the position and the campaigns of each blocked candidate.
     pub(super) blocked: Vec<(usize, TrackEntries)>,
     pub(super) coverage: ShardCoverage,
-    /// With `explain`, the candidate, the campaign and the reason of each bid that a cell did not make.
+    /// With `explains`, the candidate, the campaign and the reason of each bid that a cell did not make.
     pub(super) refusals: Vec<(u32, u64, DecisionReason)>,
 }
 
@@ -83,7 +85,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
             for entry in list.as_ref().iter().filter(|entry| is_local(&mut self.coverage, entry.shard())) {
                 match entry.cell.bid(&self.query, self.candidates.tracks[i], self.candidates.relevances[i]) {
                     Ok(bid) => offers.push(offer(&self.query, i, entry.key(), bid)),
-                    Err(reason) if self.request.explain => self.refusals.push((i as u32, entry.key(), reason)),
+                    Err(reason) if self.explains => self.refusals.push((i as u32, entry.key(), reason)),
                     Err(_) => {}
                 }
             }
@@ -94,10 +96,10 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
 impl<'a> Scoring<'a, &TrackEntries> {
     /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
     fn partial(self, found: Found) -> LocalScore<'a> {
-        let Self { request, query, surface, candidates, lists, blocked, coverage, refusals } = self;
+        let Self { request, query, explains, surface, candidates, lists, blocked, coverage, refusals } = self;
         let lists = lists.into_iter().map(|list| list.cloned()).collect();
         LocalScore::Partial(Box::new((
-            Scoring { request, query, surface, candidates, lists, blocked, coverage, refusals },
+            Scoring { request, query, explains, surface, candidates, lists, blocked, coverage, refusals },
             found,
         )))
     }
@@ -119,6 +121,7 @@ impl Router {
             seed: self.sources.seed(listener),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
+        let explains = request.explain || self.topology.decisions.samples(listener);
         let catalog = self.topology.catalog.pin();
         let mut coverage = ShardCoverage::default();
         for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
@@ -129,7 +132,7 @@ impl Router {
         let (blocked_tracks, mut blocked) = (self.topology.blocked.hashes(), Vec::new());
         if !blocked_tracks.is_empty() {
             for (position, (list, track)) in lists.iter_mut().zip(candidates.tracks).enumerate() {
-                let entries = list.take_if(|_| blocked_tracks.contains(track)).filter(|_| request.explain);
+                let entries = list.take_if(|_| blocked_tracks.contains(track)).filter(|_| explains);
                 blocked.extend(entries.map(|entries| (position, entries.clone())));
             }
         }
@@ -141,7 +144,7 @@ impl Router {
         }
         let mut offers = Vec::with_capacity(promoted);
         let mut scoring =
-            Scoring { request, query, surface, candidates, lists, blocked, coverage, refusals: Vec::new() };
+            Scoring { request, query, explains, surface, candidates, lists, blocked, coverage, refusals: Vec::new() };
         scoring.collect_bids(&mut offers, |coverage, shard| {
             let route =
                 || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };

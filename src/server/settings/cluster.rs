@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{DAY_MS, KEY_LEAD_MS, SettingsError, within};
 use crate::documented::documented;
 use andante_api::v1;
-use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS};
+use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
 
 /// Shortest skew margin: with less, ordinary clock corrections would make a clock untrusted.
 const SKEW_MARGIN_MIN_MS: u64 = 100;
@@ -38,6 +38,7 @@ pub(super) const DEFAULT: ClusterSettings = ClusterSettings {
     heal_after_ms: 300_000,
     promoted_share: 1.0,
     skip_margin: 0.3,
+    late_window_ms: 0,
     currency: Currency::UNNAMED,
 };
 
@@ -92,6 +93,8 @@ documented! {
         /// A track is held back if its share of skips exceeds the usual share by more than this. With 0.3, and a usual
         /// share of 0.25, that is from 0.55 on. At 1 no track is held back.
         pub skip_margin: f64,
+        /// The late window of new campaigns that do not set their own. With 0, a token stops billing after its hold time.
+        pub late_window_ms: u64,
         /// The currency of all amounts, such as EUR. Reports show it. A change converts no amount.
         pub currency: Currency,
     }
@@ -106,7 +109,7 @@ impl Default for ClusterSettings {
 impl ClusterSettings {
     /// Name and value of each numeric field. The names are the same in the configuration and in the API. Those that end
     /// in `_ms` are whole numbers, and the others are shares.
-    pub fn fields(&self) -> [(&'static str, f64); 6] {
+    pub fn fields(&self) -> [(&'static str, f64); 7] {
         [
             ("skew_margin_ms", self.skew_margin_ms as f64),
             ("close_grace_ms", self.close_grace_ms as f64),
@@ -114,6 +117,7 @@ impl ClusterSettings {
             ("heal_after_ms", self.heal_after_ms as f64),
             ("promoted_share", self.promoted_share),
             ("skip_margin", self.skip_margin),
+            ("late_window_ms", self.late_window_ms as f64),
         ]
     }
 
@@ -131,6 +135,7 @@ impl ClusterSettings {
             "heal_after_ms" => self.heal_after_ms = value as u64,
             "promoted_share" => self.promoted_share = value,
             "skip_margin" => self.skip_margin = value,
+            "late_window_ms" => self.late_window_ms = value as u64,
             _ => return false,
         }
         true
@@ -152,6 +157,7 @@ impl ClusterSettings {
             },
             share("promoted_share", self.promoted_share),
             share("skip_margin", self.skip_margin),
+            within("late_window_ms", self.late_window_ms, 0, LATE_WINDOW_MAX_MS),
         ];
         checked.into_iter().filter_map(Result::err).collect()
     }
@@ -164,7 +170,8 @@ impl ClusterSettings {
         self.problems().into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// How long a key opens delivery tokens after it minted for the last time, in milliseconds.
+    /// How long a key opens delivery tokens after it minted for the last time, in milliseconds. Late windows add to
+    /// this time.
     ///
     /// An isolated node does not learn of the switch and mints with the old key while it has allowances, at most for an
     /// allowance's life. Each token lives for at most the longest hold and can be settled until its allowance closes.
@@ -181,21 +188,42 @@ impl ClusterSettings {
 /// Settings in the API.
 impl From<ClusterSettings> for v1::ClusterSettings {
     fn from(settings: ClusterSettings) -> Self {
-        let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
+        let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, late_window_ms, .. } =
+            settings;
         let (promoted_share, skip_margin) = (Some(settings.promoted_share), Some(settings.skip_margin));
         let currency = settings.currency.into();
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
+        Self {
+            skew_margin_ms,
+            close_grace_ms,
+            retry_window_ms,
+            heal_after_ms,
+            promoted_share,
+            skip_margin,
+            late_window_ms,
+            currency,
+        }
     }
 }
 
 /// The settings that nodes before feature level 4 do not send get their defaults.
 impl From<v1::ClusterSettings> for ClusterSettings {
     fn from(settings: v1::ClusterSettings) -> Self {
-        let v1::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
+        let v1::ClusterSettings {
+            skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, late_window_ms, ..
+        } = settings;
         let promoted_share = settings.promoted_share.unwrap_or(DEFAULT.promoted_share);
         let skip_margin = settings.skip_margin.unwrap_or(DEFAULT.skip_margin);
         let currency = settings.currency.try_into().unwrap_or_default();
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
+        Self {
+            skew_margin_ms,
+            close_grace_ms,
+            retry_window_ms,
+            heal_after_ms,
+            promoted_share,
+            skip_margin,
+            late_window_ms,
+            currency,
+        }
     }
 }
 
@@ -293,6 +321,7 @@ mod tests {
     #[test]
     fn all_bad_fields_are_told_and_unknown_ones_set_nothing() {
         let bad = ClusterSettings {
+            late_window_ms: LATE_WINDOW_MAX_MS + 1,
             skew_margin_ms: 0,
             close_grace_ms: 600_001,
             retry_window_ms: 0,

@@ -94,8 +94,9 @@ impl Machine for BookMachine {
                         Effect::Granted { key, .. } | Effect::Shrunk { key, .. } => shard.ledger_changed(&book, *key),
                     }
                 }
-                // A billing frees nothing, and the last one closes its allowance.
-                for delta in book.last_effects().outcomes.iter().filter(|delta| delta.released_micros > 0) {
+                // A punctual billing leaves the free money as it is, and the last one closes its allowance.
+                let outcomes = book.last_effects().outcomes.iter();
+                for delta in outcomes.filter(|delta| delta.released_micros > 0 || delta.counters.billed_late > 0) {
                     shard.ledger_changed(&book, delta.key);
                 }
                 if let Some(observer) = &self.observer {

@@ -78,7 +78,7 @@ impl Settled {
         let mut amounts = billed_micros.into_iter();
         let decode = |status| match OutcomeStatus::try_from(status).ok()? {
             OutcomeStatus::Unspecified => None,
-            status @ OutcomeStatus::Billed => Some(Self { status, billed_micros: amounts.next().unwrap_or(0) }),
+            status if has_amount(status) => Some(Self { status, billed_micros: amounts.next().unwrap_or(0) }),
             status => Some(Self { status, billed_micros: 0 }),
         };
         statuses.into_iter().map(decode).collect()
@@ -86,12 +86,16 @@ impl Settled {
 
     /// The reverse of [`Settled::decode`].
     pub(crate) fn encode(settled: &[Self]) -> (Vec<i32>, Vec<u64>) {
-        let billed = settled.iter().filter(|settled| settled.status == OutcomeStatus::Billed);
+        let billed = settled.iter().filter(|settled| has_amount(settled.status));
         (
             settled.iter().map(|settled| settled.status.into()).collect(),
             billed.map(|billed| billed.billed_micros).collect(),
         )
     }
+}
+
+fn has_amount(status: OutcomeStatus) -> bool {
+    matches!(status, OutcomeStatus::Billed | OutcomeStatus::BilledLate | OutcomeStatus::Reversed)
 }
 
 struct Job {

@@ -470,6 +470,7 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
     let mut client = ClusterServiceClient::new(served.channel.clone());
     let read = client.get_cluster_settings(v1::GetClusterSettingsRequest {}).await.expect("reads").into_inner();
     let formed = v1::ClusterSettings {
+        late_window_ms: 0,
         skew_margin_ms: 5_000,
         close_grace_ms: 30_000,
         retry_window_ms: 700_000,

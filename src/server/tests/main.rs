@@ -5,6 +5,7 @@ mod broken_links;
 mod cluster_router;
 mod connections;
 mod explain;
+mod feed;
 mod guardrails;
 mod holders;
 mod leadership;

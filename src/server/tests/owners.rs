@@ -136,6 +136,15 @@ impl<'a> Caller<'a> {
                 }
                 seen
             }
+            GetLift => {
+                let lift = |campaign: &str, owner: &str| {
+                    self.sees::<v1::GetLiftResponse>(
+                        method,
+                        v1::GetLiftRequest { campaign: campaign.into(), owner: owner.into() },
+                    )
+                };
+                lift("", "").await + &lift(&name, "").await + &lift("", SECRET).await
+            }
             CreateCampaign => {
                 self.sees::<v1::CreateCampaignResponse>(method, v1::CreateCampaignRequest { request_id, spec: own })
                     .await
@@ -151,6 +160,15 @@ impl<'a> Caller<'a> {
             Score
             | Claim
             | Report
+            | Reverse
+            | CreateFeedReader
+            | DeleteFeedReader
+            | GetFeedStatus
+            | SetFeedLimit
+            | ReadFeed
+            | AcknowledgeFeed
+            | ReserveFeedBatch
+            | WatchDecisions
             | BlockTrack
             | UnblockTrack
             | ListBlockedTracks

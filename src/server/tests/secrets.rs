@@ -186,7 +186,7 @@ async fn no_secret_appears_in_a_log() {
     let mut forged = join_token.clone();
     forged.secret[0] ^= 1;
     let not_joined = join(dirs[2].path(), &served.node, &forged).await.err().expect("is refused").to_string();
-    access.rotate_token_keys(v1::RotateTokenKeysRequest {}).await.expect("rotates");
+    access.rotate_token_keys(v1::RotateTokenKeysRequest::default()).await.expect("rotates");
 
     // Ordinary calls and mistakes with the tokens.
     let mut flawed = made.token.clone();

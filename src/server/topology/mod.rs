@@ -28,6 +28,7 @@ use crate::{
     blocked::Blocked,
     cell::LocalShard,
     clock::NodeClock,
+    decision_log::DecisionLog,
     metrics::Metrics,
     peer::{Links, v1::SilentShard},
     shard::Shard,
@@ -42,6 +43,8 @@ pub(crate) struct Topology {
     pub(crate) shards: Shards,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) blocked: Blocked,
+    /// The sampled decisions that wait for their readers.
+    pub(crate) decisions: DecisionLog,
     pub(crate) links: Links,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) metrics: Arc<Metrics>,
@@ -68,8 +71,8 @@ impl Topology {
         let links = Links::new(dial, source, metrics.clone());
         let (me, shards, ready) =
             (host.identity().node_id, Shards::new(shards), tokio::sync::watch::Sender::new(false));
-        let blocked = Blocked::start(host.clone());
-        Arc::new(Self { me, host, shards, catalog, blocked, links, clock, metrics, ready })
+        let (blocked, decisions) = (Blocked::start(host.clone()), DecisionLog::new(metrics.clone()));
+        Arc::new(Self { me, host, shards, catalog, blocked, decisions, links, clock, metrics, ready })
     }
 
     /// The state that a shard's cells share on this node.

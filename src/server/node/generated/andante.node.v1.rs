@@ -373,6 +373,9 @@ pub struct TokenKeySet {
     /// When that key began to sign. It is 0 if a version without key rotation wrote the set.
     #[prost(uint64, tag = "3")]
     pub minting_since_ms: u64,
+    /// The longest late window that any campaign has had. Retired keys are kept that much longer. Feature level 4.
+    #[prost(uint64, tag = "4")]
+    pub late_window_ms: u64,
 }
 /// One key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -448,6 +451,9 @@ pub struct ClusterSettings {
     /// The ISO 4217 code of the currency, or empty. Feature level 4.
     #[prost(string, tag = "7")]
     pub currency: ::prost::alloc::string::String,
+    /// The late window of campaigns that do not set their own. Feature level 4.
+    #[prost(uint64, tag = "8")]
+    pub late_window_ms: u64,
 }
 /// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
 /// Feature level 4.

@@ -111,6 +111,9 @@ pub struct TakeRequest {
     /// Whether the quotes are claimed as hold-outs. Feature level 4.
     #[prost(bool, tag = "10")]
     pub hold_out: bool,
+    /// Whether the placements count for lift. Feature level 4.
+    #[prost(bool, tag = "11")]
+    pub measures_lift: bool,
 }
 /// One answer per campaign or quote of the request, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -140,16 +143,16 @@ pub struct Taken {
     pub campaign: ::prost::alloc::string::String,
 }
 /// What to read.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
 pub mod read_campaigns_request {
     /// Exactly one.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Read {
         /// The campaign of this name.
         #[prost(string, tag = "1")]
@@ -169,6 +172,12 @@ pub mod read_campaigns_request {
         /// A part of a report. Feature level 4.
         #[prost(message, tag = "6")]
         Report(super::ReadReport),
+        /// The state of a shard's feed, and some of its rows. Feature level 4.
+        #[prost(message, tag = "7")]
+        Feed(super::ReadFeed),
+        /// The called node's sampled decisions. It need not lead any shard. Feature level 4.
+        #[prost(message, tag = "8")]
+        Decisions(super::TakeDecisions),
     }
 }
 /// Selects the latest campaigns with a name, including removed ones.
@@ -211,6 +220,9 @@ pub struct ReadReport {
     /// The time up to which plans count, in UTC milliseconds.
     #[prost(uint64, tag = "9")]
     pub now_ms: u64,
+    /// Whether to read the lift instead of rows.
+    #[prost(bool, tag = "10")]
+    pub lift: bool,
 }
 /// A range of dates, as days since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -223,15 +235,60 @@ pub struct Days {
     pub last: u32,
 }
 /// The rows of some campaigns of one shard.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportPart {
-    /// An encoded andante.v1.GetReportResponse. Its summary has only `undated_micros`, and in `final_from_ms` the latest
-    /// expiry of an open allowance of the period.
+    /// An encoded andante.v1.GetReportResponse. Its summary has only `undated_micros`, and in `final_from_ms` the time
+    /// until which tokens of the period may still bill or be reversed.
     #[prost(bytes = "vec", tag = "1")]
     pub report: ::prost::alloc::vec::Vec<u8>,
     /// The last name that was read, if more may follow.
     #[prost(string, optional, tag = "2")]
     pub until: ::core::option::Option<::prost::alloc::string::String>,
+    /// The sums for lift, if the request asked for them.
+    #[prost(double, repeated, tag = "3")]
+    pub lift: ::prost::alloc::vec::Vec<f64>,
+}
+/// Selects a part of one shard's feed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadFeed {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The reader whose rows are wanted. If it is empty, only the state is read.
+    #[prost(string, tag = "2")]
+    pub reader: ::prost::alloc::string::String,
+    /// The first position to read, unless the reader has acknowledged a later one.
+    #[prost(uint64, tag = "3")]
+    pub position: u64,
+    /// The key with which listeners are hashed, 32 bytes.
+    #[prost(bytes = "vec", tag = "4")]
+    pub listener_key: ::prost::alloc::vec::Vec<u8>,
+}
+/// A part of one shard's feed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedPart {
+    /// An encoded andante.v1.GetFeedStatusResponse for this shard alone.
+    #[prost(bytes = "vec", tag = "1")]
+    pub status: ::prost::alloc::vec::Vec<u8>,
+    /// An encoded andante.v1.ReadFeedResponse, if the reader exists.
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub rows: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// The position of the shard's next row.
+    #[prost(uint64, tag = "3")]
+    pub next_position: u64,
+}
+/// Takes the records that a node has queued for a reader of the decision log, and keeps the node recording for it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TakeDecisions {
+    /// The name of the reader.
+    #[prost(string, tag = "1")]
+    pub reader: ::prost::alloc::string::String,
+    /// The share of listeners to sample.
+    #[prost(double, tag = "2")]
+    pub sample_share: f64,
+    /// The key with which listeners are hashed, 32 bytes.
+    #[prost(bytes = "vec", tag = "3")]
+    pub listener_key: ::prost::alloc::vec::Vec<u8>,
 }
 /// A campaign with its latest changes.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -295,6 +352,12 @@ pub struct ReadCampaignsResponse {
     /// A part of a report, if the request asked for it. Feature level 4.
     #[prost(message, optional, tag = "6")]
     pub report: ::core::option::Option<ReportPart>,
+    /// A part of the feed, if the request asked for it. Feature level 4.
+    #[prost(message, optional, tag = "7")]
+    pub feed: ::core::option::Option<FeedPart>,
+    /// An encoded andante.v1.WatchDecisionsResponse, if the request asked for it. Feature level 4.
+    #[prost(bytes = "vec", optional, tag = "8")]
+    pub decisions: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]

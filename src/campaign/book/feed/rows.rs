@@ -1,0 +1,154 @@
+//! Makes the rows of the feed.
+
+use crate::{
+    allowance::Note,
+    book::{Book, CampaignState, histories::changed_fields},
+    proto::{Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Spec},
+};
+
+/// What happened to a token.
+pub(in crate::book) struct TokenRow<'a> {
+    pub(in crate::book) event: FeedEvent,
+    pub(in crate::book) outcome: &'a Outcome,
+    /// The kind that was counted. A released or reversed token has none.
+    pub(in crate::book) note: Option<Note>,
+    pub(in crate::book) price_micros: u64,
+    pub(in crate::book) issued_ms: u64,
+    pub(in crate::book) day: u32,
+}
+
+impl Book {
+    fn append_to_feed(&mut self, row: &FeedRow) {
+        self.feed.append(row, &mut self.archive);
+        self.changes.meta = true;
+    }
+
+    /// Appends the row of a token, after the campaign's ledger has changed. `finish` can set further fields.
+    #[inline]
+    pub(in crate::book) fn feed_token(
+        &mut self,
+        at: u32,
+        token: TokenRow<'_>,
+        at_ms: u64,
+        finish: impl FnOnce(&mut FeedRow),
+    ) {
+        let TokenRow { event, outcome, note, price_micros, issued_ms, day } = token;
+        if !self.feed.state.readers.iter().any(|reader| event != FeedEvent::Recorded || reader.all_outcomes) {
+            return;
+        }
+        let kind = match note {
+            Some(Note::Impression) => Kind::Impression,
+            Some(Note::Stream) => Kind::Stream,
+            Some(Note::ShortStream) => Kind::ShortStream,
+            Some(Note::Skip) => Kind::Skip,
+            Some(Note::Save) => Kind::Save,
+            None if event == FeedEvent::Recorded => Kind::NotUsed,
+            None => Kind::Unspecified,
+        };
+        let Outcome { number, sequence, stream_ms, listener, hold_out, track, surface, market, arm, .. } = *outcome;
+        let (kind, issued_s) = (kind.into(), u32::try_from(issued_ms / 1_000).unwrap_or(u32::MAX));
+        let outcome = Outcome {
+            number,
+            sequence,
+            kind,
+            stream_ms,
+            listener,
+            hold_out,
+            track,
+            surface,
+            issued_s,
+            market,
+            arm,
+            ..Outcome::default()
+        };
+        let mut row = FeedRow { outcome: Some(outcome), price_micros, day, ..row(event, self.state(at), at_ms) };
+        finish(&mut row);
+        self.append_to_feed(&row);
+    }
+
+    /// Appends the row of a campaign that was created or changed. `before` is the campaign without the change.
+    pub(in crate::book) fn feed_change(
+        &mut self,
+        at: u32,
+        event: FeedEvent,
+        before: Option<&CampaignState>,
+        caller: Option<&Caller>,
+    ) {
+        if !self.feed.has_readers() {
+            return;
+        }
+        let after = self.state(at);
+        let mut changes =
+            before.map_or_else(|| first_settings(&after.spec), |before| changed_fields(before, after, caller));
+        // The caller has shortened the lists of tracks for the change log.
+        changes.retain(|change| change.field != "track_ids");
+        changes.extend(changed_tracks(before.map_or(&[], |before| &before.spec.tracks), &after.spec.tracks));
+        changes.iter_mut().for_each(|change| change.before_hash = 0);
+        let author = caller.and_then(|caller| Some(caller.author.as_ref()?.name.clone())).unwrap_or_default();
+        self.append_to_feed(&FeedRow { author, changes, ..row(event, after, after.updated_ms) });
+    }
+
+    /// Appends the row with a campaign's totals, if it has billed.
+    pub(in crate::book) fn feed_totals(&mut self, event: FeedEvent, campaign: &Campaign, at_ms: u64) {
+        let Some(spec) = campaign.spec.as_ref().filter(|_| campaign.settled_micros > 0 && self.feed.has_readers())
+        else {
+            return;
+        };
+        let counters = campaign.counters.unwrap_or_default();
+        self.append_to_feed(&FeedRow {
+            event: event.into(),
+            at_ms: at_ms.max(campaign.updated_ms),
+            campaign: spec.name.clone(),
+            incarnation: campaign.incarnation,
+            owner: spec.owner.clone(),
+            counts_plays: spec.counts_plays,
+            settled_micros: campaign.settled_micros,
+            credited_micros: counters.credited_micros,
+            plays: counters.billed.saturating_sub(counters.reversed),
+            ..FeedRow::default()
+        });
+    }
+}
+
+fn row(event: FeedEvent, state: &CampaignState, at_ms: u64) -> FeedRow {
+    FeedRow {
+        event: event.into(),
+        at_ms,
+        campaign: state.spec.name.clone(),
+        incarnation: state.incarnation,
+        owner: state.spec.owner.clone(),
+        counts_plays: state.spec.counts_plays,
+        settled_micros: state.ledger.settled_micros(),
+        credited_micros: state.counters.credited_micros,
+        ..FeedRow::default()
+    }
+}
+
+/// The flight and the money of a new campaign, under their names in the API.
+fn first_settings(spec: &Spec) -> Vec<FieldChange> {
+    let Spec { start_ms, end_ms, budget_micros, price_micros, daily_cap_micros, .. } = *spec;
+    let money = match spec.counts_plays {
+        true => vec![("goal_plays", budget_micros), ("daily_cap_plays", daily_cap_micros)],
+        false => vec![
+            ("budget_micros", budget_micros),
+            ("price_micros", price_micros),
+            ("daily_cap_micros", daily_cap_micros),
+        ],
+    };
+    let set = [("start_ms", start_ms), ("end_ms", end_ms)].into_iter().chain(money).filter(|(_, value)| *value > 0);
+    set.map(|(field, value)| FieldChange { field: field.into(), after: value.to_string(), ..FieldChange::default() })
+        .collect()
+}
+
+/// The removed and the added tracks, one on each line. Both lists are sorted.
+fn changed_tracks(before: &[String], after: &[String]) -> Option<FieldChange> {
+    let only_in = |one: &[String], other: &[String]| {
+        one.iter()
+            .filter(|track| other.binary_search(track).is_err())
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join("\n")
+    };
+    let (removed, added) = (only_in(before, after), only_in(after, before));
+    (before != after).then(|| FieldChange { field: "track_ids".into(), before: removed, after: added, before_hash: 0 })
+}

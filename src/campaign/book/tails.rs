@@ -1,0 +1,145 @@
+//! Remembers the tokens of forgotten allowances until their late windows end.
+//!
+//! A campaign's tail consists of small records in the archive. Each holds the allowances from the number in its key up to
+//! that of the next record, so an allowance is found with one search.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+
+use super::{
+    super::{
+        late::tail::{Fate, Remembered},
+        limits::CLOSINGS_PER_COMMAND_MAX,
+        proto::Tail,
+    },
+    archive::{Archive, CHECKED, CampaignId, Key},
+};
+
+/// A larger record is split, unless it has a single allowance. Each late outcome rewrites one record.
+const RECORD_BYTES: usize = 512;
+
+/// The records by the time, in seconds, at which their first window ends.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Tails(BTreeSet<(u64, Key)>);
+
+/// The record that contains an allowance.
+pub(super) struct Found {
+    key: Key,
+    allowances: Vec<Remembered>,
+    position: usize,
+}
+
+impl Found {
+    pub(super) fn allowance(&self) -> &Remembered {
+        &self.allowances[self.position]
+    }
+
+    pub(super) fn set_fate(mut self, sequence: u32, fate: Fate, archive: &mut Archive) {
+        assert!(fate.follows(self.allowance().fate(sequence)), "a token settles once and is reversed once");
+        self.allowances[self.position].set_fate(sequence, fate);
+        archive.write(self.key, &Tail::of(&self.allowances).encode_to_vec());
+    }
+}
+
+/// Finds an allowance in a campaign's tail.
+pub(super) fn find(id: CampaignId, number: u32, archive: &Archive) -> Option<Found> {
+    let (key, allowances) = record_for(id, number, archive)?;
+    let position = allowances.binary_search_by_key(&number, |allowance| allowance.number).ok()?;
+    Some(Found { key, allowances, position })
+}
+
+fn record_for((campaign, incarnation): CampaignId, number: u32, archive: &Archive) -> Option<(Key, Vec<Remembered>)> {
+    let keys = Key::Tail(campaign, incarnation, 0)..=Key::Tail(campaign, incarnation, number);
+    archive.range(keys).next_back().map(|(key, bytes)| (key, decode(bytes).expect(CHECKED)))
+}
+
+fn decode(bytes: &[u8]) -> Option<Vec<Remembered>> {
+    Tail::decode(bytes).ok()?.allowances()
+}
+
+fn first_end_s(allowances: &[Remembered]) -> u64 {
+    allowances.iter().map(|allowance| allowance.until_s).min().unwrap_or(0)
+}
+
+impl Tails {
+    /// Checks the tails in an archive and indexes them.
+    pub(super) fn load(archive: &Archive) -> Result<Self, String> {
+        let (mut index, mut previous) = (Vec::new(), None);
+        for (key, bytes) in archive.range(Key::Tail(0, 0, 0)..Key::Feed(0)) {
+            let Key::Tail(campaign, incarnation, first) = key else { continue };
+            let is_in_order = |allowances: &Vec<Remembered>| allowances[0].number >= first && previous < Some(key);
+            let allowances = decode(bytes).filter(is_in_order);
+            let allowances = allowances.ok_or_else(|| format!("the tail of campaign {campaign:016x} is damaged"))?;
+            previous = allowances.last().map(|last| Key::Tail(campaign, incarnation, last.number));
+            index.push((first_end_s(&allowances), key));
+        }
+        Ok(Self(index.into_iter().collect()))
+    }
+
+    /// The campaign of each record.
+    pub(super) fn campaigns(&self) -> impl Iterator<Item = CampaignId> {
+        self.0.iter().filter_map(|(_, key)| {
+            if let Key::Tail(key, incarnation, _) = *key { Some((key, incarnation)) } else { None }
+        })
+    }
+
+    /// When the first window ends.
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        self.0.first().map(|(until_s, _)| until_s.saturating_mul(1_000))
+    }
+
+    /// Adds an allowance that has just been forgotten.
+    pub(super) fn add(&mut self, id: CampaignId, added: Remembered, archive: &mut Archive) {
+        #[cfg(andante_mutants)]
+        let added = revived(added);
+        let key_of = |allowance: &Remembered| Key::Tail(id.0, id.1, allowance.number);
+        let (key, mut allowances) = record_for(id, added.number, archive).unwrap_or((key_of(&added), Vec::new()));
+        self.0.remove(&(first_end_s(&allowances), key));
+        allowances.insert(allowances.partition_point(|allowance| allowance.number < added.number), added);
+        while allowances.len() > 1 && Tail::of(&allowances).encoded_len() > RECORD_BYTES {
+            let last = allowances.split_off(allowances.len() - 1);
+            self.write(key_of(&last[0]), &last, archive);
+        }
+        self.write(key, &allowances, archive);
+    }
+
+    /// Drops the allowances whose windows have ended by this time, up to the limit for one command.
+    pub(super) fn expire(&mut self, now_ms: u64, archive: &mut Archive) {
+        for _ in 0..CLOSINGS_PER_COMMAND_MAX / 4 {
+            let Some((until_s, key)) = self.0.first().copied().filter(|(until_s, _)| *until_s <= now_ms / 1_000) else {
+                return;
+            };
+            self.0.remove(&(until_s, key));
+            let mut allowances = archive.take(key).and_then(|bytes| decode(&bytes)).expect(CHECKED);
+            allowances.retain(|allowance| allowance.until_s > now_ms / 1_000);
+            if !allowances.is_empty() {
+                self.write(key, &allowances, archive);
+            }
+        }
+    }
+
+    /// Drops the tail of a campaign that is being removed.
+    pub(super) fn remove(&mut self, id: CampaignId, archive: &mut Archive) {
+        while let Some((key, allowances)) = record_for(id, u32::MAX, archive) {
+            self.0.remove(&(first_end_s(&allowances), key));
+            archive.take(key);
+        }
+    }
+
+    fn write(&mut self, key: Key, allowances: &[Remembered], archive: &mut Archive) {
+        self.0.insert((first_end_s(allowances), key));
+        archive.write(key, &Tail::of(allowances).encode_to_vec());
+    }
+}
+
+/// For a mutant: makes the void tokens unused.
+#[cfg(andante_mutants)]
+fn revived(mut allowance: Remembered) -> Remembered {
+    for sequence in 0..allowance.n {
+        if allowance.fate(sequence) == Fate::Void && andante_machine::mutant!(VoidBillsLate) {
+            allowance.set_fate(sequence, Fate::Unused);
+        }
+    }
+    allowance
+}

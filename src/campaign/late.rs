@@ -1,0 +1,156 @@
+//! Learns how many plays come late, and how much of a budget must be kept for them.
+//!
+//! A late play bills from free money. During a flight there is plenty of that, so only the plays that come after its end
+//! need a reserve. The same holds for a day and its cap. One campaign ends before most of its late plays are known, so a
+//! shard learns from all its campaigns with a late window.
+//!
+//! For each delay, the rate is the late plays with that delay, divided by the punctual plays whose tokens are old enough
+//! to have shown it. Young tokens therefore do not make late plays look rare.
+
+pub(crate) mod tail;
+
+use crate::proto::{LateCounts, Spec};
+
+const PERIOD_MS: u64 = 6 * 3_600_000;
+/// The periods of the longest window and hold time.
+const PERIODS: usize = 142;
+/// Counts lose this fraction in each period, so they halve in three weeks.
+const FADE: u64 = 128;
+/// The weight of a new play.
+const PLAY: u64 = 1_000;
+/// Each rate begins as if this many plays had been punctual, so that a few early plays do not decide it.
+const PRIOR_PLAYS: u64 = 20;
+/// The reserve exceeds the expected late plays by this many standard deviations. A larger margin leaves fewer plays
+/// unfunded and more money unspent.
+const MARGIN: f64 = 0.5;
+/// The largest part of a budget that is kept.
+const RESERVE_SHARE_MAX: f64 = 0.5;
+
+/// The money that grants leave for late plays.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LateReserve {
+    /// The part of the budget.
+    pub flight_micros: u64,
+    /// The part of each day's cap.
+    pub day_micros: u64,
+}
+
+impl LateCounts {
+    /// Counts a billable play of a token with a late window.
+    pub(crate) fn observe(&mut self, issued_ms: u64, now_ms: u64, is_late: bool) {
+        self.advance(now_ms / PERIOD_MS);
+        let age = (self.period.saturating_sub(issued_ms / PERIOD_MS) as usize).min(PERIODS - 1);
+        // The play weighs as much as the other plays of its period do by now.
+        let weight = (0..age).fold(PLAY, |weight, _| faded(weight));
+        let count = if is_late { &mut self.late[age] } else { &mut self.on_time[age] };
+        *count = count.saturating_add(weight);
+    }
+
+    fn advance(&mut self, period: u64) {
+        if period == self.period && self.on_time.len() == PERIODS && self.late.len() == PERIODS {
+            return;
+        }
+        self.on_time.resize(PERIODS, 0);
+        self.late.resize(PERIODS, 0);
+        for _ in 0..period.saturating_sub(self.period).min(PERIODS as u64) {
+            let oldest = self.on_time.pop().unwrap_or(0);
+            self.on_time.insert(0, 0);
+            self.on_time[PERIODS - 1] = self.on_time[PERIODS - 1].saturating_add(oldest);
+            self.on_time.iter_mut().chain(&mut self.late).for_each(|count| *count = faded(*count));
+        }
+        // Leaders' clocks differ a little. Only a clock that was far ahead moves the period back.
+        if period + 1 != self.period {
+            self.period = period;
+        }
+    }
+
+    /// The reserve of a campaign with these settings.
+    pub(crate) fn reserve(&self, spec: &Spec) -> LateReserve {
+        if spec.late_window_ms == 0 {
+            return LateReserve::default();
+        }
+        let flight_ms = spec.end_ms - spec.start_ms;
+        LateReserve {
+            flight_micros: self.reserve_of(spec, spec.budget_micros, flight_ms),
+            day_micros: self.reserve_of(spec, spec.daily_cap_micros, flight_ms.min(crate::day::DAY_MS)),
+        }
+    }
+
+    /// The money for the plays that come after `span_ms`, if `micros` are spent evenly over that time.
+    fn reserve_of(&self, spec: &Spec, micros: u64, span_ms: u64) -> u64 {
+        let longest_ms = spec.hold_ms + spec.late_window_ms;
+        let mut older: f64 = self.on_time.iter().map(|count| *count as f64).sum();
+        // Both are multiples of the punctual plays.
+        let (mut all_late, mut after_the_end) = (0.0, 0.0);
+        for (age, (on_time, late)) in (0..=longest_ms.div_ceil(PERIOD_MS)).zip(self.on_time.iter().zip(&self.late)) {
+            older -= *on_time as f64;
+            // The tokens of exactly this age have shown about half of their plays with this delay.
+            let rate = *late as f64 / (older + *on_time as f64 / 2.0 + (PRIOR_PLAYS * PLAY) as f64);
+            let delay_ms = (age * PERIOD_MS).max(PERIOD_MS / 2).min(longest_ms);
+            all_late += rate;
+            after_the_end += rate * (delay_ms as f64 / span_ms as f64).min(1.0);
+        }
+        let plays = (micros / spec.price_micros) as f64;
+        let expected = plays * after_the_end / (1.0 + all_late);
+        (expected + MARGIN * expected.sqrt()).min(RESERVE_SHARE_MAX * plays) as u64 * spec.price_micros
+    }
+}
+
+fn faded(count: u64) -> u64 {
+    count - (count + FADE / 2) / FADE
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::day::DAY_MS;
+
+    /// The counts after some days with 950 punctual plays an hour, and 50 that come two days late.
+    fn after(days: u64) -> LateCounts {
+        let mut counts = LateCounts::default();
+        for now_ms in (100 * DAY_MS..(100 + days) * DAY_MS).step_by(3_600_000) {
+            (0..950).for_each(|_| counts.observe(now_ms, now_ms, false));
+            let late = if now_ms >= 102 * DAY_MS { 50 } else { 0 };
+            (0..late).for_each(|_| counts.observe(now_ms - 2 * DAY_MS, now_ms, true));
+        }
+        counts
+    }
+
+    fn spec(plays: u64, flight_days: u64, window_days: u64) -> Spec {
+        Spec {
+            end_ms: flight_days * DAY_MS,
+            budget_micros: plays * 10,
+            daily_cap_micros: 10_000,
+            price_micros: 10,
+            late_window_ms: window_days * DAY_MS,
+            ..Spec::default()
+        }
+    }
+
+    #[test]
+    fn the_reserve_covers_the_plays_that_come_after_the_end() {
+        for days in [6, 60] {
+            // Two of seven days' late plays come after the flight, and all of them after their day.
+            let LateReserve { flight_micros, day_micros } = after(days).reserve(&spec(100_000, 7, 7));
+            assert!((14_000..15_200).contains(&flight_micros), "{flight_micros} after {days} days");
+            assert!((510..560).contains(&day_micros), "{day_micros} after {days} days");
+        }
+    }
+
+    #[test]
+    fn nothing_is_kept_without_late_plays_within_the_window_or_of_a_small_budget() {
+        assert_eq!(after(2).reserve(&spec(100_000, 7, 7)), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(100_000, 7, 1)), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(100_000, 7, 0)), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(20, 7, 7)).flight_micros, 0);
+    }
+
+    #[test]
+    fn learning_continues_after_a_clock_that_was_far_ahead() {
+        let mut counts = after(6);
+        counts.observe(9_000 * DAY_MS, 9_000 * DAY_MS, false);
+        counts.observe(104 * DAY_MS, 106 * DAY_MS, true);
+        assert_eq!(counts.period, 106 * DAY_MS / PERIOD_MS);
+        assert!(counts.reserve(&spec(100_000, 7, 7)).flight_micros > 10_000);
+    }
+}

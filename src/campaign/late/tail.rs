@@ -1,0 +1,138 @@
+//! What is remembered of an allowance during its late window: its terms, and two bits for each token.
+
+use crate::{
+    limits::{ALLOWANCE_TOKENS_MAX, MICROS_MAX},
+    proto::Tail,
+};
+
+const TERMS: usize = 7;
+
+/// What has become of a token's money.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It may still bill.
+    Unused,
+    Billed,
+    /// It will never bill.
+    Void,
+    Reversed,
+}
+
+impl Fate {
+    /// Whether a token can get this fate after the `earlier` one.
+    pub(crate) fn follows(self, earlier: Self) -> bool {
+        matches!((earlier, self), (Self::Unused, Self::Billed | Self::Void) | (Self::Billed, Self::Reversed))
+    }
+}
+
+/// One allowance of a [`Tail`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Remembered {
+    pub(crate) number: u32,
+    pub(crate) n: u32,
+    pub(crate) price_micros: u64,
+    pub(crate) min_stream_ms: u64,
+    /// The day on which the allowance began.
+    pub(crate) day: u32,
+    /// Tokens from this time on belong to the next day. It is 0 if none does.
+    pub(crate) next_day_ms: u64,
+    /// The end of the late window, in seconds.
+    pub(crate) until_s: u64,
+    pub(crate) states: Vec<u8>,
+}
+
+impl Remembered {
+    pub(crate) fn fate(&self, sequence: u32) -> Fate {
+        let bits = self.states[sequence as usize / 4] >> (sequence % 4 * 2) & 3;
+        [Fate::Unused, Fate::Billed, Fate::Void, Fate::Reversed][usize::from(bits)]
+    }
+
+    pub(crate) fn set_fate(&mut self, sequence: u32, fate: Fate) {
+        let (byte, shift) = (&mut self.states[sequence as usize / 4], sequence % 4 * 2);
+        *byte = *byte & !(3 << shift) | (fate as u8) << shift;
+    }
+
+    /// The day of a token that was issued at this time.
+    pub(crate) fn day_of(&self, issued_ms: u64) -> u32 {
+        self.day.saturating_add((self.next_day_ms > 0 && issued_ms >= self.next_day_ms).into())
+    }
+
+    fn terms(&self) -> [u64; TERMS] {
+        let Self { number, n, price_micros, min_stream_ms, day, next_day_ms, until_s, .. } = *self;
+        [number.into(), n.into(), price_micros, min_stream_ms, day.into(), next_day_ms, until_s]
+    }
+}
+
+impl Tail {
+    /// Encodes allowances that are sorted by number.
+    pub(crate) fn of(allowances: &[Remembered]) -> Self {
+        let (mut tail, mut previous) = (Self::default(), [0; TERMS]);
+        for allowance in allowances {
+            let terms = allowance.terms();
+            tail.terms.extend(terms.iter().zip(previous).map(|(term, before)| term.wrapping_sub(before).cast_signed()));
+            tail.states.extend(&allowance.states);
+            previous = terms;
+        }
+        tail
+    }
+
+    /// The reverse of [`Tail::of`]. It is `None` if the record is damaged or empty.
+    pub(crate) fn allowances(&self) -> Option<Vec<Remembered>> {
+        let (differences, []) = self.terms.as_chunks::<TERMS>() else { return None };
+        let (mut allowances, mut terms, mut states) = (Vec::new(), [0_u64; TERMS], &self.states[..]);
+        for differences in differences {
+            let previous_number = terms[0];
+            terms.iter_mut().zip(differences).for_each(|(term, step)| *term = term.wrapping_add_signed(*step));
+            let [number, n, price_micros, min_stream_ms, day, next_day_ms, until_s] = terms;
+            let (n, day) = (u32::try_from(n).ok()?, day.try_into().ok()?);
+            if number <= previous_number || n > ALLOWANCE_TOKENS_MAX || !(1..=MICROS_MAX).contains(&price_micros) {
+                return None;
+            }
+            let (number, states) = (number.try_into().ok()?, states.split_off(..n.div_ceil(4) as usize)?.to_vec());
+            allowances.push(Remembered { number, n, price_micros, min_stream_ms, day, next_day_ms, until_s, states });
+        }
+        (states.is_empty() && !allowances.is_empty()).then_some(allowances)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const FATES: [Fate; 4] = [Fate::Unused, Fate::Billed, Fate::Void, Fate::Reversed];
+
+    proptest! {
+        #[test]
+        fn allowances_survive_their_encoding(
+            drawn in prop::collection::vec(
+                (1..9_u32, 1..=MICROS_MAX, any::<[u64; 3]>(), prop::collection::vec(0..4_usize, 0..30)),
+                1..9,
+            ),
+        ) {
+            let (mut allowances, mut number) = (Vec::new(), 0);
+            for (step, price_micros, [min_stream_ms, next_day_ms, until_s], fates) in &drawn {
+                number += step;
+                let (n, states) = (fates.len() as u32, vec![0xff; fates.len().div_ceil(4)]);
+                let (price_micros, min_stream_ms, next_day_ms, until_s) = (*price_micros, *min_stream_ms, *next_day_ms, *until_s);
+                let mut one = Remembered { number, n, price_micros, min_stream_ms, day: *step, next_day_ms, until_s, states };
+                (0..).zip(fates).for_each(|(sequence, fate)| one.set_fate(sequence, FATES[*fate]));
+                prop_assert!((0..).zip(fates).all(|(sequence, fate)| one.fate(sequence) == FATES[*fate]));
+                allowances.push(one);
+            }
+            prop_assert_eq!(Tail::of(&allowances).allowances(), Some(allowances));
+        }
+
+        #[test]
+        fn whatever_decodes_encodes_to_the_same_record(
+            terms in prop::collection::vec(prop_oneof![8 => 0..5_i64, 1 => any::<i64>()], 6..15),
+            states in prop::collection::vec(any::<u8>(), 0..3),
+        ) {
+            let tail = Tail { terms, states };
+            if let Some(allowances) = tail.allowances() {
+                prop_assert_eq!(Tail::of(&allowances), tail);
+            }
+        }
+    }
+}

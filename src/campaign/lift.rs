@@ -1,0 +1,192 @@
+//! Estimates the streams that promotion adds, from promoted and held-out listeners.
+//!
+//! Both groups are selected alike, so the held-out listeners show how many of the promoted placements would have been
+//! streamed anyway. The plays of one listener are not independent. A campaign therefore counts its listeners in
+//! [`BUCKETS`] buckets, and the variance comes from the differences between the buckets (the delta method for a ratio).
+//! Each campaign is compared with its own hold-outs. A listener has the same bucket in all campaigns, so their
+//! deviations can be added up.
+
+use std::ops::AddAssign;
+
+/// The buckets of listeners.
+pub const BUCKETS: usize = 20;
+/// The 97.5 % quantile of Student's t-distribution with `BUCKETS - 1` degrees of freedom.
+const QUANTILE: f64 = 2.093;
+/// The fewest placements in each group for an estimate.
+const PLACEMENTS_MIN: f64 = 100.0;
+/// The hold-outs must be enough for this many streams at the promoted rate. With fewer streams, the buckets say little
+/// about the variance.
+const STREAMS_MIN: f64 = 10.0;
+/// The counts of one bucket.
+pub(crate) const COUNTS: usize = 5;
+
+/// One of the counts of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Count {
+    Placements,
+    Streams,
+    HeldOut,
+    HeldOutStreams,
+    Micros,
+}
+
+impl Count {
+    /// Its position among the counts of all buckets.
+    pub(crate) fn position(self, listener: u64) -> usize {
+        (listener % BUCKETS as u64) as usize * COUNTS + self as usize
+    }
+}
+
+/// The placements of one group of listeners.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Group {
+    /// The claimed placements.
+    pub placements: f64,
+    /// Those that became a stream.
+    pub streams: f64,
+}
+
+/// The sums over some campaigns from which their lift follows.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct Lift {
+    /// The campaigns that are compared.
+    pub campaigns: f64,
+    /// The campaigns that lack listeners in one of the groups. Only `waiting` has their placements.
+    pub left_out: f64,
+    /// The listeners who got the promotion.
+    pub promoted: Group,
+    /// The listeners who were held out.
+    pub held_out: Group,
+    /// The promoted and the held-out listeners of the campaigns that are left out.
+    pub waiting: [Group; 2],
+    /// The money that the promoted placements billed.
+    pub micros: f64,
+    additional: f64,
+    /// The variance that the hold-outs would have if their plays were independent.
+    independent_variance: f64,
+    /// Each bucket's contribution to the error of `additional`.
+    deviations: [f64; BUCKETS],
+}
+
+/// The additional streams with their 95 % interval.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Estimate {
+    /// The best guess.
+    pub additional: f64,
+    /// The lower end of the interval.
+    pub low: f64,
+    /// The upper end of the interval.
+    pub high: f64,
+}
+
+/// How many more placements each group needs for an estimate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Needed {
+    /// Promoted placements.
+    pub promoted: u64,
+    /// Hold-outs.
+    pub held_out: u64,
+}
+
+impl Lift {
+    /// The sums of one campaign, from the counts of its buckets. Without counts they are empty.
+    pub(crate) fn of(counts: &[u64], is_money: bool) -> Self {
+        let (buckets, _) = counts.as_chunks::<COUNTS>();
+        if buckets.len() != BUCKETS {
+            return Self::default();
+        }
+        let column = |count: Count| std::array::from_fn(|bucket| buckets[bucket][count as usize] as f64);
+        let (promoted, own) = deviations(column(Count::Placements), column(Count::Streams));
+        let (held_out, others) = deviations(column(Count::HeldOut), column(Count::HeldOutStreams));
+        let Some((own, others)) = own.zip(others) else {
+            return Self { left_out: 1.0, waiting: [promoted, held_out], ..Self::default() };
+        };
+        let scale = promoted.placements / held_out.placements;
+        // Two streams and two other plays are added, so that a group without streams has a variance (Agresti and Coull).
+        let rate = (held_out.streams + 2.0) / (held_out.placements + 4.0);
+        Self {
+            campaigns: 1.0,
+            promoted,
+            held_out,
+            micros: if is_money { column(Count::Micros).iter().sum() } else { 0.0 },
+            additional: promoted.streams - scale * held_out.streams,
+            independent_variance: scale * scale * held_out.placements * rate * (1.0 - rate),
+            deviations: std::array::from_fn(|bucket| own[bucket] - scale * others[bucket]),
+            ..Self::default()
+        }
+    }
+
+    /// The additional streams.
+    ///
+    /// # Errors
+    /// There is not enough data yet.
+    pub fn estimate(&self) -> Result<Estimate, Needed> {
+        let Self { promoted, held_out, additional, .. } = *self;
+        let rate = (promoted.streams + 1.0) / (promoted.placements + 2.0);
+        let wanted = [PLACEMENTS_MIN, PLACEMENTS_MIN.max(STREAMS_MIN / rate)];
+        if promoted.placements < wanted[0] || held_out.placements < wanted[1] {
+            let more = |wanted: f64, group: Group, waiting: Group| {
+                let counted = if self.campaigns > 0.0 { group } else { waiting };
+                (wanted - counted.placements).max(0.0).ceil() as u64
+            };
+            let (promoted, held_out) =
+                (more(wanted[0], promoted, self.waiting[0]), more(wanted[1], held_out, self.waiting[1]));
+            // Placements that all belong to one listener are not enough, however many they are.
+            return Err(Needed { promoted, held_out: held_out.max((promoted == 0).into()) });
+        }
+        let mut variance: f64 = self.deviations.iter().map(|deviation| deviation * deviation).sum();
+        if held_out.streams < STREAMS_MIN {
+            variance = variance.max(self.independent_variance);
+        }
+        let margin = QUANTILE * variance.sqrt();
+        Ok(Estimate { additional, low: additional - margin, high: additional + margin })
+    }
+
+    fn numbers(&mut self) -> impl Iterator<Item = &mut f64> {
+        let Self {
+            campaigns,
+            left_out,
+            promoted,
+            held_out,
+            waiting,
+            micros,
+            additional,
+            independent_variance,
+            deviations,
+        } = self;
+        let groups = [promoted, held_out].into_iter().chain(waiting);
+        let groups = groups.flat_map(|Group { placements, streams }| [placements, streams]);
+        [campaigns, left_out, micros, additional, independent_variance].into_iter().chain(groups).chain(deviations)
+    }
+
+    /// The sums as a list, which nodes send to each other.
+    pub fn to_numbers(mut self) -> Vec<f64> {
+        self.numbers().map(|number| *number).collect()
+    }
+
+    /// The reverse of [`Lift::to_numbers`].
+    pub fn from_numbers(numbers: &[f64]) -> Self {
+        let mut lift = Self::default();
+        lift.numbers().zip(numbers).for_each(|(own, number)| *own = *number);
+        lift
+    }
+}
+
+impl AddAssign for Lift {
+    fn add_assign(&mut self, mut other: Self) {
+        self.numbers().zip(other.numbers()).for_each(|(sum, added)| *sum += *added);
+    }
+}
+
+/// A group's totals, and by how many streams each bucket deviates from the group's rate. There are no deviations unless
+/// at least two buckets have placements.
+fn deviations(placements: [f64; BUCKETS], streams: [f64; BUCKETS]) -> (Group, Option<[f64; BUCKETS]>) {
+    let group = Group { placements: placements.iter().sum(), streams: streams.iter().sum() };
+    if placements.iter().filter(|count| **count > 0.0).count() < 2 {
+        return (group, None);
+    }
+    // The rate comes from the same buckets, which shrinks their deviations by this factor.
+    let shrunk = (1.0 - placements.iter().map(|count| (count / group.placements).powi(2)).sum::<f64>()).sqrt();
+    let rate = group.streams / group.placements;
+    (group, Some(std::array::from_fn(|bucket| (streams[bucket] - rate * placements[bucket]) / shrunk)))
+}

@@ -1,0 +1,161 @@
+//! The feed of one shard: its readers, its limit and its gaps.
+
+use std::collections::BTreeMap;
+
+use andante_campaign::{
+    book::{Book, Loss},
+    limits::{FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX},
+    proto::{
+        FeedBatch, FeedCommand,
+        FeedEvent::{self, *},
+        FeedRow, Kind, Outcome, Refusal, Spec, command,
+        feed_command::Action,
+    },
+    traffic::HOUR_MS,
+};
+use proptest::prelude::*;
+
+use crate::stage::*;
+
+fn events(stage: &Stage, reader: &str) -> Vec<FeedEvent> {
+    stage.read(reader).0.iter().map(FeedRow::event).collect()
+}
+
+proptest! {
+    /// Each step bills some plays, and lets the readers that its mask selects acknowledge a part of their rows.
+    #[test]
+    fn each_reader_gets_every_billing_once_or_is_told_how_many_it_lost(
+        steps in prop::collection::vec((1..200_u32, 0..4_u8, 1..=4_u64), 1..12),
+    ) {
+        let (mut stage, mut disk) = (Stage::new(0), BTreeMap::new());
+        stage.feed("", Action::LimitBytes(FEED_LIMIT_MIN_BYTES));
+        let mut readers = ["one", "two"].map(|name| (name, 0, 0));
+        readers.iter().for_each(|(name, ..)| drop(stage.feed(name, Action::Create(false))));
+        for (plays, mask, quarters) in steps {
+            stage.bill(plays);
+            prop_assert!(stage.book.backlog().bytes < FEED_LIMIT_MIN_BYTES + 3_700);
+            for (bit, (name, position, lost_before)) in readers.iter_mut().enumerate() {
+                let (rows, lost, end) = stage.read(name);
+                // Row number i is the billing after which i + 1 plays are settled.
+                let settled: Vec<u64> = rows.iter().map(|row| row.settled_micros / PRICE_MICROS - 1).collect();
+                prop_assert_eq!(settled, Vec::from_iter(*position + lost..stage.campaign().counters.billed));
+                prop_assert_eq!(stage.book.backlog().readers[bit].0.dropped_rows, *lost_before + lost);
+                prop_assert_eq!(stage.book.backlog().readers[bit].1, rows.len() as u64);
+                if mask >> bit & 1 == 1 {
+                    (*position, *lost_before) = (end - (end - *position - lost) * (4 - quarters) / 4, *lost_before + lost);
+                    stage.feed(name, Action::Acknowledge(*position));
+                }
+            }
+            for change in stage.book.take_changes() {
+                match change.value {
+                    Some(value) => disk.insert(change.key, value),
+                    None => disk.remove(&change.key),
+                };
+            }
+            let records = disk.iter().map(|(key, value)| andante_machine::Record { key: key.clone(), value: value.clone() });
+            prop_assert_eq!(Book::restore(records).unwrap().digest(), stage.book.digest());
+        }
+    }
+}
+
+#[test]
+fn rows_are_kept_only_while_a_reader_needs_them() {
+    let mut stage = Stage::new(0);
+    stage.bill(100);
+    assert_eq!(stage.book.backlog().next_position, 0);
+    ["one", "two"].iter().for_each(|name| drop(stage.feed(name, Action::Create(false))));
+    stage.bill(100);
+    stage.feed("one", Action::Acknowledge(stage.read("one").2));
+    assert_eq!((stage.read("one").0.len(), stage.read("two").0.len()), (0, 101));
+    stage.feed("two", Action::Delete(true));
+    assert_eq!((stage.book.backlog().bytes, stage.bytes_of(FEED)), (0, 0));
+}
+
+#[test]
+fn a_new_reader_gets_its_own_opening_rows_also_for_deleted_campaigns() {
+    let mut stage = Stage::new(0);
+    let outcomes = stage.grant(3);
+    stage.settle(outcomes.clone());
+    stage.reverse(outcomes[0]);
+    stage.delete(&[], "a");
+    stage.create(&[], spec(0));
+    stage.create(&[], Spec { name: "unused".into(), ..spec(0) });
+    stage.feed("early", Action::Create(false));
+    stage.bill(1);
+    stage.feed("late", Action::Create(true));
+    let skipped = Outcome { kind: Kind::Skip.into(), stream_ms: 0, last: false, ..stage.grant(1)[0] };
+    stage.settle(vec![skipped]);
+    assert_eq!(events(&stage, "early"), [Opening, Billed]);
+    assert_eq!(events(&stage, "late"), [Opening, Opening, Recorded]);
+    let totals = |row: &FeedRow| {
+        (row.incarnation, row.settled_micros / PRICE_MICROS, row.credited_micros / PRICE_MICROS, row.plays)
+    };
+    assert_eq!(stage.read("late").0[..2].iter().map(totals).collect::<Vec<_>>(), [(1, 3, 1, 2), (2, 1, 0, 1)]);
+}
+
+#[test]
+fn changes_name_their_author_and_all_tracks() {
+    let mut stage = Stage::new(0);
+    stage.feed("r", Action::Create(false));
+    stage.update(&[], |spec| spec.tracks = vec!["t-0".into(), "u".into()]);
+    stage.delete(&[], "a");
+    stage.create(&[], spec(0));
+    assert_eq!(events(&stage, "r"), [Updated, Deleted, Created]);
+    let rows = stage.read("r").0;
+    let last = |row: &FeedRow| {
+        row.changes.last().map(|change| [&row.author, &change.field, &change.before, &change.after].map(String::clone))
+    };
+    assert_eq!(last(&rows[0]).unwrap(), ["editor", "track_ids", "t-1\nt-2\nt-3\nt-4", "u"]);
+    assert_eq!(last(&rows[1]).unwrap(), ["editor", "state", "ACTIVE", "DELETING"]);
+    assert_eq!(last(&rows[2]).unwrap(), ["editor", "track_ids", "", &TRACKS.join("\n")]);
+}
+
+#[test]
+fn the_first_batch_stays_reserved_until_it_is_acknowledged() {
+    let mut stage = Stage::new(0);
+    stage.feed("r", Action::Create(false));
+    stage.bill(10);
+    let batch = |from, until| FeedBatch { from, until, name: format!("{from}-{until}") };
+    let reserve =
+        |stage: &mut Stage, from, until| stage.feed("r", Action::Reserve(batch(from, until))).reader.unwrap().batch;
+    assert_eq!(reserve(&mut stage, 1, 4), None);
+    assert_eq!([4, 7].map(|until| reserve(&mut stage, 0, until)), [Some(batch(0, 4)), Some(batch(0, 4))]);
+    stage.feed("r", Action::Acknowledge(4));
+    assert_eq!(reserve(&mut stage, 0, 7), None);
+    assert_eq!(reserve(&mut stage, 4, 7), Some(batch(4, 7)));
+    // A slower process acknowledges the first batch only now.
+    assert_eq!(stage.feed("r", Action::Acknowledge(4)).reader.unwrap().batch, Some(batch(4, 7)));
+}
+
+#[test]
+fn wrong_commands_are_refused_and_change_nothing() {
+    let mut stage = Stage::new(0);
+    (0..FEED_READERS_MAX).for_each(|number| drop(stage.feed(&number.to_string(), Action::Create(false))));
+    stage.bill(2);
+    let digest = stage.book.digest();
+    for (reader, reader_id, action, refusal) in [
+        ("ninth", 1, Action::Create(false), Refusal::ShardFull),
+        ("No Name", 1, Action::Create(false), Refusal::Invalid),
+        ("other", 1, Action::Acknowledge(1), Refusal::NotFound),
+        ("0", 2, Action::Acknowledge(1), Refusal::StaleRevision),
+        ("0", 1, Action::Acknowledge(3), Refusal::Invalid),
+        ("0", 1, Action::Reserve(FeedBatch { until: 3, ..FeedBatch::default() }), Refusal::Invalid),
+        ("", 0, Action::LimitBytes(1), Refusal::Invalid),
+    ] {
+        let command = FeedCommand { reader: reader.into(), reader_id, now_ms: 0, action: Some(action) };
+        assert_eq!((stage.apply(command::Kind::Feed(command)).refusal(), stage.book.digest()), (refusal, digest));
+    }
+}
+
+#[test]
+fn a_forced_recovery_leaves_a_gap_and_keeps_the_rows_around_it() {
+    let mut stage = Stage::new(0);
+    stage.feed("r", Action::Create(false));
+    stage.bill(2);
+    let loss = Loss { is_complete: false, served_longer: false, overdue_before_ms: 0 };
+    stage.book = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
+    stage.wait(HOUR_MS);
+    stage.bill(1);
+    let (rows, lost, _) = stage.read("r");
+    assert_eq!((rows.len(), lost, stage.book.backlog().readers[0].1), (3, 1 << 40, 3));
+}

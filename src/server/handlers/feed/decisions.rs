@@ -1,0 +1,67 @@
+//! `WatchDecisions`: takes the sampled records from every node.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use andante_api::v1::{self, WatchDecisionsResponse};
+use andante_campaign::limits::FEED_READERS_MAX;
+use futures::{Stream, future::join_all};
+use tokio::time::{Duration, Instant, sleep_until};
+use tonic::Status;
+
+use super::{Sender, check_name, spawn_stream};
+use crate::{
+    handlers::{call::Api, error::ApiError},
+    peer::v1::TakeDecisions,
+};
+
+/// The time between two rounds. A round takes up to 1 MiB from each node.
+const POLL: Duration = Duration::from_millis(200);
+/// A node that does not answer holds up a round for this long.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) async fn start(
+    api: &Arc<Api>,
+    v1::WatchDecisionsRequest { reader, sample_share }: v1::WatchDecisionsRequest,
+    deadline: Instant,
+) -> Result<impl Stream<Item = Result<WatchDecisionsResponse, Status>> + Send + use<>, ApiError> {
+    if !(sample_share > 0.0 && sample_share <= 1.0) {
+        return Err(ApiError::invalid("sample_share", format!("must be above 0 and at most 1, but is {sample_share}")));
+    }
+    check_name(api, "reader", &reader)?;
+    let take = TakeDecisions { reader, sample_share, listener_key: api.node.listener_key(deadline).await?.to_vec() };
+    let owned = Arc::clone(api);
+    spawn_stream(api, |sender| watch(owned, take, sender))
+}
+
+async fn watch(api: Arc<Api>, take: TakeDecisions, sender: Sender<WatchDecisionsResponse>) -> Result<(), ApiError> {
+    let (mut unreachable, mut greeting) = (BTreeSet::new(), Some(WatchDecisionsResponse::default()));
+    loop {
+        let begun = Instant::now();
+        let nodes: Vec<u64> = api.node.host().directory().borrow().nodes.keys().copied().collect();
+        let calls: Vec<_> =
+            nodes.iter().map(|node| api.node.campaigns().decisions(*node, &take, begun + TIMEOUT)).collect();
+        let mut messages = Vec::from_iter(greeting.take());
+        for (taken, node_id) in join_all(calls).await.into_iter().zip(nodes) {
+            match taken {
+                Some(taken) => {
+                    unreachable.remove(&node_id);
+                    let has_news = taken != WatchDecisionsResponse::default();
+                    messages.extend(has_news.then_some(WatchDecisionsResponse { node_id, ..taken }));
+                }
+                None if node_id == api.node.info().node_id => {
+                    return Err(ApiError::TooMany(format!("the decision log already has {FEED_READERS_MAX} readers")));
+                }
+                None if unreachable.insert(node_id) => {
+                    messages.push(WatchDecisionsResponse { node_id, unreachable: true, ..Default::default() });
+                }
+                None => {}
+            }
+        }
+        for message in messages {
+            if sender.send(Ok(message)).await.is_err() {
+                return Ok(());
+            }
+        }
+        sleep_until(begun + POLL).await;
+    }
+}

@@ -1,0 +1,98 @@
+//! `ReadFeed`: polls each shard, and sends what is new.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use andante_api::v1;
+use futures::{Stream, future::try_join_all};
+use tokio::{
+    sync::Semaphore,
+    time::{Duration, Instant, sleep},
+};
+use tonic::Status;
+
+use super::{SHARDS_AT_ONCE, Sender, by_shard, check_name, check_shard, no_reader, spawn_stream, wrong_cursor};
+use crate::{
+    campaigns::{FeedShard, reader_id},
+    handlers::{call::Api, error::ApiError},
+    peer::v1::ReadFeed,
+};
+
+/// The pause after a shard has had no further rows.
+const POLL: Duration = Duration::from_millis(250);
+/// The timeout of one read. An election takes a second or two.
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
+/// The stream ends after this many failed reads of one shard in a row.
+const TRIES: u32 = 4;
+
+pub(super) async fn start(
+    api: &Arc<Api>,
+    request: v1::ReadFeedRequest,
+    deadline: Instant,
+) -> Result<impl Stream<Item = Result<v1::ReadFeedResponse, Status>> + Send + use<>, ApiError> {
+    let v1::ReadFeedRequest { reader, cursors, follow, shards } = request;
+    check_name(api, "reader", &reader)?;
+    let cursors = by_shard(api, "cursors", &cursors)?;
+    shards.iter().try_for_each(|shard| check_shard(api, "shards", *shard))?;
+    let shards: BTreeSet<u32> =
+        if shards.is_empty() { (0..api.node.info().shards).collect() } else { shards.into_iter().collect() };
+    let listener_key = api.node.listener_key(deadline).await?.to_vec();
+    let owned = Arc::clone(api);
+    spawn_stream(api, |sender| async move {
+        let reading = Reading { api: owned, sender, follow, reads: Semaphore::new(SHARDS_AT_ONCE) };
+        let shards = shards.into_iter().map(|shard| {
+            let (id, position) =
+                cursors.get(&shard).map_or((None, 0), |(id, position)| (Some(reader_id(*id)), *position));
+            reading.shard(ReadFeed { shard, reader: reader.clone(), position, listener_key: listener_key.clone() }, id)
+        });
+        try_join_all(shards.collect::<Vec<_>>()).await.map(drop)
+    })
+}
+
+struct Reading {
+    api: Arc<Api>,
+    sender: Sender<v1::ReadFeedResponse>,
+    follow: bool,
+    reads: Semaphore,
+}
+
+impl Reading {
+    /// Sends the rows of one shard. `id` is the reader's id, if the caller's cursor has named it.
+    async fn shard(&self, mut query: ReadFeed, mut id: Option<String>) -> Result<(), ApiError> {
+        let mut end = None;
+        loop {
+            let FeedShard { rows, next_position, .. } = self.read(&query).await?;
+            let response = rows.ok_or_else(|| no_reader(&query.reader))?;
+            let cursor = response.cursor.clone().ok_or(ApiError::Internal)?;
+            if *id.get_or_insert_with(|| cursor.reader_id.clone()) != cursor.reader_id {
+                return Err(wrong_cursor(query.shard, "the cursor belongs to another reader or cluster"));
+            }
+            if query.position > next_position {
+                return Err(wrong_cursor(query.shard, &format!("the shard's feed ends at position {next_position}")));
+            }
+            let (is_news, caught_up) = (end.is_none() || cursor.position != query.position, response.caught_up);
+            if is_news && self.sender.send(Ok(response)).await.is_err() {
+                return Ok(());
+            }
+            query.position = cursor.position;
+            if cursor.position >= *end.get_or_insert(next_position) && !self.follow {
+                return Ok(());
+            }
+            if caught_up {
+                sleep(POLL).await;
+            }
+        }
+    }
+
+    async fn read(&self, query: &ReadFeed) -> Result<FeedShard, ApiError> {
+        let mut tries = 1;
+        loop {
+            let permit = self.reads.acquire().await;
+            match self.api.node.campaigns().feed(query, Instant::now() + READ_TIMEOUT).await {
+                Err(_) if tries < TRIES => tries += 1,
+                result => return Ok(result?),
+            }
+            drop(permit);
+            sleep(POLL).await;
+        }
+    }
+}

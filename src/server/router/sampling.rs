@@ -1,0 +1,91 @@
+//! Makes the records of the decision log.
+
+use andante_api::v1::{self, BidRecord, ClaimRecord, DecisionReason, DecisionRecord};
+use andante_campaign::score::Intent;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Router, decisions::Decided, score::Scoring};
+use crate::decision_log::Record;
+
+impl Router {
+    /// Logs a score request with its response.
+    pub(super) fn log_score<L>(&self, scoring: &Scoring<L>, decided: &[Decided], response: &v1::ScoreResponse) {
+        let Scoring { request, query, candidates, .. } = scoring;
+        let bid = |&Decided { position, cell, reason, score }: &Decided| {
+            let (view, track) = (cell.view(), candidates.tracks[position]);
+            let is_promoted = reason == DecisionReason::Promoted;
+            let offer = response.offers.iter().find(|offer| is_promoted && offer.candidate as usize == position);
+            let placement = response
+                .placements
+                .iter()
+                .find(|placed| is_promoted && placed.track_id == candidates.track_id(position));
+            let (allowance, sequence) = self.token_numbers(placement);
+            BidRecord {
+                candidate: position as u32,
+                campaign: String::from(&*view.settings.name),
+                incarnation: cell.incarnation,
+                owner: String::from(&*view.settings.owner),
+                reason: reason.into(),
+                score,
+                score_without_randomness: cell.steady_score(query, track, candidates.relevances[position]),
+                relevance_needed: cell.relevance_needed(query, track),
+                price_micros: view.settings.money(view.settings.price_micros),
+                offer_id: offer.map(|offer| offer_id(&offer.quote)).unwrap_or_default(),
+                allowance,
+                sequence,
+            }
+        };
+        let mode = match query.intent {
+            Intent::Offers => "offers",
+            Intent::Slots => "slots",
+            Intent::Preview => "preview",
+        };
+        let record = DecisionRecord {
+            decision_id: format!("{:016x}", query.seed),
+            at_ms: query.now_ms,
+            request_id: request.request_id.clone(),
+            listener: String::new(),
+            surface: request.surface.clone(),
+            market: request.market.clone(),
+            model: request.model.clone(),
+            arm: request.arm,
+            mode: mode.into(),
+            track_ids: (0..candidates.len()).map(|position| candidates.track_id(position).into()).collect(),
+            relevances: candidates.given_relevances().to_vec(),
+            bids: decided.iter().map(bid).collect(),
+        };
+        self.topology.decisions.add(query.listener, Record::Decision(record));
+    }
+
+    /// Logs the result of a claim, if its listener is sampled. An expired or damaged quote has no record.
+    pub(super) fn log_claim(&self, signed: &[u8], hold_out: bool, result: &v1::ClaimResult) {
+        let Some(quote) = self.open_quote(signed).ok().filter(|quote| self.topology.decisions.samples(quote.listener))
+        else {
+            return;
+        };
+        let (allowance, sequence) = self.token_numbers(result.placement.as_ref());
+        let record = ClaimRecord {
+            at_ms: self.topology.clock.now_ms(),
+            offer_id: offer_id(signed),
+            listener: String::new(),
+            campaign: self.cell_of(&quote).map(|cell| String::from(&*cell.view().settings.name)).unwrap_or_default(),
+            incarnation: quote.incarnation,
+            track_id: quote.track_id.into(),
+            status: result.status,
+            hold_out,
+            allowance,
+            sequence,
+        };
+        self.topology.decisions.add(quote.listener, Record::Claim(record));
+    }
+
+    /// The allowance and the sequence number of a placement's token, or zeros.
+    fn token_numbers(&self, placement: Option<&v1::Placement>) -> (u32, u32) {
+        let token = placement.and_then(|placement| self.keys.load().open(&placement.token).ok());
+        token.map_or((0, 0), |token| (token.number, token.sequence))
+    }
+}
+
+fn offer_id(quote: &[u8]) -> String {
+    format!("{:016x}", xxh3_64(quote))
+}

@@ -1,0 +1,297 @@
+//! Late outcomes, reversals, the feed, the decision log and lift on running nodes.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use andante_api::v1::{
+    self, FeedRowKind as Kind, OutcomeStatus, ReversalStatus, access_service_client::AccessServiceClient,
+    feed_service_client::FeedServiceClient,
+};
+use andante_client::{Client, ClientConfig};
+use andante_cluster::env::{Clock, SystemClock};
+use andante_server::settings::Settings;
+use andante_testkit::{
+    served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
+    trio::{NODES, Trio, request, streamed},
+};
+use tokio::time::{Instant, timeout};
+use tonic::{Code, transport::Channel};
+
+const DAY_MS: u64 = 86_400_000;
+
+/// A clock that the test moves ahead. Its monotonic time jumps with it, so that the node trusts it.
+#[derive(Debug, Default)]
+struct Moved {
+    ahead_ms: AtomicU64,
+    system: SystemClock,
+}
+
+impl Clock for Moved {
+    fn now_ms(&self) -> u64 {
+        self.system.now_ms() + self.ahead_ms.load(Ordering::Relaxed)
+    }
+
+    fn monotonic_micros(&self) -> u64 {
+        self.system.monotonic_micros() + self.ahead_ms.load(Ordering::Relaxed) * 1_000
+    }
+}
+
+fn client(address: std::net::SocketAddr) -> Client {
+    Client::production(ClientConfig::new([address.to_string()])).expect("a client")
+}
+
+async fn channel(served: &Served) -> Channel {
+    Channel::from_shared(format!("http://{}", served.grpc)).expect("an address").connect().await.expect("connects")
+}
+
+async fn create_reader(client: &Client, name: &str) -> v1::CreateFeedReaderResponse {
+    client
+        .create_feed_reader(&v1::CreateFeedReaderRequest { name: name.into(), all_outcomes: false })
+        .await
+        .expect("creates")
+}
+
+/// All unacknowledged rows of a reader, and the cursors after them.
+async fn read(client: &Client, reader: &str) -> (Vec<v1::FeedRow>, Vec<v1::FeedCursor>) {
+    let (mut stream, mut rows) =
+        (client.read_feed(v1::ReadFeedRequest { reader: reader.into(), ..Default::default() }), Vec::new());
+    while let Some(message) = stream.next().await.expect("reads") {
+        rows.extend(message.rows);
+    }
+    (rows, stream.cursors())
+}
+
+async fn report(served: &Served, token: &[u8]) -> (OutcomeStatus, bool, u64) {
+    let result = served.outcome().report(streamed(token)).await.expect("reports").into_inner().results.remove(0);
+    (result.status(), result.late, result.billed_micros)
+}
+
+async fn reverse(served: &Served, token: &[u8]) -> (ReversalStatus, u64) {
+    let request = v1::ReverseRequest { tokens: vec![token.to_vec()], reason: "a farm of bots".into() };
+    let result = served.outcome().reverse(request).await.expect("reverses").into_inner().results.remove(0);
+    (result.status(), result.credited_micros)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_statement_and_feed() {
+    let clock = Arc::new(Moved::default());
+    let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
+    let (client, deadline) = (client(served.grpc), Instant::now() + TIMEOUT);
+    served
+        .node
+        .change_cluster_settings(|settings| settings.late_window_ms = 7 * DAY_MS, None, deadline)
+        .await
+        .expect("sets");
+    assert_eq!(served.create(spec("a")).await.spec.expect("settings").late_window_ms, Some(7 * DAY_MS));
+    let without = served.create(v1::CampaignSpec { late_window_ms: Some(0), ..spec("b") }).await;
+    assert_eq!(without.spec.expect("settings").late_window_ms, Some(0));
+    let (early, late, lost) =
+        (served.place("track-a").await, served.place("track-a").await, served.place("track-b").await);
+    let own_hold = loop {
+        let request = v1::ScoreRequest { hold_ms: 60_000, ..score_request("track-a", 1) };
+        if let Some(placement) = served.score().score(request).await.expect("scores").into_inner().placements.pop() {
+            break placement;
+        }
+        assert!(Instant::now() < deadline, "there was no placement");
+    };
+    assert_eq!(report(&served, &early.token).await, (OutcomeStatus::Billed, false, 1_000));
+    assert!(create_reader(&client, "r").await.created && !create_reader(&client, "r").await.created);
+
+    // The first day closes the allowances, and the second one forgets them.
+    for (days, is_closed) in [(1, false), (2, true)] {
+        clock.ahead_ms.store(days * DAY_MS, Ordering::Relaxed);
+        let is_due = |state: &andante_campaign::book::CampaignState| {
+            !state.open.is_empty() || is_closed && !state.closed.is_empty()
+        };
+        while served.node.shards().any(|shard| shard.book().campaigns().any(is_due)) {
+            assert!(Instant::now() < deadline + TIMEOUT, "the allowances stay");
+            tokio::task::yield_now().await;
+        }
+    }
+    assert_eq!(report(&served, &late.token).await, (OutcomeStatus::Billed, true, 1_000));
+    assert_eq!(report(&served, &late.token).await, (OutcomeStatus::Duplicate, false, 0));
+    assert_eq!(report(&served, &own_hold.token).await, (OutcomeStatus::RefusedClosed, false, 0));
+    assert_eq!(report(&served, &lost.token).await, (OutcomeStatus::ClosedUnknown, false, 0));
+    for (token, expected) in [
+        (&early.token, (ReversalStatus::Reversed, 1_000)),
+        (&early.token, (ReversalStatus::Duplicate, 0)),
+        (&own_hold.token, (ReversalStatus::NotBilled, 0)),
+        (&lost.token, (ReversalStatus::Forgotten, 0)),
+        (&vec![1; 58], (ReversalStatus::InvalidToken, 0)),
+    ] {
+        assert_eq!(reverse(&served, token).await, expected);
+    }
+
+    let ledger = client.get_campaign("a").await.expect("is there").ledger.expect("a ledger");
+    assert_eq!(
+        (ledger.settled_micros, ledger.billed_late, ledger.reversed, ledger.credited_micros),
+        (2_000, 1, 1, 1_000)
+    );
+    let (rows, cursors) = read(&client, "r").await;
+    let money: Vec<_> = rows.iter().map(|row| (row.kind(), row.amount_micros, row.settled_micros, row.late)).collect();
+    assert_eq!(
+        money,
+        [
+            (Kind::Opening, 1_000, 1_000, false),
+            (Kind::Billing, 1_000, 2_000, true),
+            (Kind::Reversal, -1_000, 2_000, false)
+        ]
+    );
+    let v1::FeedRow { campaign, owner, track_id, surface, market, reason, listener, day, .. } = &rows[2];
+    assert_eq!(
+        [campaign, owner, track_id, surface, market, reason],
+        ["a", "label", "track-a", "radio", "SE", "a farm of bots"]
+    );
+    let unkeyed = format!("{:016x}", andante_campaign::token::listener_hash("listener"));
+    assert!(listener.len() == 16 && *listener == rows[1].listener && *listener != unkeyed);
+    let statement =
+        client.get_report(v1::GetReportRequest { period: day.clone(), ..Default::default() }).await.expect("reports");
+    let summary = statement.summary.expect("a summary");
+    assert_eq!(summary.total.map(|total| (total.credited_micros, total.reversed)), Some((1_000, 1)));
+    assert!(!summary.is_final && summary.final_from_ms > rows[2].issued_ms + 7 * DAY_MS, "{summary:?}");
+    client.acknowledge_feed("r", cursors).await.expect("acknowledges");
+    assert_eq!(read(&client, "r").await.0, []);
+    assert_eq!(client.feed_status().await.expect("a status").backlog_bytes, 0);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_the_keys_makes_earlier_tokens_invalid_at_once() {
+    let served = Served::start().await;
+    served.create(spec("a")).await;
+    let old = served.place("track-a").await;
+    let rotate = AccessServiceClient::new(channel(&served).await)
+        .rotate_token_keys(v1::RotateTokenKeysRequest { drop_old: true })
+        .await;
+    let rotated = rotate.expect("rotates").into_inner();
+    assert_eq!((rotated.current, rotated.dropped), (2, vec![1]));
+    assert_eq!(report(&served, &old.token).await.0, OutcomeStatus::InvalidToken);
+    assert_eq!(report(&served, &served.place("track-a").await.token).await.0, OutcomeStatus::Billed);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistakes_with_readers_and_cursors_are_named() {
+    let served = Served::start().await;
+    let (client, mut feed) = (client(served.grpc), FeedServiceClient::new(channel(&served).await));
+    let cursors = create_reader(&client, "r").await.reader.expect("a reader").cursors;
+    let acknowledge =
+        |reader: &str, cursors: Vec<v1::FeedCursor>| v1::AcknowledgeFeedRequest { reader: reader.into(), cursors };
+    assert_eq!(why(feed.acknowledge_feed(acknowledge("other", cursors.clone())).await).0, Code::NotFound);
+    assert_eq!(fields(feed.acknowledge_feed(acknowledge("No Name", cursors.clone())).await), ["reader"]);
+    let first = cursors[0].clone();
+    for wrong in [
+        vec![],
+        vec![first.clone(), first.clone()],
+        vec![v1::FeedCursor { shard: 9_999, ..first.clone() }],
+        vec![v1::FeedCursor { position: 1, ..first.clone() }],
+        vec![v1::FeedCursor { reader_id: "x".into(), ..first.clone() }],
+    ] {
+        assert_eq!(fields(feed.acknowledge_feed(acknowledge("r", wrong)).await), ["cursors"]);
+    }
+    assert_eq!(fields(feed.set_feed_limit(v1::SetFeedLimitRequest { limit_bytes: 1 }).await), ["limit_bytes"]);
+    for sample_share in [0.0, 1.5, f64::NAN] {
+        let request = v1::WatchDecisionsRequest { reader: "r".into(), sample_share };
+        assert_eq!(fields(feed.watch_decisions(request).await), ["sample_share"]);
+    }
+    let no_reason = v1::ReverseRequest { tokens: vec![vec![1]], reason: " ".into() };
+    assert_eq!(fields(served.outcome().reverse(no_reason).await), ["reason"]);
+    // A later reader of the same name has opening rows again, so an old cursor must not continue with it.
+    client.delete_feed_reader("r").await.expect("deletes");
+    create_reader(&client, "r").await;
+    let stream = feed.read_feed(v1::ReadFeedRequest { reader: "r".into(), cursors, ..Default::default() }).await;
+    assert_eq!(fields(stream.expect("starts").into_inner().message().await), ["cursors"]);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_continues_when_the_leader_of_its_shard_crashes() {
+    let mut trio = Trio::start_alone(1).await;
+    let api = trio.serve(0).await;
+    let create = v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(spec("a")) };
+    client(api.addr).create_campaign(create).await.expect("creates");
+    trio.until("the shard has a leader", |trio| trio.leader("a").is_some()).await;
+    let leader = trio.leader("a").expect("a leader");
+    let other = (leader + 1) % NODES;
+    let api = trio.serve(other).await;
+    create_reader(&client(api.addr), "r").await;
+    let follow = v1::ReadFeedRequest { reader: "r".into(), follow: true, ..Default::default() };
+    let mut stream = FeedServiceClient::new(api.channel.clone()).read_feed(follow).await.expect("starts").into_inner();
+    let placements = [trio.place(other, "a").await, trio.place(other, "a").await];
+    for (position, placement) in (0..).zip(placements) {
+        trio.node(other).router().report(&streamed(&placement.token), trio.deadline()).await;
+        let row = loop {
+            let message = timeout(TIMEOUT, stream.message()).await.expect("comes").expect("no error").expect("no end");
+            if let [row] = &message.rows[..] {
+                break row.clone();
+            }
+        };
+        assert_eq!((row.kind(), row.position, row.settled_micros), (Kind::Billing, position, (position + 1) * 1_000));
+        if position == 0 {
+            trio.crash(leader).await;
+            trio.until("another node leads", |trio| trio.leader("a").is_some()).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_count_for_lift() {
+    let trio = Trio::with(1, Settings::default()).await;
+    let api = trio.serve(0).await;
+    let client = client(api.addr);
+    let eager = v1::CampaignSpec { budget_micros: 1 << 40, ..spec("a") };
+    client
+        .create_campaign(v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(eager) })
+        .await
+        .expect("creates");
+    create_reader(&client, "r").await;
+    let mut log = client.watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
+    assert_eq!(log.next().await.expect("starts"), v1::WatchDecisionsResponse::default());
+
+    let (router, deadline) = (trio.node(1).router(), Instant::now() + TIMEOUT);
+    let mut tokens = Vec::new();
+    for hold_out in [false, true] {
+        let request = v1::ScoreRequest { offers: true, arm: 7, model: "m".into(), ..request("a", 0) };
+        tokens.push(loop {
+            assert!(Instant::now() < deadline, "there was no placement");
+            let Some(offer) = router.score(&request, deadline).await.offers.pop() else {
+                tokio::task::yield_now().await;
+                continue;
+            };
+            let claim =
+                v1::ClaimRequest { quotes: vec![offer.quote], hold_out, measures_lift: true, ..Default::default() };
+            if let Some(placement) = router.claim(&claim, deadline).await.remove(0).placement {
+                break placement.token;
+            }
+        });
+    }
+    for token in &tokens {
+        router.report(&streamed(token), deadline).await;
+    }
+    let (mut decisions, mut claims) = (Vec::new(), Vec::<v1::ClaimRecord>::new());
+    while claims.iter().filter(|claim| claim.allowance > 0).count() < 2 {
+        let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
+        decisions.extend(message.decisions);
+        claims.extend(message.claims);
+    }
+    let [billing] = &read(&client, "r").await.0[..] else { panic!("only the promoted play bills") };
+    let token = (billing.incarnation, billing.allowance, billing.sequence);
+    let claim =
+        claims.iter().find(|claim| (claim.incarnation, claim.allowance, claim.sequence) == token).expect("its claim");
+    let offered = |decision: &&v1::DecisionRecord| decision.bids.iter().any(|bid| bid.offer_id == claim.offer_id);
+    let decision = decisions.iter().find(offered).expect("its decision");
+    assert_eq!((&decision.listener, &claim.listener, claim.hold_out), (&billing.listener, &billing.listener, false));
+    assert_eq!((decision.arm, billing.arm, &*decision.model, &*decision.mode), (7, 7, "m", "offers"));
+    let bid = &decision.bids[0];
+    assert!(
+        bid.score > 0.0 && bid.score_without_randomness > 0.0 && bid.score != bid.score_without_randomness,
+        "{bid:?}"
+    );
+
+    let lift = client.lift(v1::GetLiftRequest { campaign: "a".into(), ..Default::default() }).await.expect("answers");
+    let group = Some(v1::LiftGroup { placements: 1, streams: 1 });
+    assert_eq!((lift.promoted, lift.held_out, lift.estimate, lift.held_out_needed), (group, group, None, 99));
+    assert!(client.lift(v1::GetLiftRequest { campaign: "b".into(), ..Default::default() }).await.is_err());
+}
