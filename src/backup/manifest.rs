@@ -63,6 +63,8 @@ pub struct BackupSettings {
     skip_margin: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     currency: Option<Currency>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    late_window_ms: Option<u64>,
 }
 
 impl BackupSettings {
@@ -71,13 +73,8 @@ impl BackupSettings {
         let [promoted_share, skip_margin] =
             [settings.promoted_share, settings.skip_margin].map(|value| value.filter(|_| feature_level >= GUARDRAILS));
         let currency = Currency::try_from(settings.currency).ok().filter(|currency| *currency != Currency::UNNAMED);
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
-    }
-}
-
-impl From<BackupSettings> for v1::ClusterSettings {
-    fn from(settings: BackupSettings) -> Self {
-        let BackupSettings {
+        let late_window_ms = Some(settings.late_window_ms).filter(|window_ms| *window_ms > 0);
+        Self {
             skew_margin_ms,
             close_grace_ms,
             retry_window_ms,
@@ -85,9 +82,23 @@ impl From<BackupSettings> for v1::ClusterSettings {
             promoted_share,
             skip_margin,
             currency,
-        } = settings;
-        let currency = currency.unwrap_or_default().into();
-        Self { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, promoted_share, skip_margin, currency }
+            late_window_ms,
+        }
+    }
+}
+
+impl From<BackupSettings> for v1::ClusterSettings {
+    fn from(settings: BackupSettings) -> Self {
+        Self {
+            skew_margin_ms: settings.skew_margin_ms,
+            close_grace_ms: settings.close_grace_ms,
+            retry_window_ms: settings.retry_window_ms,
+            heal_after_ms: settings.heal_after_ms,
+            promoted_share: settings.promoted_share,
+            skip_margin: settings.skip_margin,
+            currency: settings.currency.unwrap_or_default().into(),
+            late_window_ms: settings.late_window_ms.unwrap_or(0),
+        }
     }
 }
 
@@ -279,5 +290,23 @@ impl Manifest {
             return Err(damaged("the checksum does not match, so the file has been changed".into()));
         }
         Ok(manifest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_window_is_written_only_if_the_cluster_has_one() {
+        let written = |late_window_ms| {
+            let settings = v1::ClusterSettings { late_window_ms, ..Default::default() };
+            let text = serde_json::to_string(&BackupSettings::new(settings.clone(), 3)).expect("it is JSON");
+            let read: BackupSettings = serde_json::from_str(&text).expect("it is read back");
+            assert_eq!(v1::ClusterSettings::from(read), settings);
+            text
+        };
+        assert_eq!(written(0), r#"{"skew_margin_ms":0,"close_grace_ms":0,"retry_window_ms":0,"heal_after_ms":0}"#);
+        assert!(written(86_400_000).ends_with(r#","late_window_ms":86400000}"#));
     }
 }

@@ -145,6 +145,10 @@ impl outcome::OutcomeService for FakeNode {
             .collect();
         Ok(Response::new(v1::ReportResponse { results }))
     }
+
+    async fn reverse(&self, _request: Request<v1::ReverseRequest>) -> Result<Response<v1::ReverseResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
 }
 
 #[tonic::async_trait]
@@ -263,6 +267,10 @@ impl campaign::CampaignService for FakeNode {
         &self,
         _request: Request<v1::GetReportRequest>,
     ) -> Result<Response<Self::GetReportStream>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
+    async fn get_lift(&self, _request: Request<v1::GetLiftRequest>) -> Result<Response<v1::GetLiftResponse>, Status> {
         Err(Status::unimplemented("not part of the fake"))
     }
 
