@@ -130,7 +130,8 @@ impl<'a> Node<'a> {
         self.raw.starts_with('{')
     }
 
-    pub(super) fn is_text(self) -> bool {
+    /// Whether it is a string.
+    pub fn is_text(self) -> bool {
         self.raw.starts_with('"')
     }
 

@@ -1,6 +1,6 @@
 //! Turns one sheet of an `.xlsx` workbook into a CSV table.
 
-use std::io::{self, Cursor, Read as _};
+use std::io::{self, BufRead as _, BufReader, Cursor, Read as _};
 
 use calamine::{DataRef, ExcelDateTime, Reader as _, SheetVisible, Xlsx};
 use zip::ZipArchive;
@@ -28,10 +28,12 @@ pub(super) fn read(input: Input<'_>, bytes_max: u64, wanted: Option<&str>) -> Re
              Save the sheet as \"CSV UTF-8\""
         ));
     }
+    let hides_rows = hides_rows(&bytes).map_err(unreadable)?;
     let mut workbook: Workbook = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
-    let sheets =
-        workbook.sheets_metadata().iter().filter(|sheet| wanted.is_some() || sheet.visible == SheetVisible::Visible);
-    let names: Vec<String> = sheets.map(|sheet| sheet.name.clone()).collect();
+    let sheets = workbook.sheets_metadata().iter().map(|sheet| (sheet.name.clone(), sheet.visible));
+    let (sheets, hidden): (Vec<_>, Vec<_>) =
+        sheets.partition(|(_, visible)| wanted.is_some() || *visible == SheetVisible::Visible);
+    let [names, hidden] = [sheets, hidden].map(|sheets| sheets.into_iter().map(|(name, _)| name).collect::<Vec<_>>());
     let mut chosen =
         names.iter().filter(|name| wanted.is_none_or(|wanted| wanted.to_lowercase() == name.to_lowercase()));
     let mut tables = chosen.by_ref().map(|name| table(&mut workbook, name, bytes_max).map(|text| (name, text)));
@@ -40,9 +42,35 @@ pub(super) fn read(input: Input<'_>, bytes_max: u64, wanted: Option<&str>) -> Re
         let sheet = wanted.map_or("sheet".to_owned(), |wanted| format!("sheet {wanted:?}"));
         return Err(format!("the workbook has no {sheet} with content. Its sheets are {names:?}"));
     };
-    let note = (wanted.is_none() && names.len() > 1)
-        .then(|| format!("of the workbook's sheets {names:?}, only {name:?} was read. --sheet selects another one"));
-    Ok(Sheet { text, note })
+    let notes = [
+        (wanted.is_none() && names.len() > 1).then(|| {
+            format!("of the workbook's sheets {names:?}, only {name:?} was read. --sheet selects another one")
+        }),
+        (!hidden.is_empty()).then(|| format!("the hidden sheets {hidden:?} were not read")),
+        hides_rows.then(|| "the workbook has hidden or filtered rows, which are read like all others".to_owned()),
+    ];
+    Ok(Sheet { text, note: notes.into_iter().flatten().reduce(|first, next| format!("{first}; {next}")) })
+}
+
+/// Whether any sheet has a hidden row. The reader of the cells does not say so.
+fn hides_rows(bytes: &[u8]) -> io::Result<bool> {
+    let mut archive = ZipArchive::new(Cursor::new(bytes))?;
+    let mut tag = Vec::new();
+    for position in 0..archive.len() {
+        let part = archive.by_index(position)?;
+        if !part.name().starts_with("xl/worksheets/") {
+            continue;
+        }
+        let mut part = BufReader::new(part);
+        while part.read_until(b'<', &mut tag)? > 0 {
+            let is_hidden = |word: &[u8]| word.starts_with(b"hidden=\"1\"") || word.starts_with(b"hidden=\"true\"");
+            if tag.starts_with(b"row ") && tag.split(u8::is_ascii_whitespace).any(is_hidden) {
+                return Ok(true);
+            }
+            tag.clear();
+        }
+    }
+    Ok(false)
 }
 
 fn unreadable(error: impl ToString) -> String {
@@ -149,12 +177,16 @@ mod tests {
 
     use super::{super::tests::read_bytes, *};
 
-    /// A workbook with these sheets, each given by its name and its rows in XML. Style 1 is a date.
+    /// A workbook with these sheets, each given by its name and its rows in XML. Style 1 is a date, and a sheet
+    /// with the name `Hidden` is hidden.
     fn workbook(sheets: &[(&str, &str)]) -> Vec<u8> {
         let each = |entry: fn(usize, &str) -> String| -> String {
             sheets.iter().enumerate().map(|(at, (name, _))| entry(at + 1, name)).collect()
         };
-        let listed = each(|at, name| format!(r#"<sheet name="{name}" sheetId="{at}" r:id="s{at}"/>"#));
+        let listed = each(|at, name| {
+            let state = if name == "Hidden" { "hidden" } else { "visible" };
+            format!(r#"<sheet name="{name}" sheetId="{at}" state="{state}" r:id="s{at}"/>"#)
+        });
         let links =
             each(|at, _| format!(r#"<Relationship Id="s{at}" Type="x/worksheet" Target="worksheets/{at}.xml"/>"#));
         let root = r#"<Relationships><Relationship Id="w" Type="x/relationships/officeDocument" Target="xl/workbook.xml"/></Relationships>"#;
@@ -198,6 +230,19 @@ mod tests {
         assert_eq!(read_bytes(&bytes, Some("other")), Ok(Sheet { text: "\"7\"\n".into(), note: None }));
         let error = read_bytes(&bytes, Some("March")).expect_err("there is no such sheet");
         assert!(error.contains(r#"Its sheets are ["Empty", "Plan", "Other"]"#), "{error}");
+    }
+
+    #[test]
+    fn hidden_rows_and_sheets_are_mentioned() {
+        let row = |hidden: &str| format!(r#"<row r="1" hidden="{hidden}"><c r="A1"><v>7</v></c></row>"#);
+        let read = |sheets: &[(&str, &str)]| {
+            let sheet = read_bytes(&workbook(sheets), None).expect("it is a workbook");
+            assert_eq!(sheet.text, "\"7\"\n");
+            sheet.note.unwrap_or_default()
+        };
+        assert_eq!(read(&[("Plan", &row("false"))]), "");
+        assert!(read(&[("Plan", &row("1"))]).contains("hidden or filtered rows"));
+        assert_eq!(read(&[("Hidden", ""), ("Plan", &row("0"))]), r#"the hidden sheets ["Hidden"] were not read"#);
     }
 
     #[test]
