@@ -53,9 +53,11 @@ enum Command {
     #[command(after_help = "Examples:
   andante access ca --addr node-1.example:7400")]
     Ca(Ca),
-    /// Replace the key that signs delivery tokens. Tokens that were already issued stay valid.
+    /// Replace the key that signs delivery tokens. Tokens that were already issued stay valid, unless you add
+    /// --drop-old.
     #[command(after_help = "Examples:
-  andante access rotate-keys")]
+  andante access rotate-keys
+  andante access rotate-keys --drop-old")]
     RotateKeys(RotateKeys),
 }
 
@@ -136,6 +138,13 @@ struct Ca {
 
 #[derive(Debug, clap::Args)]
 struct RotateKeys {
+    /// Drop all earlier keys at once, because one has leaked. No token or quote that was issued before can be used any
+    /// more, so those plays can neither bill nor be reversed.
+    #[arg(long)]
+    drop_old: bool,
+    /// Do not ask before dropping the keys. Without a terminal, --drop-old needs this option.
+    #[arg(long, short, requires = "drop_old")]
+    yes: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -209,16 +218,36 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let shown = ShownAuthority { certificate_pem: authority.pem(), fingerprint: authority.fingerprint() };
             output.result(&shown, |shown| shown.certificate_pem.trim_end().to_owned())?;
         }
-        Command::RotateKeys(_) => {
-            let rotation = common.client()?.rotate_token_keys(v1::RotateTokenKeysRequest {}).await?;
-            output.result(&rotation, |rotation| {
-                let v1::RotateTokenKeysResponse { current, next, mints_from_ms } = rotation;
-                let from = time::show(*mints_from_ms);
-                format!("key {next} will sign delivery tokens from {from}. Key {current} signs them until then")
-            })?;
-        }
+        Command::RotateKeys(args) => rotate_keys(args, output).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn rotate_keys(RotateKeys { drop_old, yes, common }: RotateKeys, output: Output) -> anyhow::Result<()> {
+    const LOSS: &str = "Dropping the keys makes all delivery tokens and quotes that were issued so far invalid. Plays \
+                        that have not been reported yet will never bill, also late ones, and earlier billings can no \
+                        longer be reversed.";
+    let client = common.client()?;
+    if drop_old && !yes {
+        match output.confirm(format!("{LOSS}\nDrop the keys now?")).await? {
+            Some(true) => {}
+            Some(false) => return Err(Failure::new(REFUSED, "nothing was changed").into()),
+            None => {
+                return Err(
+                    Failure::new(REFUSED, format!("nothing was changed. {LOSS} To accept that, add --yes")).into()
+                );
+            }
+        }
+    }
+    let rotation = client.rotate_token_keys(v1::RotateTokenKeysRequest { drop_old }).await?;
+    output.result(&rotation, |v1::RotateTokenKeysResponse { current, next, mints_from_ms, dropped }| {
+        if dropped.is_empty() {
+            let from = time::show(*mints_from_ms);
+            return format!("key {next} will sign delivery tokens from {from}. Key {current} signs them until then");
+        }
+        let keys = look::counted(dropped.len() as u64, "earlier key");
+        format!("dropped {keys}. Only tokens that key {} signs from now on are valid", current.max(next))
+    })
 }
 
 /// The answer to `andante access ca`.

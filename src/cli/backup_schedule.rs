@@ -79,7 +79,7 @@ Exit codes:
 
 /// The options that select a target.
 #[derive(Debug, clap::Args)]
-struct TargetArgs {
+pub(super) struct TargetArgs {
     /// Where the backups are kept: a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX (required).
     target: String,
     /// The URL of the storage service, such as https://minio.example:9000. For S3, the default is AWS_ENDPOINT_URL_S3,
@@ -180,7 +180,7 @@ impl Command {
 }
 
 impl TargetArgs {
-    fn target(self) -> Result<Target, Failure> {
+    pub(super) fn target(self) -> Result<Target, Failure> {
         let Self { target, endpoint, region, addressing, credentials } = self;
         let bucket_in_host = addressing.map(|addressing| addressing == Addressing::Host);
         let variables =

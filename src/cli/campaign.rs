@@ -7,6 +7,7 @@ mod export;
 pub(super) mod file;
 mod import;
 mod list;
+mod older;
 pub(super) mod sheet;
 mod state;
 mod update;
@@ -235,13 +236,17 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
     }
     let request_id = args.request_id.unwrap_or_else(super::connect::new_request_id);
     output.note(format_args!("request id {request_id}"));
-    let request = v1::CreateCampaignRequest { request_id, spec: Some(spec) };
+    let request = v1::CreateCampaignRequest { request_id, spec: Some(spec.clone()) };
     let client = args.common.client()?;
     say_notes(&client, &settings, output).await?;
     let mut created = client.create_campaign(request).await.map_err(|error| Failure::from(error).worded(&wording))?;
     created.warnings.extend(
         has_spent.then(|| "the file shows spend, but the new campaign begins with its whole budget".to_owned()),
     );
+    let stored = created.campaign.as_ref().and_then(|campaign| campaign.spec.as_ref()).unwrap_or(&spec);
+    created.warnings.extend(older::ignored(&spec, stored).iter().map(|field| {
+        format!("the campaign was created without `{field}`, because this node runs an older version of Andante")
+    }));
     warn(output, &wording, &created.warnings);
     output.result(&created, |created| created.campaign.as_ref().map_or_else(String::new, describe))
 }
@@ -281,6 +286,26 @@ fn show(output: Output, campaign: Option<Campaign>) -> anyhow::Result<()> {
 /// The state that people see: the phase, or the stored state if an older node sends no phase.
 fn standing(phase: CampaignPhase, state: CampaignState) -> String {
     if phase == CampaignPhase::Unspecified { json::name(state) } else { json::name(phase) }
+}
+
+/// The rows about late plays and reversals. A figure that is 0 has no row.
+fn late_rows(spec: &v1::CampaignSpec, ledger: &v1::Ledger) -> Vec<(&'static str, String)> {
+    let window_ms = spec.late_window_ms.unwrap_or(0);
+    let (mut reversed, mut reserve_micros) = (counted(ledger.reversed, "play"), 0);
+    // A campaign with a goal in plays has no money.
+    if spec.goal_plays == 0 {
+        reserve_micros = ledger.late_reserve_micros;
+        let due = money(ledger.settled_micros.saturating_sub(ledger.credited_micros));
+        reversed += &format!(", so {} is credited and {due} is due", money(ledger.credited_micros));
+    }
+    let rows = [
+        ("late window", window_ms, format!("{} after the hold time", time::length(window_ms))),
+        ("late reserve", reserve_micros, format!("{} of the budget is kept for late plays", money(reserve_micros))),
+        ("billed late", ledger.billed_late, format!("{} of the billed plays", ledger.billed_late)),
+        ("unfunded", ledger.unfunded, format!("{} for which no money was left", counted(ledger.unfunded, "late play"))),
+        ("reversed", ledger.reversed, reversed),
+    ];
+    rows.into_iter().filter(|(_, figure, _)| *figure > 0).map(|(key, _, text)| (key, text)).collect()
 }
 
 fn describe(campaign: &Campaign) -> String {
@@ -355,6 +380,8 @@ fn describe(campaign: &Campaign) -> String {
     if !spec.display_name.is_empty() {
         rows.insert(1, ("display name", spec.display_name.clone()));
     }
+    let after_hold = rows.iter().position(|(key, _)| *key == "hold time").map_or(0, |at| at + 1);
+    rows.splice(after_hold..after_hold, late_rows(&spec, &ledger));
     if ledger.held_out > 0 {
         let (placements, streams) = (counted(ledger.held_out, "placement"), ledger.held_out_streams);
         rows.push(("held out", format!("{placements}, {streams} streamed without the promotion")));
@@ -450,6 +477,22 @@ mod tests {
         let ledger = v1::Ledger { held_out: 40, held_out_streams: 3, ..Default::default() };
         let shown = describe(&Campaign { ledger: Some(ledger), ..campaign() });
         assert!(shown.contains("held out       40 placements, 3 streamed without the promotion\n"), "{shown}");
+    }
+
+    #[test]
+    fn late_plays_and_credits_are_shown_once_there_are_any() {
+        let mut campaign = campaign();
+        campaign.spec.as_mut().expect("it has settings").late_window_ms = Some(604_800_000);
+        let ledger = campaign.ledger.as_mut().expect("it has a ledger");
+        (ledger.billed_late, ledger.unfunded, ledger.reversed) = (5, 1, 2);
+        (ledger.credited_micros, ledger.late_reserve_micros) = (40_000, 2_500_000);
+        let expected = "hold time      5 minutes\n\
+                        late window    7 days after the hold time\n\
+                        late reserve   2.50 of the budget is kept for late plays\n\
+                        billed late    5 of the billed plays\n\
+                        unfunded       1 late play for which no money was left\n\
+                        reversed       2 plays, so 0.04 is credited and 1.20 is due\n";
+        assert!(describe(&campaign).contains(expected), "{}", describe(&campaign));
     }
 
     #[test]

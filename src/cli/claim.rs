@@ -47,6 +47,10 @@ pub(super) struct Args {
     /// Claim for a hold-out group, whose listeners do not get the promotion. The tokens never bill.
     #[arg(long)]
     hold_out: bool,
+    /// Count the placements for `andante lift`. Use it only if you hold out a share of all listeners, and this listener
+    /// could have been one of them. --hold-out implies it.
+    #[arg(long)]
+    measures_lift: bool,
     /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. Default: each
     /// campaign's hold time.
     #[arg(long = "hold", visible_alias = "hold-ms", value_parser = typed::milliseconds)]
@@ -75,6 +79,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let request = ClaimRequest {
         quotes: quoted.iter().map(|quoted| quoted.quote.clone()).collect(),
         hold_out: args.hold_out,
+        measures_lift: args.measures_lift,
         hold_ms: args.hold_ms.unwrap_or(0),
         slate_size: args.slate_size.unwrap_or(0),
         request_id: new_request_id(),

@@ -11,8 +11,8 @@ use andante_server::settings::{ClusterSettings, Currency};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Change a setting on all nodes, such as `skew_margin_ms=8000` or `currency=EUR`. Repeat the option to change
-    /// several settings at once. If one value is invalid, none is changed.
+    /// Change a setting on all nodes, such as `skew_margin_ms=8000`, `late_window_ms=7d` or `currency=EUR`. Repeat the
+    /// option to change several settings at once. If one value is invalid, none is changed.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(&'static str, Value)>,
     /// Show the settings that would result, without changing anything.
@@ -55,6 +55,7 @@ fn pair(text: &str) -> Result<(&'static str, Value), String> {
     let value = value.trim();
     let value = match key {
         "currency" => Currency::try_from(value.to_owned()).map(Value::Currency).map_err(str::to_owned),
+        "late_window_ms" => typed::late_window(value).map(|ms| Value::Number(ms as f64)),
         _ if key.ends_with("_ms") => typed::milliseconds(value).map(|ms| Value::Number(ms as f64)),
         _ => decimal(value).map(Value::Number),
     };
@@ -220,6 +221,7 @@ mod tests {
             promoted_share: Some(0.25),
             skip_margin: None,
             currency: "EUR".into(),
+            late_window_ms: 86_400_000,
         };
         let shown = Shown::new(Some(settings), "7".into());
         let text = describe(&shown);
@@ -227,7 +229,7 @@ mod tests {
         let json = serde_json::to_value(&shown).expect("serializes");
         let expected = serde_json::json!({
             "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
-            "promoted_share": 0.25, "skip_margin": 0.3, "currency": "EUR", "etag": "7"
+            "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7"
         });
         assert_eq!(json, expected);
     }

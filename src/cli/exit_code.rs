@@ -24,7 +24,7 @@ exit_codes! {
     UNAVAILABLE = 5, "The cluster was unreachable, overloaded or too slow. Nothing was changed.";
     UNKNOWN_FATE = 6, "The change may or may not have been made. Repeat the command with the same --request-id.";
     STANDING_BY = 7, "`backup run --once` made no backup, because another scheduler is active for the target.";
-    PARTLY_DONE = 8, "`campaign import` changed some campaigns, but not all. It is safe to import the file again.";
+    PARTLY_DONE = 8, "Some campaigns or plays were changed, and others failed. It is safe to repeat the command.";
     DEGRADED = 10, "`cluster status` found the cluster degraded, or `cluster can-stop` found that no node may stop.";
     SHARDS_UNAVAILABLE = 11, "`cluster status` found that a shard or the directory does not answer.";
     CANCELLED = 12, "The operation was cancelled.";
@@ -34,6 +34,12 @@ exit_codes! {
     FORGOTTEN = 71, "The node was removed from its cluster. Do not start it again.";
     HAS_LOST_WRITES = 72, "The cluster was recovered without the node, which has writes that it lacks. Keep the node's data.";
     INTERRUPTED = 130, "You interrupted the wait. The operation continues.";
+}
+
+/// The code of a command with many items, from the highest code of an item. The codes for a refusal and for an
+/// unavailable cluster promise that nothing was changed, so they cannot stand for a command that has changed something.
+pub(super) fn of_many(highest: u8, has_changed: bool) -> u8 {
+    if has_changed && matches!(highest, REFUSED | UNAVAILABLE) { PARTLY_DONE } else { highest }
 }
 
 /// The list at the end of `andante --help`.
@@ -59,5 +65,12 @@ mod tests {
     #[test]
     fn codes_are_ascending_and_unique() {
         assert!(ALL.is_sorted_by(|(one, _), (next, _)| one < next));
+    }
+
+    #[test]
+    fn a_command_that_changed_something_never_says_that_it_did_not() {
+        let highest = [DONE, REFUSED, UNAVAILABLE, UNKNOWN_FATE];
+        assert_eq!(highest.map(|code| of_many(code, false)), highest);
+        assert_eq!(highest.map(|code| of_many(code, true)), [DONE, PARTLY_DONE, PARTLY_DONE, UNKNOWN_FATE]);
     }
 }

@@ -17,7 +17,9 @@ mod demo;
 mod examples;
 pub mod exit_code;
 mod failure;
+mod feed;
 mod json;
+mod lift;
 mod look;
 mod man;
 mod market;
@@ -29,6 +31,7 @@ mod progress;
 mod recover;
 mod replay;
 mod report;
+mod reverse;
 mod score;
 mod server;
 mod spec_args;
@@ -78,6 +81,11 @@ enum Command {
     /// A play counts for the day on which its track was placed, in the campaign's time zone. Money counts for the owner
     /// who was billed. Deleted campaigns are included.
     Report(report::Args),
+    /// Estimate how many streams the promotion has added, and what one of them cost.
+    ///
+    /// The estimate compares listeners who got the promotion with listeners whom the ranker held out. It covers the
+    /// whole flight, and deleted campaigns are included. The exit code is 0 even if there is not enough data yet.
+    Lift(lift::Args),
     /// Block a track in all campaigns, or lift a block.
     Track(track::Args),
     /// Request promotion scores for a listener's candidate tracks.
@@ -99,6 +107,19 @@ enum Command {
     ///
     /// It is safe to report the same outcome again, because a token is billed at most once.
     Outcome(outcome::Args),
+    /// Reverse billed plays, such as fraudulent ones, and credit their price to their owners.
+    ///
+    /// A play can be reversed until its campaign's late window ends. A token that has not billed can no longer bill
+    /// afterwards. A reversal cannot be undone. It is safe to repeat, because a play is credited at most once.
+    ///
+    /// The exit code is 0 if none of the plays costs its owner anything now. Code 8 means that some tokens were
+    /// reversed and others failed. After code 5 or 6, repeat the command.
+    Reverse(reverse::Args),
+    /// Export or read every billing, and a sample of the decisions.
+    ///
+    /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. The cluster keeps the
+    /// rows for each named reader until that reader has acknowledged them.
+    Feed(feed::Args),
     /// Show the cluster's status, move shards and maintain nodes.
     Cluster(cluster::Args),
     /// Back up a cluster, verify a backup, or restore a backup into a new cluster.
@@ -193,10 +214,13 @@ impl Command {
             Command::Node(args) => Box::pin(node::run(args)).await,
             Command::Campaign(args) => Box::pin(campaign::run(args, wording.clone())).await,
             Command::Report(args) => Box::pin(report::run(args)).await,
+            Command::Lift(args) => Box::pin(lift::run(args)).await,
             Command::Track(args) => Box::pin(track::run(args)).await,
             Command::Score(args) => Box::pin(score::run(args, wording.clone())).await,
             Command::Claim(args) => Box::pin(claim::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
+            Command::Reverse(args) => Box::pin(reverse::run(args)).await,
+            Command::Feed(args) => Box::pin(feed::run(args)).await,
             Command::Cluster(args) => Box::pin(cluster::run(args)).await,
             Command::Backup(args) => Box::pin(backup::run(args)).await,
             Command::Server(args) => Box::pin(server::run(args)).await,
@@ -218,10 +242,13 @@ impl Command {
             Command::Node(args) => args.json,
             Command::Campaign(args) => args.json(),
             Command::Report(args) => args.json(),
+            Command::Lift(args) => args.common.json,
             Command::Track(args) => args.common().json,
             Command::Score(args) => args.common.json,
             Command::Claim(args) => args.common.json,
             Command::Outcome(args) => args.common.json,
+            Command::Reverse(args) => args.common.json,
+            Command::Feed(args) => args.json(),
             Command::Cluster(args) => args.json(),
             Command::Backup(args) => args.json(),
             Command::Server(args) => args.json(),

@@ -9,7 +9,7 @@ use super::{
     connect::Common,
     failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
     json,
-    look::money,
+    look::{counted, money},
     output::Output,
     spec_args::read_bounded,
     typed,
@@ -70,6 +70,7 @@ struct Answer {
     status: OutcomeStatus,
     detail: String,
     billed_micros: u64,
+    late: bool,
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -84,9 +85,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let is_recorded = |status: OutcomeStatus| status == OutcomeStatus::Recorded;
     let doubtful = reported.iter().zip(short).find_map(|(result, short)| short.filter(|_| is_recorded(result.status)));
     let billed_micros = reported.iter().fold(0_u64, |sum, result| sum.saturating_add(result.billed_micros));
+    let [billed_late, unfunded] = [OutcomeStatus::Billed, OutcomeStatus::RefusedClosed]
+        .map(|status| reported.iter().filter(|result| result.late && result.status == status).count() as u64);
     let results = reported
         .into_iter()
-        .map(|r| Answer { status: r.status, detail: r.detail, billed_micros: r.billed_micros })
+        .map(|r| Answer { status: r.status, detail: r.detail, billed_micros: r.billed_micros, late: r.late })
         .collect();
     output.result(&Reported { results }, |reported| {
         let line = |result: &Answer| json::status_line(result.status, &result.detail);
@@ -95,6 +98,13 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     // The amount is a note, because scripts compare standard output with BILLED.
     if billed_micros > 0 {
         output.note(format_args!("billed {}", money(billed_micros)));
+    }
+    if billed_late > 0 {
+        output.note(format_args!("{} billed late, after the hold time", counted(billed_late, "play")));
+    }
+    if unfunded > 0 {
+        let plays = counted(unfunded, "late play");
+        output.note(format_args!("{plays} counted as unfunded, because the budget or the daily cap had no money left"));
     }
     if let Some(ms) = doubtful {
         output.note(format_args!(

@@ -5,7 +5,7 @@ mod view;
 use std::{io::Cursor, process::ExitCode};
 
 use andante_api::v1::{GetReportRequest, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::{
     campaign::sheet::cell::{self, Dialect, MARK},
@@ -30,8 +30,8 @@ pub(super) struct Args {
     /// What to group by. You can combine owner and campaign with each other and with one other dimension.
     #[arg(long, value_enum, value_delimiter = ',', ignore_case = true, default_value = "owner")]
     by: Vec<ReportDimension>,
-    /// Print a statement of the period. It lists each owner's billed campaigns with their sum, and says whether it is
-    /// final.
+    /// Print a statement of the period. It lists each owner's billed campaigns with their credits and the amount due,
+    /// and says whether it is final.
     #[arg(long, requires = "period", conflicts_with_all = ["by", "campaign"])]
     statement: bool,
     /// Include only the spend of this owner.
@@ -68,7 +68,37 @@ struct Report {
     group_by: Vec<ReportDimension>,
     #[serde(flatten)]
     summary: ReportSummary,
+    /// The amount due of the total.
+    due_micros: u64,
+    #[serde(serialize_with = "rows_with_due")]
     rows: Vec<ReportRow>,
+}
+
+/// What the owner owes: the billed money minus the credits.
+fn due_micros(figures: &ReportFigures) -> u64 {
+    figures.spent_micros.saturating_sub(figures.credited_micros)
+}
+
+fn rows_with_due<S: Serializer>(rows: &[ReportRow], serializer: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Row<'a> {
+        #[serde(flatten)]
+        row: &'a ReportRow,
+        due_micros: u64,
+    }
+    serializer.collect_seq(rows.iter().map(|row| Row { row, due_micros: row.figures.as_ref().map_or(0, due_micros) }))
+}
+
+/// The sum of the figures that a statement shows. All other figures are 0.
+fn statement_figures<'a>(rows: impl IntoIterator<Item = &'a ReportRow>) -> ReportFigures {
+    rows.into_iter().flat_map(|row| row.figures).fold(ReportFigures::default(), |sum, figures| ReportFigures {
+        spent_micros: sum.spent_micros.saturating_add(figures.spent_micros),
+        credited_micros: sum.credited_micros.saturating_add(figures.credited_micros),
+        billed: sum.billed.saturating_add(figures.billed),
+        reversed: sum.reversed.saturating_add(figures.reversed),
+        unfunded: sum.unfunded.saturating_add(figures.unfunded),
+        ..sum
+    })
 }
 
 impl Args {
@@ -96,21 +126,18 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let answer = args.common.client()?.get_report(request).await;
     waiting.finish_and_clear();
     let answer = answer?;
-    let mut report = Report { group_by, summary: answer.summary.unwrap_or_default(), rows: answer.rows };
-    if has_filter && report.rows.is_empty() {
+    let (mut summary, mut rows) = (answer.summary.unwrap_or_default(), answer.rows);
+    if has_filter && rows.is_empty() {
         output
             .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner or the campaign");
     }
     if args.statement {
-        // A statement has only what was billed, so that its rows add up to its total.
-        let billed = |figures: &mut Option<ReportFigures>| {
-            let ReportFigures { spent_micros, billed, .. } = figures.unwrap_or_default();
-            figures.replace(ReportFigures { spent_micros, billed, ..ReportFigures::default() });
-            spent_micros > 0
-        };
-        report.rows.retain_mut(|row| billed(&mut row.figures));
-        billed(&mut report.summary.total);
+        // A statement has only the campaigns with money, and its rows add up to its total.
+        rows.retain(|row| row.figures.is_some_and(|figures| figures.spent_micros > 0 || figures.credited_micros > 0));
+        rows.iter_mut().for_each(|row| row.figures = Some(statement_figures([&*row])));
+        summary.total = Some(statement_figures(&rows));
     }
+    let report = Report { group_by, due_micros: summary.total.as_ref().map_or(0, due_micros), summary, rows };
     let dialect = match args.format {
         Format::Csv if !output.is_json() => Dialect::COMMAS,
         Format::CsvSemicolon if !output.is_json() => Dialect::SEMICOLONS,
@@ -140,7 +167,7 @@ fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
 /// The rows without a total, so that a spreadsheet can sum them. Each row of a statement also has the period and its
 /// finality.
 fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
-    const COUNTS: [&str; 10] = [
+    const COUNTS: [&str; 12] = [
         "billed",
         "goal_plays",
         "planned_plays",
@@ -151,13 +178,16 @@ fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
         "saves",
         "held_out",
         "held_out_streams",
+        "reversed",
+        "unfunded",
     ];
-    let Report { group_by, summary, rows } = report;
+    let Report { group_by, summary, rows, .. } = report;
     let has_campaigns = group_by.contains(&ReportDimension::Campaign);
     let mut header: Vec<String> = group_by.iter().map(json::name).collect();
     header.extend(["display_name", "deleted"].into_iter().filter(|_| has_campaigns).map(str::to_owned));
-    let figures = ["currency", "spent", "planned"].into_iter().chain(COUNTS);
-    let of_statement = ["currency", "spent", "billed", "first_day", "last_day", "is_final", "final_from"];
+    header.extend(["currency", "spent", "credited", "due"].map(str::to_owned));
+    let figures = ["planned"].into_iter().chain(COUNTS);
+    let of_statement = ["billed", "reversed", "unfunded", "first_day", "last_day", "is_final", "final_from"];
     header.extend(
         if is_statement { of_statement.into() } else { Vec::from_iter(figures) }.into_iter().map(str::to_owned),
     );
@@ -173,7 +203,7 @@ fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
         cells.extend([cell::write(&row.display_name), row.deleted.to_string()].into_iter().filter(|_| has_campaigns));
         cells.push(summary.currency.clone());
         let amount = |micros| money(micros).replace('.', &dialect.decimal.to_string());
-        cells.push(amount(f.spent_micros));
+        cells.extend([f.spent_micros, f.credited_micros, due_micros(&f)].map(amount));
         let counts: [u64; COUNTS.len()] = [
             f.billed,
             f.goal_plays,
@@ -185,10 +215,13 @@ fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
             f.saves,
             f.held_out,
             f.held_out_streams,
+            f.reversed,
+            f.unfunded,
         ];
         if is_statement {
             let ReportSummary { first_day, last_day, is_final, final_from_ms, .. } = summary;
-            cells.extend([f.billed.to_string(), first_day.clone(), last_day.clone()]);
+            cells.extend([f.billed, f.reversed, f.unfunded].map(|count| count.to_string()));
+            cells.extend([first_day.clone(), last_day.clone()]);
             cells.extend([is_final.to_string(), time::show(*final_from_ms)]);
         } else {
             cells.push(amount(f.planned_micros));

@@ -87,6 +87,10 @@ pub(super) struct SpecArgs {
     /// Default for a new campaign: 45m.
     #[arg(long, value_name = "MS", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
+    /// How long after the hold time a play can still be billed or reversed, such as 7d, at most 35d, or `none`. A late
+    /// play bills only if money is left. Default for a new campaign: the cluster's setting.
+    #[arg(long = "late-window", value_name = "TIME", value_parser = typed::late_window)]
+    late_window_ms: Option<u64>,
     /// Do not promote a candidate whose relevance is below this number. Default for a new campaign: 0.
     #[arg(long, value_name = "NUMBER", value_parser = value::decimal)]
     relevance_floor: Option<f64>,
@@ -164,6 +168,7 @@ impl SpecArgs {
             billable = self.billable.map(BillableKind::into);
             min_stream_ms = self.min_stream_ms;
             hold_ms = self.hold_ms;
+            late_window_ms = self.late_window_ms.map(Some);
             relevance_floor = self.relevance_floor;
             relative_floor = self.relative_floor;
             boost_cap = self.boost_cap;
@@ -291,6 +296,8 @@ mod tests {
             (&["--billable", "IMPRESSION"], "billable", json!("IMPRESSION")),
             (&["--min-stream-ms", "30000"], "min_stream_ms", json!(30_000)),
             (&["--hold-ms", "45m"], "hold_ms", json!(2_700_000)),
+            (&["--late-window", "7d"], "late_window_ms", json!(604_800_000)),
+            (&["--late-window", "none"], "late_window_ms", json!(0)),
             (&["--relevance-floor", "0,5"], "relevance_floor", json!(0.5)),
             (&["--frequency-cap", "2"], "frequency_cap", json!(2)),
             (&["--expected-billable-share", "0.6"], "expected_billable_share", json!(0.6)),

@@ -140,6 +140,11 @@ pub(super) fn length(ms: u64) -> String {
     }
 }
 
+/// A late window for people. [`late_window`](super::typed::late_window) reads it back.
+pub(super) fn window(ms: u64) -> String {
+    if ms == 0 { "none".to_owned() } else { length(ms) }
+}
+
 /// A time for people.
 pub(super) fn show(ms: u64) -> String {
     match i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) {

@@ -95,7 +95,18 @@ pub(super) fn milliseconds(typed: &str) -> Result<u64, String> {
     value::whole(typed).or_else(|why| time::duration(typed).map_err(|_| why))
 }
 
-/// The same from `MIN` to `MAX`.
+/// A late window in milliseconds. `none` means 0. A small number without a unit is refused, because it probably means
+/// days.
+pub(super) fn late_window(typed: &str) -> Result<u64, String> {
+    match value::whole(typed) {
+        _ if typed.trim().eq_ignore_ascii_case("none") => Ok(0),
+        Ok(number @ 1..1_000) => Err(format!("{typed:?} has no unit. For {number} days, write {number}d")),
+        Ok(window_ms) => Ok(window_ms),
+        Err(_) => time::duration(typed).map_err(|why| format!("{typed:?}: {why}. A window looks like 7d or none")),
+    }
+}
+
+/// A length in milliseconds from `MIN` to `MAX`.
 pub(super) fn milliseconds_within<const MIN: u64, const MAX: u64>(typed: &str) -> Result<u64, String> {
     match milliseconds(typed)? {
         length_ms if (MIN..=MAX).contains(&length_ms) => Ok(length_ms),
@@ -294,6 +305,18 @@ mod tests {
             milliseconds_within::<100, 60_000>("2m").unwrap_err(),
             "must be from 100 to 60000 ms, but is 120000 ms"
         );
+    }
+
+    #[test]
+    fn a_late_window_never_takes_days_for_milliseconds() {
+        for (typed, expected) in
+            [("7d", 604_800_000), ("2 days", 172_800_000), ("60000", 60_000), ("None", 0), ("0", 0)]
+        {
+            assert_eq!(late_window(typed), Ok(expected), "{typed}");
+        }
+        for (typed, expected) in [("7", "For 7 days, write 7d"), ("1mo", "write days"), ("-1d", "negative")] {
+            assert!(late_window(typed).unwrap_err().contains(expected), "{typed}");
+        }
     }
 
     #[test]

@@ -111,8 +111,12 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::WatchPacing
             | Method::ListCampaignChanges
             | Method::GetReport
+            | Method::GetLift
             | Method::ListBlockedTracks,
         ) => vec![Role::Campaign, Role::Reader],
+        (_, Method::Reverse) => vec![Role::Reversal],
+        (_, Method::SetFeedLimit) => vec![],
+        (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
         (Some("andante.v1.ScoreService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],
         (Some("andante.v1.CampaignService"), _) => vec![Role::Campaign],
@@ -390,9 +394,9 @@ async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
     assert_eq!(key_of(&before.token), 1);
 
     let mut access = AccessServiceClient::new(served.channel.clone());
-    let rotation = access.rotate_token_keys(v1::RotateTokenKeysRequest {}).await.expect("rotates").into_inner();
+    let rotation = access.rotate_token_keys(v1::RotateTokenKeysRequest::default()).await.expect("rotates").into_inner();
     assert_eq!((rotation.current, rotation.next), (1, 2));
-    let again = access.rotate_token_keys(v1::RotateTokenKeysRequest {}).await.expect("is told").into_inner();
+    let again = access.rotate_token_keys(v1::RotateTokenKeysRequest::default()).await.expect("is told").into_inner();
     assert_eq!(again, rotation, "one rotation at a time");
     assert_eq!(key_of(&served.place("track-c1").await.token), 1, "the next key is published first");
 
@@ -648,6 +652,19 @@ async fn a_flag_wins_over_a_variable_also_if_it_is_another_one() {
     assert_eq!(said.exit, 0, "{said:?}");
     let both = access(&addr, None, &["token", "list", "--token-file", file, "--token", "of-nobody"]);
     assert_eq!(both.exit, 2, "{both:?}");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_tells_a_reader_that_it_may_not_change_campaigns() {
+    let (served, _) = guarded().await;
+    let (addr, operator) = (served.grpc.to_string(), operator(served.dir.path()));
+    let made = access(&addr, Some(&operator), &["token", "create", "audit", "--role", "reader,feed,reversal"]);
+    let mut pause = Command::new(env!("CARGO_BIN_EXE_andante"));
+    pause.args(["campaign", "pause", "a", "b", "--dry-run", "--addr", &addr, "--token", made.result.trim_end()]);
+    let output = pause.output().expect("runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(4) && said.contains("the role campaign"), "{output:?}");
     served.stop().await;
 }
 

@@ -13,7 +13,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::clients::{or_skip, repository, succeed};
+use crate::clients::{or_skip, python_environment, repository};
 use andante_testkit::cluster::{Cluster, Setup, until};
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
@@ -133,15 +133,15 @@ fn one_process_makes_the_backups_of_a_directory() {
 }
 
 /// A server with storage, on this machine only.
-struct Storage {
-    address: SocketAddr,
+pub(crate) struct Storage {
+    pub(crate) address: SocketAddr,
     log: PathBuf,
     _server: Killed,
 }
 
 impl Storage {
     /// With a bucket called `music`.
-    fn start(program: &Path, dir: &Path) -> Self {
+    pub(crate) fn start(program: &Path, dir: &Path) -> Self {
         let log = dir.join("storage.log");
         let file = File::create(&log).expect("creates");
         let mut server = Command::new(program);
@@ -180,18 +180,11 @@ fn once<'a>(place: &[&'a str], staging: &'a Path) -> Vec<&'a str> {
     [&["backup", "run"][..], place, &["--keep", "1", "--once", "--staging", path(staging)]].concat()
 }
 
-/// Installs the server into a virtual environment in the target folder. Returns its path, or why that failed.
-fn install() -> Result<PathBuf, String> {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("storage");
-    let (versions, installed) = (repository("tests/backups/requirements.txt"), folder.join("installed"));
-    let wanted = fs::read(&versions).expect("readable");
-    if fs::read(&installed).ok().as_ref() != Some(&wanted) {
-        succeed(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder))?;
-        let pip = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"];
-        succeed(Command::new(folder.join("bin/python")).args(pip).arg(&versions))?;
-        fs::write(&installed, wanted).expect("writable");
-    }
-    Ok(folder.join("bin/moto_server"))
+/// Installs the server, and returns its path or why that failed. Several tests may call this at once.
+pub(crate) fn install() -> Result<PathBuf, String> {
+    let versions = [repository("tests/backups/requirements.txt")];
+    let python = python_environment("storage", &["--requirement".as_ref(), versions[0].as_ref()], &versions)?;
+    Ok(python.with_file_name("moto_server"))
 }
 
 #[test]

@@ -434,7 +434,7 @@ fn many_campaigns_change_at_once() {
     assert_eq!((state("a"), state("c"), state("other")), (json!("PAUSED"), json!("PAUSED"), json!("ACTIVE")));
     node.write("names.txt", "name\r\na\r\nb\r\nnobody\r\n");
     let (code, resumed, _) = campaign(&["resume", "--for-file", "names.txt"]);
-    assert_eq!((code, &resumed["done"], &resumed["failed"]), (4, &json!(2), &json!(1)));
+    assert_eq!((code, &resumed["done"], &resumed["failed"]), (8, &json!(2), &json!(1)));
     assert_eq!((state("a"), state("c")), (json!("ACTIVE"), json!("PAUSED")));
     let (code, paused, _) = campaign(&["pause", "a", "b,c"]);
     assert_eq!((code, &paused["done"], state("b")), (0, &json!(3), json!("PAUSED")));

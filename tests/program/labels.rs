@@ -2,46 +2,17 @@
 
 use std::fs;
 
-use andante_testkit::cluster::{Cluster, Setup, until};
+use andante_testkit::cluster::until;
 use serde_json::{Value, json};
 
-const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
-
-struct Desk(Cluster);
+use crate::desk::Desk;
 
 impl Desk {
-    fn new() -> Self {
-        Self(Cluster::start(Setup::new(ANDANTE, 1, 2)))
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.0.dir().join(name).display().to_string()
-    }
-
-    fn run(&self, line: &str) -> String {
-        String::from_utf8(self.0.command(0, &line.split(' ').collect::<Vec<_>>()).stdout).expect("text")
-    }
-
-    fn json(&self, line: &str) -> Value {
-        self.0.json(0, &line.split(' ').collect::<Vec<_>>())
-    }
-
     /// Imports a file with this content, and returns the exit code with all output.
     fn import(&self, content: impl AsRef<[u8]>, options: &[&str]) -> (Option<i32>, String) {
         let path = self.path("import.csv");
         fs::write(&path, content).expect("writes");
-        let output = self.0.try_command(0, &[&["campaign", "import", &path], options].concat());
-        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
-    }
-
-    fn setting(&self, campaign: &str, field: &str) -> Value {
-        self.json(&format!("campaign get {campaign}"))["campaign"]["spec"][field].clone()
-    }
-
-    fn bill(&self, track: &str) {
-        let score = format!("score --listener anna --market SE --candidate {track}:1 --slots 1");
-        let token = until("a placement", || Some(self.json(&score)["placements"][0]["token"].as_str()?.to_owned()));
-        assert!(self.run(&format!("outcome --kind stream --stream-ms 60000 --json -- {token}")).contains("BILLED"));
+        self.attempt(&[&["campaign", "import", &path], options].concat().join(" "))
     }
 }
 
@@ -58,7 +29,8 @@ fn an_old_export_applies_only_its_edits_and_the_exit_code_says_whether_anything_
 
     let export = desk.run("campaign export");
     desk.run("campaign update a --budget 100.00");
-    assert_eq!(desk.import(&export, &["--update"]).0, Some(0));
+    let (code, said) = desk.import(&export, &["--update"]);
+    assert!(code == Some(0) && said.ends_with("after the export\n  line 2, a: kept its budget\n"), "{said}");
     assert_eq!(desk.setting("a", "budget_micros"), 100_000_000, "the cut stays");
     let conflicting = export.replace("900.00", "950.00");
     let (code, said) = desk.import(&conflicting, &["--update"]);
@@ -109,4 +81,29 @@ fn reports_changes_and_blocks_survive_a_backup_and_a_used_up_campaign_is_not_imp
     }
     let (code, said) = Desk::new().import(export, &[]);
     assert!(code == Some(0) && said.starts_with("0 created, 0 unchanged, 0 failed, 2 skipped"), "{said}");
+}
+
+#[test]
+fn the_exit_code_of_a_change_of_many_campaigns_says_whether_anything_changed() {
+    let desk = Desk::new();
+    desk.run("campaign create a --owner o --track a --end +1d --budget 1.00 --price 0.02");
+    for change in ["pause a missing", "update a missing --budget 2.00"] {
+        let codes = [" --dry-run", "", ""].map(|option| desk.attempt(&format!("campaign {change}{option}")).0);
+        assert_eq!(codes, [Some(4), Some(8), Some(4)], "{change}");
+    }
+    assert!(desk.run("campaign pause a --dry-run").contains("0 would change, 1 would stay the same"));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn on_a_terminal_many_campaigns_end_only_after_a_yes() {
+    let desk = Desk::new();
+    for name in ["a", "b"] {
+        desk.run(&format!("campaign create {name} --owner o --track {name} --end +1d --budget 1.00 --price 0.02"));
+    }
+    for (answer, code, state) in [("", 4, "ACTIVE"), ("y", 0, "ENDED")] {
+        let Some((exit, screen)) = desk.on_terminal("campaign end --for-owner o", answer) else { return };
+        assert!(exit == Some(code) && screen.contains("End 2 campaigns (a, b)? They cannot be resumed."), "{screen}");
+        assert_eq!(desk.json("campaign get b")["campaign"]["state"], state);
+    }
 }

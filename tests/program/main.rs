@@ -1,6 +1,7 @@
 //! Tests of the program `andante` with real processes, and of the repository as a whole: its manual and its layers.
 
 mod access;
+mod accounting;
 mod api_reference;
 mod backup;
 #[cfg(target_os = "linux")]
@@ -13,10 +14,13 @@ mod cluster_settings;
 mod copies;
 #[cfg(target_os = "linux")]
 mod dangers;
+mod desk;
 #[cfg(target_os = "linux")]
 mod durability;
 #[cfg(target_os = "linux")]
 mod failover;
+#[cfg(target_os = "linux")]
+mod feed;
 mod files;
 mod formats;
 #[cfg(target_os = "linux")]

@@ -26,7 +26,7 @@ use andante_server::{
 };
 use andante_testkit::{
     campaign::spec,
-    cluster::{Cluster, PATIENCE, until},
+    cluster::{Cluster, PATIENCE, Setup, until},
     served::why,
 };
 use andante_tools::verify::MIN_STREAM_MS;
@@ -337,6 +337,34 @@ fn each_released_program_is_replaced_node_by_node_without_a_failed_request() {
         load.run_one_phase();
         load.finish();
         assert_equal_replicas(cluster);
+    }
+}
+
+#[test]
+fn this_program_edits_an_export_of_a_released_cluster_and_says_what_that_cluster_lacks() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (_, commit) = RELEASES[RELEASES.len() - 1];
+    let Some(released) = or_skip("an export of a released cluster", unpack(commit, dir.path())) else { return };
+    let cluster = Cluster::start(Setup::new(released, 1, 1));
+    let run = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
+        command.args(line.split(' ')).current_dir(&dir).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string());
+        let output = command.output().expect("runs");
+        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+    };
+    let (_, said) = run("campaign create c --owner o --track t --end +1d --budget 7.00 --price 0.02 --late-window 7d");
+    assert!(said.contains("created without --late-window"), "{said}");
+    for (export, edit, apply, budget_micros) in [
+        ("campaign export", (",7.00,", ",8.00,"), "campaign import edited --update", 8_000_000),
+        ("campaign get c --json", (":8000000,", ":9000000,"), "campaign update --file edited", 9_000_000),
+    ] {
+        std::fs::write(dir.path().join("edited"), run(export).1.replace(edit.0, edit.1)).expect("writes");
+        let (code, said) = run(apply);
+        assert_eq!(code, Some(0), "{said}");
+        assert_eq!(cluster.json(0, &["campaign", "get", "c"])["campaign"]["spec"]["budget_micros"], budget_micros);
+    }
+    for line in ["lift c", "access rotate-keys --drop-old --yes", "campaign update c --late-window 7d"] {
+        assert_eq!(run(line).0, Some(REFUSED), "{line}");
     }
 }
 

@@ -10,6 +10,7 @@ use super::{
     list::{Filter, Pages},
 };
 use crate::{
+    exit_code,
     failure::{Failure, NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
     look::{bar, counted, in_line},
     output::Output,
@@ -24,9 +25,6 @@ const AT_ONCE: usize = 32;
 
 /// Campaigns of a page when they are chosen.
 const PAGE_SIZE: usize = 500;
-
-/// The result for a campaign that has the wanted settings already.
-pub(super) const UNCHANGED: &str = "unchanged";
 
 /// The options that select campaigns without naming them.
 pub(super) const SELECTORS: [&str; 3] = ["for_owner", "for_label", "for_file"];
@@ -114,6 +112,13 @@ fn check_etag(names: &[String], etag: &str) -> Result<(), Failure> {
     }
 }
 
+/// What a command did to one campaign, or would do.
+pub(super) struct Done {
+    pub(super) result: String,
+    /// False if the campaign already was as the command wants it.
+    pub(super) is_change: bool,
+}
+
 /// What became of a campaign.
 #[derive(Debug, Serialize)]
 struct Line {
@@ -127,6 +132,8 @@ struct Line {
 struct Summary {
     dry_run: bool,
     done: usize,
+    /// How many of those that are done were changed.
+    changed: usize,
     failed: usize,
     campaigns: Vec<Line>,
 }
@@ -140,20 +147,21 @@ pub(super) async fn run<Fut>(
     change: impl Fn(String) -> Fut,
 ) -> anyhow::Result<ExitCode>
 where
-    Fut: Future<Output = anyhow::Result<String>> + Send + 'static,
+    Fut: Future<Output = anyhow::Result<Done>> + Send + 'static,
 {
     let results = each(&names, output, change).await?;
     let failures = results.iter().filter_map(|result| result.as_ref().err());
-    let exit = failures.map(|failure| failure.exit.max(REFUSED)).max().unwrap_or(0);
-    let line = |(name, result): (String, Result<String, Failure>)| match result {
-        Ok(result) => Line { name, done: true, result },
+    let highest = failures.map(|failure| failure.exit.max(REFUSED)).max().unwrap_or(0);
+    let changed = results.iter().flatten().filter(|done| done.is_change).count();
+    let line = |(name, result): (String, Result<Done, Failure>)| match result {
+        Ok(Done { result, .. }) => Line { name, done: true, result },
         Err(failure) => Line { name, done: false, result: one_line(&failure.worded(wording)) },
     };
     let campaigns: Vec<Line> = names.into_iter().zip(results).map(line).collect();
     let done = campaigns.iter().filter(|campaign| campaign.done).count();
     let failed = campaigns.len() - done;
-    output.result(&Summary { dry_run, done, failed, campaigns }, describe)?;
-    Ok(ExitCode::from(exit))
+    output.result(&Summary { dry_run, done, changed, failed, campaigns }, describe)?;
+    Ok(ExitCode::from(exit_code::of_many(highest, changed > 0 && !dry_run)))
 }
 
 /// Calls something for each campaign, some at once. Results are in the order of the names. When the cluster does not
@@ -199,20 +207,17 @@ fn one_line(failure: &Failure) -> String {
 }
 
 fn describe(summary: &Summary) -> String {
-    let Summary { dry_run, done, failed, campaigns } = summary;
+    let Summary { dry_run, done, changed, failed, campaigns } = summary;
     let width = campaigns.iter().map(|campaign| campaign.name.chars().count()).max().unwrap_or(0);
     let line = |Line { name, done, result }: &Line| {
         let failed = if *done { "" } else { "failed: " };
         format!("{:width$}  {failed}{}", in_line(name), in_line(result)).trim_end().to_owned()
     };
     let mut lines: Vec<String> = campaigns.iter().map(line).collect();
-    let same = campaigns.iter().filter(|campaign| campaign.done && campaign.result == UNCHANGED).count();
+    let same = done - changed;
     lines.push(match dry_run {
         true if same > 0 => {
-            format!(
-                "{} would change, {same} would stay the same, {failed} would fail; nothing was changed",
-                done - same
-            )
+            format!("{changed} would change, {same} would stay the same, {failed} would fail; nothing was changed")
         }
         true => format!("{done} would change, {failed} would fail; nothing was changed"),
         false => format!("{done} done, {failed} failed"),
@@ -264,13 +269,13 @@ mod tests {
     fn a_summary_has_a_line_for_each_campaign() {
         let line = |name: &str, done, result: &str| Line { name: name.into(), done, result: result.into() };
         let campaigns = vec![line("spring", true, "PAUSED"), line("ep", false, "the campaign is over")];
-        insta::assert_snapshot!(describe(&Summary { dry_run: false, done: 1, failed: 1, campaigns }), @"
+        insta::assert_snapshot!(describe(&Summary { dry_run: false, done: 1, changed: 1, failed: 1, campaigns }), @"
         spring  PAUSED
         ep      failed: the campaign is over
         1 done, 1 failed
         ");
-        let campaigns = vec![line("spring", true, "budget 5.00 -> 6.00"), line("ep", true, UNCHANGED)];
-        let trial = describe(&Summary { dry_run: true, done: 2, failed: 0, campaigns });
+        let campaigns = vec![line("spring", true, "budget 5.00 -> 6.00"), line("ep", true, "unchanged")];
+        let trial = describe(&Summary { dry_run: true, done: 2, changed: 1, failed: 0, campaigns });
         assert!(
             trial.ends_with("\n1 would change, 1 would stay the same, 0 would fail; nothing was changed"),
             "{trial}"

@@ -1,6 +1,7 @@
 //! `andante campaign import`.
 
 mod checked;
+mod kept;
 mod spool;
 
 use std::{collections::HashSet, path::PathBuf, process::ExitCode};
@@ -9,7 +10,7 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 use tonic::Code;
 
-use super::{bulk, changes, file, sheet::Reading, warn};
+use super::{bulk, changes, file, older, sheet::Reading, warn};
 use crate::{
     connect::Common,
     exit_code::PARTLY_DONE,
@@ -24,6 +25,7 @@ use andante_api::{
 };
 use andante_client::{CallError, Client};
 use checked::{Checked, Past};
+use kept::Kept;
 use spool::{Limits, Part, Parts};
 
 /// Campaigns imported by one call: the server idles for a moment between two.
@@ -66,6 +68,8 @@ struct Imported {
     result: ImportCampaignsResponse,
     /// Campaigns that the file shows as paused, used up or over, and that are left alone.
     skipped: Vec<Skipped>,
+    /// The first campaigns that kept settings which are newer than the file.
+    kept: Vec<Kept>,
     dry_run: bool,
     /// What is probably meant otherwise in the file; the first of it.
     warnings: Vec<String>,
@@ -184,21 +188,31 @@ async fn send(client: &Client, mut parts: Parts, bar: &ProgressBar, imported: &m
     let dry_run = imported.dry_run;
     let limits = if dry_run { CHECKED_AT_ONCE } else { SENT_AT_ONCE };
     let (mut next, mut done) = (parts.next(limits)?, 0);
+    let records = next.requests.iter().filter_map(|request| request.spec.as_ref().zip(request.given.as_ref()));
+    let names = records.filter(|(spec, given)| older::has_defaults(spec, &given.paths)).map(|(spec, _)| &spec.name);
+    let is_older = older::is_older(client, names).await?;
     loop {
-        let Part { indexes, requests } = next;
-        let (client, shown) = (client.clone(), bar.clone());
+        let Part { indexes, mut requests } = next;
+        for ImportCampaignsRequest { spec, given, .. } in requests.iter_mut().filter(|_| is_older) {
+            if let (Some(spec), Some(given)) = (spec, given) {
+                older::omit_defaults(spec, &mut given.paths);
+            }
+        }
+        let exported = kept::exported(&indexes, &requests);
+        let (caller, shown) = (client.clone(), bar.clone());
         let call = tokio::spawn(async move {
             if dry_run {
-                return check(&client, requests).await;
+                return check(&caller, requests).await;
             }
             // After an interruption the client sends all of them again: the position is set, not increased.
             let sent = move |count: usize| shown.set_position(done + count as u64);
-            Ok(client.import_requests(requests.into(), sent).await?)
+            Ok(caller.import_requests(requests.into(), sent).await?)
         });
         next = parts.next(limits)?;
-        merge(&mut imported.result, call.await??, |position| {
-            indexes.get(position as usize).copied().unwrap_or(position)
-        });
+        let result = call.await??;
+        let wanted = (result.kept_newer as usize).min(TOLD_MAX - imported.kept.len());
+        merge(&mut imported.result, result, |position| indexes.get(position as usize).copied().unwrap_or(position));
+        imported.kept.extend(kept::find(client, &exported, wanted).await);
         done += indexes.len() as u64;
         bar.set_position(done);
         if next.indexes.is_empty() {
@@ -248,7 +262,11 @@ fn fail(result: &mut ImportCampaignsResponse, failure: ImportFailure) {
     }
 }
 
-fn describe(Imported { result, skipped, dry_run, .. }: &Imported, file_lines: &[u64], wording: &Wording) -> String {
+fn describe(
+    Imported { result, skipped, kept, dry_run, .. }: &Imported,
+    file_lines: &[u64],
+    wording: &Wording,
+) -> String {
     let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer } = result;
     let updated = if *updated > 0 { format!(", {updated} updated") } else { String::new() };
     let skipped_count = if skipped.is_empty() { String::new() } else { format!(", {} skipped", skipped.len()) };
@@ -272,6 +290,12 @@ fn describe(Imported { result, skipped, dry_run, .. }: &Imported, file_lines: &[
     }
     if *kept_newer > 0 {
         lines.push(format!("{} kept settings that were changed after the export", counted(*kept_newer, "campaign")));
+        lines.extend(kept.iter().map(|kept| line(kept.index, &kept.name, &kept.sentence())));
+        if let more @ 1.. = kept_newer.saturating_sub(kept.len() as u64)
+            && !kept.is_empty()
+        {
+            lines.push(format!("  and {more} more"));
+        }
     }
     lines.join("\n")
 }

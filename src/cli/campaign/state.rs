@@ -2,8 +2,10 @@
 
 use std::process::ExitCode;
 
+use tonic::Code;
+
 use super::{
-    bulk::{self, SELECTORS, Targets},
+    bulk::{self, Done, SELECTORS, Targets},
     show, standing,
 };
 use crate::{
@@ -65,7 +67,7 @@ pub(super) async fn delete(
     let names = change.targets.named()?;
     let is_one = names.len() == 1 && !change.targets.dry_run;
     if let Some(name) = names.first().filter(|_| is_one && !yes)
-        && let Some(money) = money_at_stake(&change.common.client()?, name).await?
+        && let Some(money) = existing(&change.common.client()?, name).await?.as_ref().and_then(at_stake)
         && !is_confirmed(output, &money).await?
     {
         return Err(money.into());
@@ -93,6 +95,9 @@ pub(super) async fn run(
         [] => targets.selected(&client, verb.changes(), output).await?,
         _ => names,
     };
+    if dry_run {
+        check_right(&client).await?;
+    }
     if verb == Verb::End && names.len() > 1 && !yes && !dry_run {
         let (shown, more) = names.split_at(names.len().min(NAMES_SHOWN));
         let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
@@ -106,19 +111,28 @@ pub(super) async fn run(
         let (client, request_id) = (client.clone(), request_id.clone());
         async move {
             if dry_run {
-                return verb.check(&client.get_campaign(&name).await?, yes);
+                let campaign = client.get_campaign(&name).await?;
+                return Ok(Done { result: verb.check(&campaign, yes)?, is_change: verb.is_change(&campaign) });
             }
-            if verb == Verb::Delete
-                && !yes
-                && let Some(money) = money_at_stake(&client, &name).await?
-            {
+            let before = existing(&client, &name).await?;
+            if let Some(money) = before.as_ref().filter(|_| verb == Verb::Delete && !yes).and_then(at_stake) {
                 return Err(money.into());
             }
             let campaign = verb.make(&client, name, String::new(), request_id).await?;
-            Ok(campaign.map_or_else(|| "deleted".to_owned(), |c| standing(c.phase(), c.state())))
+            let result = campaign.map_or_else(|| "deleted".to_owned(), |c| standing(c.phase(), c.state()));
+            Ok(Done { result, is_change: before.is_some_and(|campaign| verb.is_change(&campaign)) })
         }
     };
     bulk::run(names, dry_run, wording, output, change).await
+}
+
+/// Fails if the caller may not change campaigns. A dry run only reads them, so it would not notice that. Checking an
+/// empty import needs the same role as a change does.
+async fn check_right(client: &Client) -> Result<(), CallError> {
+    match client.check_import(v1::CheckImportRequest::default()).await {
+        Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => Ok(()),
+        checked => checked.map(drop),
+    }
 }
 
 impl Verb {
@@ -130,6 +144,10 @@ impl Verb {
             Self::End => &[CampaignState::Active, CampaignState::Paused],
             Self::Delete => &[CampaignState::Active, CampaignState::Paused, CampaignState::Ended],
         }
+    }
+
+    fn is_change(self, campaign: &Campaign) -> bool {
+        self.changes().contains(&campaign.state())
     }
 
     /// The campaign afterwards; `None`: it is gone.
@@ -183,16 +201,15 @@ impl Verb {
     }
 }
 
-/// Why a campaign should not be deleted without a word: its money, and that it still runs.
-async fn money_at_stake(client: &Client, name: &str) -> anyhow::Result<Option<Failure>> {
+/// The campaign, if it exists. A missing one is no error yet, because this very request may have deleted it earlier.
+async fn existing(client: &Client, name: &str) -> Result<Option<Campaign>, Failure> {
     match client.get_campaign(name).await.map_err(Failure::from) {
-        Ok(campaign) => Ok(at_stake(&campaign)),
-        // The server knows whether this very request has deleted it.
         Err(failure) if failure.exit == NOT_FOUND => Ok(None),
-        Err(failure) => Err(failure.into()),
+        found => found.map(Some),
     }
 }
 
+/// Why a campaign should not be deleted without a confirmation: it has money, and it still runs.
 fn at_stake(campaign: &Campaign) -> Option<Failure> {
     let name = campaign.spec.as_ref().map_or("", |spec| spec.name.as_str());
     let ledger = campaign.ledger.unwrap_or_default();

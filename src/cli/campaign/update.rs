@@ -9,8 +9,8 @@ use tonic_types::StatusExt as _;
 use self::lists::{Edits, ListArgs};
 use super::{
     NO_NAME,
-    bulk::{self, Targets},
-    changes, describe, import, say_notes, warn,
+    bulk::{self, Done, Targets},
+    changes, describe, import, older, say_notes, warn,
 };
 use crate::{
     connect::Common,
@@ -64,7 +64,7 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     settings.base.take_if(|_| overwrite);
     let wording = wording.with_file(&settings.file_names);
     let (etag, request_id) = (targets.etag.clone(), targets.request_id.clone());
-    let change = Change { settings, edits: lists.edits()?, etag, request_id, wording: wording.clone() };
+    let mut change = Change { settings, edits: lists.edits()?, etag, request_id, wording: wording.clone() };
     if change.settings.fields.is_empty() && change.edits.is_empty() {
         return Err(Failure::usage("there is nothing to change. Give at least one setting, such as --budget").into());
     }
@@ -82,6 +82,10 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
             _ => names.into_iter().map(|name| name_of_one(Some(name), in_file)).collect::<Result<Vec<_>, _>>()?,
         }
     };
+    let Settings { spec, fields, file_names, .. } = &mut change.settings;
+    if !file_names.is_empty() && older::has_defaults(spec, fields) && older::is_older(&client, names.iter()).await? {
+        older::omit_defaults(spec, fields);
+    }
     if is_one && !targets.dry_run {
         let (updated, notes) = change.make(&client, &names[0]).await?;
         warn(output, &wording, &notes);
@@ -103,7 +107,8 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
                 change.make(&client, &name).await?.0.changes
             };
             let lines = changes::lines(&changes);
-            anyhow::Ok(if lines.is_empty() { bulk::UNCHANGED.to_owned() } else { lines.join("; ") })
+            let result = if lines.is_empty() { "unchanged".to_owned() } else { lines.join("; ") };
+            anyhow::Ok(Done { result, is_change: !lines.is_empty() })
         }
     };
     bulk::run(names, dry_run, &wording, output, act).await

@@ -2,7 +2,7 @@
 
 use andante_api::v1::{ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
 
-use super::{Report, group};
+use super::{Report, due_micros, group, statement_figures};
 use crate::{
     json,
     look::{self, in_line, money},
@@ -21,8 +21,27 @@ struct Column {
     cell: fn(&ReportFigures, usize) -> String,
 }
 
-const COLUMNS: [Column; 11] = [
-    Column { title: "spent", is_needed: |_| true, cell: |f, decimals| look::money_in_column(f.spent_micros, decimals) },
+const SPENT: Column =
+    Column { title: "spent", is_needed: |_| true, cell: |f, decimals| look::money_in_column(f.spent_micros, decimals) };
+const CREDITED: Column = Column {
+    title: "credited",
+    is_needed: |f| f.credited_micros > 0,
+    cell: |f, decimals| look::money_in_column(f.credited_micros, decimals),
+};
+const DUE: Column =
+    Column { title: "due", cell: |f, decimals| look::money_in_column(due_micros(f), decimals), ..CREDITED };
+const BILLED: Column = Column { title: "billed", is_needed: |_| true, cell: |f, _| f.billed.to_string() };
+const REVERSED: Column =
+    Column { title: "reversed", is_needed: |f| f.reversed > 0, cell: |f, _| f.reversed.to_string() };
+const UNFUNDED: Column =
+    Column { title: "unfunded", is_needed: |f| f.unfunded > 0, cell: |f, _| f.unfunded.to_string() };
+
+const STATEMENT_COLUMNS: [Column; 6] = [BILLED, REVERSED, UNFUNDED, Column { title: "amount", ..SPENT }, CREDITED, DUE];
+
+const COLUMNS: [Column; 15] = [
+    SPENT,
+    CREDITED,
+    DUE,
     Column {
         title: "planned",
         is_needed: |f| f.planned_micros > 0,
@@ -33,7 +52,9 @@ const COLUMNS: [Column; 11] = [
         is_needed: |f| f.planned_micros > 0,
         cell: |f, _| look::of_plan(f.spent_micros, f.planned_micros),
     },
-    Column { title: "billed", is_needed: |_| true, cell: |f, _| f.billed.to_string() },
+    BILLED,
+    REVERSED,
+    UNFUNDED,
     Column {
         title: "goal plays",
         is_needed: |f| f.goal_plays + f.planned_plays > 0,
@@ -48,12 +69,12 @@ const COLUMNS: [Column; 11] = [
 ];
 
 pub(super) fn table(report: &Report) -> String {
-    let Report { group_by, summary, rows } = report;
+    let Report { group_by, summary, rows, .. } = report;
     let total = summary.total.unwrap_or_default();
     let columns: Vec<&Column> = COLUMNS.iter().filter(|column| (column.is_needed)(&total)).collect();
     let titles = group_by.iter().map(json::name).chain(columns.iter().map(|column| column.title.to_owned()));
     let mut table = look::table(titles.chain([String::new()]).collect::<Vec<_>>());
-    let decimals = look::decimals(rows.iter().flat_map(|row| row.figures).map(|figures| figures.spent_micros));
+    let decimals = decimals(rows);
     // The bars compare money, unless the report has none.
     let size = |figures: &ReportFigures| if total.spent_micros > 0 { figures.spent_micros } else { figures.goal_plays };
     let largest = rows.iter().flat_map(|row| &row.figures).map(size).max().unwrap_or(0).max(1);
@@ -85,20 +106,16 @@ pub(super) fn statement(report: &Report) -> String {
     let Report { summary, rows, .. } = report;
     let mut parts = Vec::new();
     for rows in rows.chunk_by(|one, other| one.owner == other.owner) {
-        let figures: Vec<ReportFigures> = rows.iter().map(|row| row.figures.unwrap_or_default()).collect();
-        let decimals = look::decimals(figures.iter().map(|figures| figures.spent_micros));
-        let mut table = look::table(["campaign", "billed", "amount"]);
-        for (row, figures) in rows.iter().zip(&figures) {
-            table.add_row([
-                campaign(row),
-                figures.billed.to_string(),
-                look::money_in_column(figures.spent_micros, decimals),
-            ]);
+        let (total, decimals) = (statement_figures(rows), decimals(rows));
+        let columns: Vec<&Column> = STATEMENT_COLUMNS.iter().filter(|column| (column.is_needed)(&total)).collect();
+        let mut table =
+            look::table(["campaign"].into_iter().chain(columns.iter().map(|column| column.title)).collect::<Vec<_>>());
+        let named = rows.iter().map(|row| (campaign(row), row.figures.unwrap_or_default()));
+        for (name, figures) in named.chain([("total".to_owned(), total)]) {
+            let cells = columns.iter().map(|column| (column.cell)(&figures, decimals));
+            table.add_row([name].into_iter().chain(cells).collect::<Vec<_>>());
         }
-        let sum = |value: fn(&ReportFigures) -> u64| figures.iter().map(value).fold(0, u64::saturating_add);
-        let amount = look::money_in_column(sum(|figures| figures.spent_micros), decimals);
-        table.add_row(["total".to_owned(), sum(|figures| figures.billed).to_string(), amount]);
-        look::align_right(&mut table, 1..3);
+        look::align_right(&mut table, 1..=columns.len());
         parts.push(format!("Statement for {} {}\n{table}\n", in_line(&rows[0].owner), heading(summary, "")));
     }
     if parts.is_empty() {
@@ -106,6 +123,11 @@ pub(super) fn statement(report: &Report) -> String {
     }
     parts.extend(remarks(summary));
     parts.join("\n")
+}
+
+/// The decimals that show the billed and the credited money of all rows exactly.
+fn decimals(rows: &[ReportRow]) -> usize {
+    look::decimals(rows.iter().flat_map(|row| row.figures).flat_map(|f| [f.spent_micros, f.credited_micros]))
 }
 
 /// What a reader must know before relying on the figures.
@@ -118,6 +140,9 @@ pub(super) fn remarks(summary: &ReportSummary) -> Vec<String> {
             "The amounts can still change. They are final from {} on.",
             time::show(summary.final_from_ms)
         ));
+    }
+    if summary.total.is_some_and(|total| total.unfunded > 0) {
+        remarks.push("Unfunded plays were reported late, when no money was left. They cost nothing.".to_owned());
     }
     if summary.undated_micros > 0 {
         remarks.push(format!(

@@ -3,7 +3,7 @@
 use super::{Reading, amount};
 
 /// The columns of an export, in their order, each with the setting that it holds.
-pub(super) const SETTINGS: [(&str, &str); 24] = [
+pub(super) const SETTINGS: [(&str, &str); 25] = [
     ("name", "name"),
     ("owner", "owner"),
     ("tracks", "track_ids"),
@@ -28,6 +28,7 @@ pub(super) const SETTINGS: [(&str, &str); 24] = [
     ("time_zone", "time_zone"),
     ("goal_plays", "goal_plays"),
     ("daily_cap_plays", "daily_cap_plays"),
+    ("late_window", "late_window_ms"),
 ];
 /// Columns that an import does not take over.
 pub(super) const TOLD: [&str; 3] = ["state", "settled", "billed"];
@@ -62,6 +63,8 @@ pub(super) enum Column {
     Micros(&'static str),
     /// A time, in UTC where its cell names no zone.
     Utc(&'static str),
+    /// The late window, with a number of days in each cell.
+    LateDays,
     /// Decides whether an import takes the campaign.
     State,
     /// The money that had been billed at the export, as an amount.
@@ -104,6 +107,8 @@ impl Column {
             "pricemicros" => Self::Micros("price_micros"),
             "dailycap" | "dailybudget" => Self::Setting("daily_cap_micros"),
             "dailycapmicros" => Self::Micros("daily_cap_micros"),
+            "latewindow" => Self::Setting("late_window_ms"),
+            "latewindowdays" | "latewindow(days)" | "latewindowindays" | "latedays" => Self::LateDays,
             "labels" | "label" => Self::Setting("labels"),
             "state" => Self::State,
             "settled" => Self::Settled,
@@ -133,6 +138,7 @@ impl Column {
     pub(super) fn setting(self) -> Option<&'static str> {
         match self {
             Self::Setting(field) | Self::Micros(field) | Self::Utc(field) => Some(field),
+            Self::LateDays => Some("late_window_ms"),
             _ => None,
         }
     }

@@ -233,6 +233,11 @@ impl Reader<'_> {
             }
             Column::Setting("min_stream_ms") => spec.min_stream_ms = typed::milliseconds(cell)?,
             Column::Setting("hold_ms") => spec.hold_ms = typed::milliseconds(cell)?,
+            Column::Setting("late_window_ms") => spec.late_window_ms = Some(typed::late_window(cell)?),
+            Column::LateDays => {
+                let with_unit = value::whole(cell).map_or_else(|_| cell.to_owned(), |days| format!("{days}d"));
+                spec.late_window_ms = Some(typed::late_window(&with_unit)?);
+            }
             Column::Setting("relevance_floor") => spec.relevance_floor = value::decimal(cell)?,
             Column::Setting("relative_floor") => spec.relative_floor = value::decimal(cell)?,
             Column::Setting("boost_cap") => spec.boost_cap = value::decimal(cell)?,

@@ -33,6 +33,7 @@ fn campaign() -> Campaign {
         time_zone: "Europe/Paris".into(),
         goal_plays: 9,
         daily_cap_plays: 4,
+        late_window_ms: Some(604_800_000),
     };
     let ledger = Ledger { settled_micros: 1_500_000, billed: 750, ..Default::default() };
     let state = CampaignState::Paused.into();
@@ -108,11 +109,11 @@ fn numbers_with_three_decimals_are_no_thousands() {
 fn an_export_looks_like_this() {
     let columns = "name,owner,tracks,markets,surfaces,start,end,budget,price,billable,";
     assert!(header(COMMAS).starts_with(columns));
-    assert!(header(COMMAS).ends_with(",labels,state,settled,billed,relative_floor,display_name,daily_cap,time_zone,goal_plays,daily_cap_plays,version"));
+    assert!(header(COMMAS).ends_with(",labels,state,settled,billed,relative_floor,display_name,daily_cap,time_zone,goal_plays,daily_cap_plays,late_window,version"));
     let expected = "'2026-01,\"'=Label, \"\"Inc\"\"\",007; nl-02; spotify:track:x,NO; SE,radio,\
                     2026-01-05 08:00 UTC,2026-02-04 08:00:00.123 UTC,1234567.89,0.002,IMPRESSION,\
                     30000,2700000,0.25,1.5,3,86400000,0.6,\
-                    genre=folk; lang=sv,PAUSED,1.50,750,0.75,Été;'=1+1,20.00,Europe/Paris,9,4,v3-17@55";
+                    genre=folk; lang=sv,PAUSED,1.50,750,0.75,Été;'=1+1,20.00,Europe/Paris,9,4,7 days,v3-17@55";
     assert_eq!(row(&campaign(), COMMAS), expected);
 }
 
@@ -184,6 +185,25 @@ fn what_can_t_be_read_for_sure_is_refused_with_its_place() {
         let error = read(text.to_owned()).map(|_| ()).expect_err(text);
         assert!(error.contains(expected), "{text}: {error}");
     }
+}
+
+#[test]
+fn a_late_window_has_its_unit_in_the_cell_or_in_the_header() {
+    let two_days = Some(172_800_000);
+    for (column, cell, expected) in [
+        ("Late window", "2 days", two_days),
+        ("late_window_ms", "172800000", two_days),
+        ("Late window (days)", "2", two_days),
+        ("late_window_days", "48h", two_days),
+        ("late_window", "none", Some(0)),
+        ("late_window", "", None),
+    ] {
+        let given = read_one(&format!("name,{column}\nc,{cell}\n"));
+        assert_eq!(given.spec.late_window_ms, expected, "{column}: {cell}");
+        assert_eq!(given.fields.contains(&"late_window_ms".to_owned()), expected.is_some(), "{column}: {cell}");
+    }
+    let error = read("name,late_window\nc,7\n".to_owned()).expect_err("the unit is missing");
+    assert_eq!(error, "line 2, late_window: \"7\" has no unit. For 7 days, write 7d");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::{
     column::{SETTINGS, TOLD, TOLD_AFTER, VERSION},
     date, list,
 };
-use crate::{json, look::money};
+use crate::{json, look::money, time};
 
 /// The first row of an export.
 pub(crate) fn header(dialect: Dialect) -> String {
@@ -64,6 +64,7 @@ pub(crate) fn row(campaign: &Campaign, dialect: Dialect) -> String {
         "time_zone" => cell::write(&spec.time_zone),
         "goal_plays" => spec.goal_plays.to_string(),
         "daily_cap_plays" => spec.daily_cap_plays.to_string(),
+        "late_window_ms" => spec.late_window_ms.map(time::window).unwrap_or_default(),
         _ => cell::write(&joined_labels(&spec.labels)),
     });
     let told = [json::name(campaign.state()), decimal(money(ledger.settled_micros)), ledger.billed.to_string()];

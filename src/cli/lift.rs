@@ -1,0 +1,178 @@
+//! `andante lift`.
+
+use std::process::ExitCode;
+
+use super::{
+    connect::Common,
+    look::{self, bar, counted, in_line, money},
+    output::Output,
+    typed,
+};
+use andante_api::v1::{GetLiftRequest, GetLiftResponse, LiftEstimate};
+
+const HOW_TO_START: &str = "To measure lift, ask the ranker's team to hold out a share of the listeners, such as 10 %. \
+                            The ranker claims their offers with `hold_out`, and those of all other listeners with \
+                            `measures_lift`.";
+const TOO_FEW_LISTENERS: &str = "A campaign counts only once it has several promoted and several held-out listeners.";
+
+/// Options of `andante lift`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante lift spring-ep
+  andante lift --owner northlight")]
+pub(super) struct Args {
+    /// The name of the campaign. Default: all campaigns together.
+    #[arg(value_name = "CAMPAIGN", value_parser = typed::filter)]
+    campaign: Option<String>,
+    /// Include only the campaigns of this owner. Their results are added up, so small campaigns get an answer sooner.
+    #[arg(long, value_parser = typed::filter)]
+    owner: Option<String>,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+pub(super) async fn run(Args { campaign, owner, common }: Args) -> anyhow::Result<ExitCode> {
+    let output = Output::new(common.json);
+    let subject = match (&campaign, &owner) {
+        (Some(campaign), _) => in_line(campaign).into_owned(),
+        (None, Some(owner)) => format!("the campaigns of {}", in_line(owner)),
+        (None, None) => "all campaigns".to_owned(),
+    };
+    let request = GetLiftRequest { campaign: campaign.unwrap_or_default(), owner: owner.unwrap_or_default() };
+    let client = common.client()?;
+    let waiting = bar(output.is_json(), None, "{spinner} reading the campaigns {elapsed}");
+    waiting.enable_steady_tick(std::time::Duration::from_millis(200));
+    let lift = client.lift(request).await;
+    waiting.finish_and_clear();
+    output.result(&lift?, |lift| describe(lift, &subject))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn describe(lift: &GetLiftResponse, subject: &str) -> String {
+    if lift.campaigns + lift.campaigns_left_out == 0 {
+        return format!("The lift of {subject} is unknown, because no placement has been measured.\n{HOW_TO_START}");
+    }
+    let mut lines = match &lift.estimate {
+        Some(estimate) => sentences(estimate, subject, &lift.currency),
+        None => vec![format!("There is not enough data yet to estimate the lift of {subject}."), needed(lift)],
+    };
+    let mut table = look::table(["listeners", "placements", "streams", "streamed"]);
+    for (name, group) in [("promoted", lift.promoted), ("held out", lift.held_out)] {
+        let group = group.unwrap_or_default();
+        let share = format!("{:.1} %", 100.0 * group.streams as f64 / group.placements.max(1) as f64);
+        table.add_row([name.to_owned(), group.placements.to_string(), group.streams.to_string(), share]);
+    }
+    look::align_right(&mut table, 1..4);
+    lines.push(table.to_string());
+    if lift.campaigns == 0 {
+        let has_hold_outs = lift.held_out.is_some_and(|group| group.placements > 0);
+        lines.push((if has_hold_outs { TOO_FEW_LISTENERS } else { HOW_TO_START }).to_owned());
+        return lines.join("\n");
+    }
+    if lift.campaigns + lift.campaigns_left_out > 1 {
+        lines.push(format!("The figures cover {}.", counted(lift.campaigns, "campaign")));
+    }
+    if lift.campaigns_left_out > 0 {
+        let left_out = counted(lift.campaigns_left_out, "campaign");
+        lines.push(format!("They leave out {left_out} with too few promoted or held-out listeners."));
+    }
+    lines.join("\n")
+}
+
+fn needed(lift: &GetLiftResponse) -> String {
+    let needs = [(lift.promoted_needed, "more promoted placement"), (lift.held_out_needed, "more hold-out")];
+    let needs: Vec<String> = needs.iter().filter(|(count, _)| *count > 0).map(|(n, what)| counted(*n, what)).collect();
+    if needs.is_empty() {
+        return "An estimate needs the placements of more listeners.".to_owned();
+    }
+    format!("An estimate needs about {}.", needs.join(" and "))
+}
+
+fn sentences(estimate: &LiftEstimate, subject: &str, currency: &str) -> Vec<String> {
+    let &LiftEstimate { additional_streams, additional_streams_low: low, additional_streams_high: high, .. } = estimate;
+    // The interval is rounded outwards, so that it never excludes 0 by rounding alone.
+    let interval = format!("95 % interval: {} to {}", low.floor() as i64, high.ceil() as i64);
+    let streams = counted(additional_streams.abs().round() as u64, "stream");
+    let verb = if additional_streams.round() < 0.0 { "lost" } else { "added" };
+    let mut lines = vec![format!("The promotion of {subject} {verb} about {streams} ({interval}).")];
+    lines.push(String::from(if low > 0.0 {
+        "The effect is clear, because the whole interval is above 0."
+    } else if high < 0.0 {
+        "The promotion clearly did harm, because the whole interval is below 0."
+    } else {
+        "The effect is not clear, because the interval includes 0. More placements will narrow it."
+    }));
+    // Campaigns with a goal in plays bill no money.
+    if let Some(micros) = estimate.price_micros.filter(|micros| *micros > 0.0) {
+        let lowest = price(estimate.price_low_micros.unwrap_or(0.0));
+        let range = match estimate.price_high_micros {
+            Some(highest) => format!("{lowest} to {}", price(highest)),
+            None => format!("{lowest} or more"),
+        };
+        let amount = format!("{} {currency}", price(micros));
+        lines.push(format!("One additional stream cost about {} (95 % interval: {range}).", amount.trim_end()));
+    }
+    lines
+}
+
+/// An amount with two significant digits, because an estimate is no more precise than that.
+fn price(micros: f64) -> String {
+    money(format!("{micros:.1e}").parse::<f64>().unwrap_or(micros).round() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use andante_api::v1::LiftGroup;
+
+    fn lift(estimate: Option<[f64; 3]>) -> GetLiftResponse {
+        let price = |streams: f64| (streams > 0.0).then(|| 40e6 / streams);
+        let estimate = estimate.map(|[low, streams, high]| LiftEstimate {
+            additional_streams: streams,
+            additional_streams_low: low,
+            additional_streams_high: high,
+            price_micros: price(streams),
+            price_low_micros: price(high),
+            price_high_micros: price(low),
+        });
+        GetLiftResponse {
+            currency: "EUR".into(),
+            campaigns: 1,
+            promoted: Some(LiftGroup { placements: 4_000, streams: 2_000 }),
+            held_out: Some(LiftGroup { placements: 450, streams: 150 }),
+            estimate,
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_clear_effect_has_its_streams_and_their_price() {
+        insta::assert_snapshot!(describe(&lift(Some([470.2, 666.7, 863.1])), "spring-ep"), @"
+        The promotion of spring-ep added about 667 streams (95 % interval: 470 to 864).
+        The effect is clear, because the whole interval is above 0.
+        One additional stream cost about 0.06 EUR (95 % interval: 0.046 to 0.085).
+        ┌─────────────────────────────────────────────┐
+        │ listeners   placements   streams   streamed │
+        ╞═════════════════════════════════════════════╡
+        │ promoted          4000      2000     50.0 % │
+        │ held out           450       150     33.3 % │
+        └─────────────────────────────────────────────┘
+        ");
+    }
+
+    #[test]
+    fn an_effect_that_is_uncertain_harmful_or_unknown_is_never_called_a_success() {
+        let few = GetLiftResponse { held_out_needed: 60, campaigns_left_out: 2, ..lift(None) };
+        let unsplit = GetLiftResponse { campaigns: 0, campaigns_left_out: 1, held_out: None, ..lift(None) };
+        for (lift, expected) in [
+            (lift(Some([-50.0, 100.0, 250.0])), ["The effect is not clear", "0.40 EUR (95 % interval: 0.16 or more)"]),
+            (lift(Some([-300.0, -200.0, -100.0])), ["lost about 200 streams", "clearly did harm"]),
+            (few, ["needs about 60 more hold-outs.", "leave out 2 campaigns"]),
+            (unsplit, ["not enough data", HOW_TO_START]),
+            (GetLiftResponse::default(), ["The lift of c is unknown", HOW_TO_START]),
+        ] {
+            let text = describe(&lift, "c");
+            assert!(expected.iter().all(|part| text.contains(part)) && !text.contains("is clear"), "{text}");
+        }
+    }
+}
