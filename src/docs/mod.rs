@@ -18,6 +18,9 @@ pub mod spreadsheets {}
 #[doc = include_str!("reports.md")]
 pub mod reports {}
 
+#[doc = include_str!("data.md")]
+pub mod data {}
+
 #[doc = include_str!("clients.md")]
 pub mod clients {}
 

@@ -119,7 +119,7 @@ pub(super) async fn delete(Delete { reader: name, yes, common }: Delete) -> anyh
 fn loss(reader: &FeedReader) -> String {
     let rows = match reader.lag_rows {
         0 => "has acknowledged all its rows".to_owned(),
-        rows => format!("would lose up to {} of the last {}", counted(rows, "row"), age(reader.lag_ms)),
+        rows => format!("would lose up to {} that it has not acknowledged", counted(rows, "row")),
     };
     format!("{:?} {rows}. A new reader starts again with opening rows, so an export needs a new target", reader.name)
 }
