@@ -1,4 +1,4 @@
-//! Exports the feed and the decision log of an Andante cluster as Parquet files. `src/docs/data.md` describes the files.
+//! Exports the feed and the decision log as Parquet files. `src/docs/data.md` describes the files.
 //!
 //! An [`Exporter`] keeps no state of its own. It repeats these steps for each shard:
 //!

@@ -30,7 +30,7 @@ pub(crate) struct Paired {
 #[boxed]
 pub(crate) async fn pair(client: &Client, target: &Target, options: &ExportOptions) -> Result<Paired, ExportError> {
     let name = &options.reader;
-    // A second process may be doing all this at the same time. It writes the name, creates the reader and writes the id,
+    // A second process may be doing the same. It writes the name, creates the reader and writes the id,
     // so these are read in the opposite order.
     let file = target.find_file(FEED, EXTENSION).await?;
     let id_in_file = file.as_deref().and_then(reader_id_of).map(str::to_owned);

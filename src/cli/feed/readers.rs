@@ -101,7 +101,7 @@ pub(super) async fn delete(Delete { reader: name, yes, common }: Delete) -> anyh
             None => return Err(Failure::new(REFUSED, format!("the reader {loss}. To delete it, pass --yes")).into()),
         }
     }
-    // The call is made even for a reader that is not listed, because an interrupted deletion can leave it on some shards.
+    // With --yes, the cluster decides whether the reader exists.
     match client.delete_feed_reader(&name).await {
         Err(CallError::Refused(status)) if status.code() == Code::NotFound => {
             // Otherwise an attempt of this call has deleted it, and its answer was lost.
