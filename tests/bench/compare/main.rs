@@ -15,6 +15,7 @@
 mod echo;
 mod encoded;
 mod etcd;
+mod feed;
 mod figures;
 mod nodes;
 mod process;
@@ -54,6 +55,9 @@ enum With {
     Slots,
     /// Settles on the second of `--programs` with settles on the first, in calls of 1 and of 100 outcomes.
     Settles,
+    /// Scores and settles with a reader of the feed and a 1 % decision log, with the same work without them. It also
+    /// prints the reader's lag.
+    Feed,
 }
 
 impl With {
@@ -125,6 +129,7 @@ fn main() -> anyhow::Result<()> {
             With::Offers => one_thread.block_on(programs::offers(&args))?,
             With::Slots => one_thread.block_on(programs::slots(&args))?,
             With::Settles => runtime.block_on(settles::compare(&args))?,
+            With::Feed => feed::compare(&args, &runtime, &one_thread)?,
         });
     }
     println!("\n{}", figures::table(&rows));

@@ -24,6 +24,7 @@ use super::{
     Args,
     cluster::{Cluster, Setup},
     encoded::{CLAIM, SCORE, call},
+    feed::Reader,
     figures::{Figure, Meter, Row},
     scores::{DEADLINE, Scored, mix},
 };
@@ -68,6 +69,15 @@ pub(crate) async fn slots(args: &Args) -> anyhow::Result<Vec<Row>> {
         sides.push(Side::start(program, mix(Flow::Slots)).await?);
     }
     measure(args, &sides, |side| format!("50 candidates, five slots: {}", args.programs[side].display())).await
+}
+
+/// A node that records 1 % of its decisions beside one that does not.
+pub(crate) async fn logged(args: &Args, program: &Path) -> anyhow::Result<Vec<Row>> {
+    let sides = [Side::start(program, mix(Flow::Offers)).await?, Side::start(program, mix(Flow::Offers)).await?];
+    let reader = Reader::start(&sides[1].node).await?;
+    let rows = measure(args, &sides, |_| "50 candidates, offers and five claims".into()).await?;
+    ensure!(reader.stop().await?.decisions > 0, "no decision was logged");
+    Ok(rows)
 }
 
 /// Returns one row for each side except the first, which is the baseline. `name` gets the position of the side.

@@ -20,7 +20,12 @@ use anyhow::ensure;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 
-use super::{Column, FLIGHT_MS, cluster::Cluster, memory_bytes, one_node, rest::timed};
+use super::{
+    Column, FLIGHT_MS,
+    cluster::{Cluster, Setup},
+    memory_bytes,
+    rest::timed,
+};
 
 const OWNERS: usize = 20;
 const RESTORED_AT_ONCE: usize = 200;
@@ -29,7 +34,10 @@ const MARKETS: [&[u8; 2]; 5] = [b"BR", b"DE", b"GB", b"SE", b"US"];
 const WITHIN: Duration = Duration::from_secs(900);
 
 pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
-    let mut cluster = one_node();
+    // The restore has some entries for each 200 campaigns. The log is purged, so the second node needs snapshots.
+    let snapshots = format!("settings.snapshot_every_entries={}", (size / RESTORED_AT_ONCE * 2 / 3).max(10));
+    let mut cluster =
+        Cluster::start(Setup::new(andante_testkit::optimised_program(), 1, 16).with_args(&["--set", &snapshots]));
     let templates: Vec<CampaignBackup> = (0..OWNERS).map(|owner| template(owner, days)).collect();
     let records = templates[0].campaign.iter().flat_map(|campaign| &campaign.archive);
     let each_bytes: usize = records.map(|record| record.value.len()).sum();
@@ -42,6 +50,8 @@ pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
     let lines = statement().iter().filter(|byte| **byte == b'\n').count();
     column.push(("statement", seconds(begun)));
     ensure!(lines == size + 1, "the statement has {lines} lines");
+    let by_day = ["report", "last-month..today", "--by", "owner,day", "--format", "csv"];
+    column.push(("report by owner and day", timed(|| assert!(cluster.command(0, &by_day).status.success()))));
     column.push(("stop", timed(|| cluster.terminate(0))));
     let begun = Instant::now();
     cluster.run(0);

@@ -10,6 +10,7 @@ mod block;
 #[path = "../compare/figures.rs"]
 #[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
 mod figures;
+mod late;
 mod live;
 mod midnight;
 mod rest;
@@ -46,6 +47,8 @@ enum Part {
     Midnight,
     /// A track is blocked on one of three nodes, while all of them make offers for it.
     Block,
+    /// The memory in which a book remembers tokens for a late window of 35 days.
+    Late,
 }
 
 /// Measures nodes with so many campaigns.
@@ -63,7 +66,7 @@ struct Args {
     /// Length of each measurement of scores, and of the load before them, in seconds.
     #[arg(long, default_value_t = 40)]
     seconds: u64,
-    /// The days on which each campaign of the part `archive` has delivered.
+    /// The days on which each campaign of the parts `archive` and `late` has delivered.
     #[arg(long, default_value_t = 30)]
     days: u64,
     /// Cargo says this to benchmarks.
@@ -85,6 +88,7 @@ fn main() -> anyhow::Result<()> {
                 Part::Archive => runtime.block_on(archive::measure(size, args.days))?,
                 Part::Midnight => runtime.block_on(midnight::measure(size, &args))?,
                 Part::Block => runtime.block_on(block::measure(size))?,
+                Part::Late => late::measure(size, args.days)?,
             };
             println!("{size}: {figures:?}");
             column.extend(figures);
