@@ -22,7 +22,7 @@ const PLAY: u64 = 1_000;
 const PRIOR_PLAYS: u64 = 20;
 /// The reserve exceeds the expected late plays by this many standard deviations. A larger margin leaves fewer plays
 /// unfunded and more money unspent.
-const MARGIN: f64 = 0.5;
+const MARGIN: f64 = 1.0;
 /// The largest part of a budget that is kept.
 const RESERVE_SHARE_MAX: f64 = 0.5;
 
@@ -105,14 +105,18 @@ mod tests {
     use super::*;
     use crate::day::DAY_MS;
 
-    /// The counts after some days with 950 punctual plays an hour, and 50 that come two days late.
-    fn after(days: u64) -> LateCounts {
-        let mut counts = LateCounts::default();
-        for now_ms in (100 * DAY_MS..(100 + days) * DAY_MS).step_by(3_600_000) {
+    /// Counts some days with 950 punctual plays an hour, and 50 that come two days late.
+    fn observe_days(counts: &mut LateCounts, first_day: u64, days: u64) {
+        for now_ms in (first_day * DAY_MS..(first_day + days) * DAY_MS).step_by(3_600_000) {
             (0..950).for_each(|_| counts.observe(now_ms, now_ms, false));
-            let late = if now_ms >= 102 * DAY_MS { 50 } else { 0 };
+            let late = if now_ms >= (first_day + 2) * DAY_MS { 50 } else { 0 };
             (0..late).for_each(|_| counts.observe(now_ms - 2 * DAY_MS, now_ms, true));
         }
+    }
+
+    fn after(days: u64) -> LateCounts {
+        let mut counts = LateCounts::default();
+        observe_days(&mut counts, 100, days);
         counts
     }
 
@@ -133,7 +137,7 @@ mod tests {
             // Two of seven days' late plays come after the flight, and all of them after their day.
             let LateReserve { flight_micros, day_micros } = after(days).reserve(&spec(100_000, 7, 7));
             assert!((14_000..15_200).contains(&flight_micros), "{flight_micros} after {days} days");
-            assert!((510..560).contains(&day_micros), "{day_micros} after {days} days");
+            assert!((550..600).contains(&day_micros), "{day_micros} after {days} days");
         }
     }
 
@@ -149,8 +153,9 @@ mod tests {
     fn learning_continues_after_a_clock_that_was_far_ahead() {
         let mut counts = after(6);
         counts.observe(9_000 * DAY_MS, 9_000 * DAY_MS, false);
-        counts.observe(104 * DAY_MS, 106 * DAY_MS, true);
-        assert_eq!(counts.period, 106 * DAY_MS / PERIOD_MS);
-        assert!(counts.reserve(&spec(100_000, 7, 7)).flight_micros > 10_000);
+        observe_days(&mut counts, 106, 6);
+        assert_eq!(counts.period, 112 * DAY_MS / PERIOD_MS - 1);
+        let reserve_micros = counts.reserve(&spec(100_000, 7, 7)).flight_micros;
+        assert!((12_000..15_200).contains(&reserve_micros), "{reserve_micros}");
     }
 }

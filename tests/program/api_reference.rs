@@ -17,11 +17,13 @@ use prost_types::{
 const CONTENTS: &str = "## Contents";
 
 /// The chapters in reading order, each with its `.proto` file.
-const CHAPTERS: [(&str, &str); 9] = [
+const CHAPTERS: [(&str, &str); 11] = [
     ("Scores and claims", "score"),
     ("Outcomes", "outcome"),
     ("Campaigns", "campaign"),
     ("Reports", "report"),
+    ("Lift", "lift"),
+    ("The feed and the decision log", "feed"),
     ("Node information", "server"),
     ("Cluster status and settings", "cluster"),
     ("Cluster operations", "operation"),

@@ -8612,7 +8612,7 @@ pub mod feed_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Sets the limit of each shard's backlog. A limit below the current backlog drops no row by itself, but new rows then
-        /// replace old ones.
+        /// replace old ones. The call needs the role `operator`.
         ///
         /// Safe to repeat.
         pub async fn set_feed_limit(
@@ -8798,7 +8798,7 @@ pub mod feed_service_server {
             tonic::Status,
         >;
         /// Sets the limit of each shard's backlog. A limit below the current backlog drops no row by itself, but new rows then
-        /// replace old ones.
+        /// replace old ones. The call needs the role `operator`.
         ///
         /// Safe to repeat.
         async fn set_feed_limit(

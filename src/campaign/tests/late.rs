@@ -215,7 +215,7 @@ fn a_campaign_is_not_purged_before_its_window_ends_and_a_deletion_ends_late_bill
     (0..2).for_each(|_| stage.wait(DAY_MS));
     assert_eq!(stage.settle(outcomes[..1].to_vec()), [BilledLate]);
     stage.delete(&[], "a");
-    assert_eq!((stage.bytes_of(TAIL), stage.settle(outcomes[1..].to_vec())[0]), (0, ClosedUnknown));
+    assert_eq!((stage.bytes_of(TAIL), stage.settle(outcomes[1..].to_vec())[0]), (0, UnknownCampaign));
     assert_eq!(stage.reverse(outcomes[0]), UnknownCampaign);
 }
 

@@ -16,7 +16,8 @@ use andante_campaign::{
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-const STEP_MS: u64 = 600_000;
+/// Each campaign gets this many opportunities in a step, which is ten times what it needs.
+const OPPORTUNITIES: u64 = 7;
 const WEEK_MS: u64 = 7 * DAY_MS;
 const PRICE_MICROS: u64 = 10;
 const HOLDER: Holder = Holder { node_id: 1, boot_id: 1, cell_epoch: 1 };
@@ -38,6 +39,7 @@ struct Market {
     book: Book,
     rng: StdRng,
     now_ms: u64,
+    step_ms: u64,
     /// The outcomes by the step at which they are reported.
     pending: BTreeMap<u64, Vec<Outcome>>,
 }
@@ -74,12 +76,11 @@ impl Market {
         StepTime { now_ms: self.now_ms, shard_time_ms: self.book.shard_time_ms(), today: None }
     }
 
-    /// Offers a campaign ten times the opportunities that it needs, and steps its controller whenever a node would.
+    /// Offers a campaign the opportunities of a step, and steps its controller whenever a node would.
     fn serve(&mut self, actor: &mut Actor) {
-        let campaign = self.book.campaign(actor.key).unwrap();
-        let (incarnation, opportunities) = (campaign.incarnation, campaign.spec.budget_micros / PRICE_MICROS / 70);
+        let incarnation = self.book.campaign(actor.key).unwrap().incarnation;
         let mut traffic = StepInput::default();
-        for left in (0..opportunities).rev() {
+        for left in (0..OPPORTUNITIES).rev() {
             let value: f64 = 2.0 * self.rng.random::<f64>();
             traffic.ratios[traffic.opportunities as usize % SAMPLES] = (value / PRICE_MICROS as f64) as f32;
             traffic.opportunities += 1;
@@ -113,13 +114,14 @@ impl Market {
         let delay_ms = if is_late { (-LATE_MEAN_MS * (1.0 - self.rng.random::<f64>()).ln()) as u64 } else { 0 };
         let (stream_ms, issued_s) = (if is_stream { 60_000 } else { 3_000 }, (self.now_ms / 1_000) as u32);
         let outcome = Outcome { kind: Kind::Stream.into(), stream_ms, last: true, issued_s, ..token };
-        self.pending.entry((self.now_ms + delay_ms) / STEP_MS + 1).or_default().push(outcome);
+        self.pending.entry((self.now_ms + delay_ms) / self.step_ms + 1).or_default().push(outcome);
     }
 
     fn step(&mut self, actor: &mut Actor, traffic: StepInput) {
         let now_ms = self.now_ms;
-        let runs_out =
-            actor.allowance.is_none_or(|(own, n)| own.current.issued == n || own.issue_until_ms < now_ms + STEP_MS);
+        let runs_out = actor
+            .allowance
+            .is_none_or(|(own, n)| own.current.issued == n || own.issue_until_ms < now_ms + self.step_ms);
         let seen =
             Observation { traffic, allowance: actor.allowance.map(|(own, _)| own), runs_out, ..Observation::default() };
         let decision = actor.controller.step(self.time(), self.book.campaign(actor.key).unwrap(), &seen);
@@ -139,8 +141,8 @@ impl Market {
     }
 
     fn advance(&mut self) {
-        self.now_ms += STEP_MS;
-        let (now_ms, outcomes) = (self.now_ms, self.pending.remove(&(self.now_ms / STEP_MS)).unwrap_or_default());
+        self.now_ms += self.step_ms;
+        let (now_ms, outcomes) = (self.now_ms, self.pending.remove(&(self.now_ms / self.step_ms)).unwrap_or_default());
         let close =
             CloseExpired { now_ms, skew_margin_ms: 5_000, retry_window_ms: 600_000, purge_after_ms: 90 * DAY_MS };
         self.apply(command::Kind::CloseExpired(close));
@@ -161,13 +163,14 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
             book: Book::new(),
             rng: StdRng::seed_from_u64(plays),
             now_ms: 20_900 * DAY_MS,
+            step_ms: 300_000_000 / plays,
             pending: BTreeMap::new(),
         };
         // The shard has seen no late play before the first week.
         let weeks = [1, 2].map(|week| {
             let mut actors: Vec<Actor> =
                 (0..campaigns).map(|number| market.create(format!("w{week}-{number}"), plays)).collect();
-            for _ in 0..WEEK_MS / STEP_MS {
+            for _ in 0..WEEK_MS / market.step_ms {
                 actors.iter_mut().for_each(|actor| market.serve(actor));
                 market.advance();
             }

@@ -16,14 +16,14 @@ use crate::stage::*;
 /// Returns its lift and the streams that the promotion has really added.
 fn run(seed: u64, plays: usize, held_out_share: f64, factor: f64) -> (Lift, f64) {
     let (mut rng, mut stage) = (StdRng::seed_from_u64(seed), Stage::new(0));
-    let mut tokens = stage.grant(plays as u32 * 10).into_iter();
+    let mut tokens = stage.grant(plays as u32 * 10 + 1_000).into_iter();
     let (mut outcomes, mut streams, mut added) = (Vec::new(), 0, 0.0);
     while streams < plays {
         let (listener, hold_out, chance) =
             (rng.random(), rng.random_bool(held_out_share), 0.6 * rng.random::<f64>().powi(2));
         let placements = (-3.0 * (1.0 - rng.random::<f64>()).ln()).ceil() as usize;
-        for token in tokens.by_ref().take(placements) {
-            let token = Outcome { listener, hold_out, measured: true, ..token };
+        for _ in 0..placements {
+            let token = Outcome { listener, hold_out, measured: true, ..tokens.next().unwrap() };
             outcomes.push(Outcome {
                 kind: if hold_out { Kind::NotUsed } else { Kind::Claimed }.into(),
                 last: false,

@@ -197,7 +197,9 @@ impl Model {
     pub(crate) fn apply(&mut self, command: &Command) -> Answer {
         let answer = match &command.kind {
             None => refused(Refusal::UnknownCommand),
-            Some(command::Kind::Reverse(_) | command::Kind::Feed(_)) => unreachable!("late.rs has the model for these"),
+            Some(command::Kind::Reverse(_) | command::Kind::Feed(_)) => {
+                unreachable!("late.rs has the model for these")
+            }
             Some(command::Kind::Create(c)) => self.create(c),
             Some(command::Kind::Update(u)) => self.update(u),
             Some(command::Kind::SetState(s)) => self.set_state(s),

@@ -137,7 +137,10 @@ proptest! {
                 bytes[bit / 8] ^= 1 << (bit % 8);
             }
             if let Ok(command) = Command::decode(&*bytes) {
-                model.apply(&command);
+                // A flipped bit can also make one of the two commands that the model does not know.
+                if !matches!(command.kind, Some(command::Kind::Reverse(_) | command::Kind::Feed(_))) {
+                    model.apply(&command);
+                }
                 book.apply(&command);
                 book.check().unwrap();
                 prop_assert_eq!(Book::restore(book.snapshot()).unwrap().digest(), book.digest());

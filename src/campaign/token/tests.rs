@@ -153,7 +153,7 @@ fn each_error_names_what_is_wrong() {
 #[test]
 fn keys_must_make_sense_and_are_never_shown() {
     assert_eq!(TokenKeys::new(1, vec![], 1), Err(TokenKeysError::Count));
-    assert_eq!(TokenKeys::new(1, vec![(0, [0; 32]); 5], 0), Err(TokenKeysError::Count));
+    assert_eq!(TokenKeys::new(1, vec![(0, [0; 32]); TOKEN_KEYS_MAX + 1], 0), Err(TokenKeysError::Count));
     assert_eq!(TokenKeys::new(1, vec![(1, [0; 32]), (1, [1; 32])], 1), Err(TokenKeysError::SameId));
     assert_eq!(TokenKeys::new(1, vec![(1, [0; 32])], 2), Err(TokenKeysError::NoCurrent));
     assert_eq!(format!("{:?}", keys()), "TokenKeys { cluster_incarnation: 1903326068, ids: [3, 4], current: 4, .. }");

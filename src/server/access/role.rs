@@ -136,6 +136,6 @@ mod tests {
     fn roles_survive_their_record_and_unknown_ones_allow_nothing() {
         let roles = Roles::from_iter([Role::Campaign, Role::Score]);
         assert_eq!(Roles::from_record(&roles.to_record()), roles);
-        assert!(Roles::from_record(&[0, 6, -1]).is_empty());
+        assert!(Roles::from_record(&[0, 8, -1]).is_empty());
     }
 }

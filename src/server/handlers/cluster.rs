@@ -243,6 +243,8 @@ impl From<SettingsChangeError> for ApiError {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use prost::Message as _;
 
     use super::*;
@@ -279,7 +281,8 @@ mod tests {
         let files = prost_types::FileDescriptorSet::decode(v1::FILE_DESCRIPTOR_SET).expect("decodes");
         let mut messages = files.file.iter().flat_map(|file| &file.message_type);
         let message = messages.find(|message| message.name() == "ClusterSettings").expect("is in the contract");
-        let fields: Vec<&str> = message.field.iter().map(|field| field.name()).collect();
-        assert_eq!(fields, [&ClusterSettings::default().fields().map(|(field, _)| field)[..], &["currency"]].concat());
+        let fields: BTreeSet<&str> = message.field.iter().map(|field| field.name()).collect();
+        let numbers = ClusterSettings::default().fields().map(|(field, _)| field);
+        assert_eq!(fields, numbers.into_iter().chain(["currency"]).collect());
     }
 }

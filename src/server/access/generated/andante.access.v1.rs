@@ -45,6 +45,10 @@ pub enum Role {
     Operator = 4,
     /// May read and watch campaigns. Feature level 4.
     Reader = 5,
+    /// May read the feed and the decision log. Feature level 4.
+    Feed = 6,
+    /// May reverse billed plays. Feature level 4.
+    Reversal = 7,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -59,6 +63,8 @@ impl Role {
             Self::Campaign => "ROLE_CAMPAIGN",
             Self::Operator => "ROLE_OPERATOR",
             Self::Reader => "ROLE_READER",
+            Self::Feed => "ROLE_FEED",
+            Self::Reversal => "ROLE_REVERSAL",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -70,6 +76,8 @@ impl Role {
             "ROLE_CAMPAIGN" => Some(Self::Campaign),
             "ROLE_OPERATOR" => Some(Self::Operator),
             "ROLE_READER" => Some(Self::Reader),
+            "ROLE_FEED" => Some(Self::Feed),
+            "ROLE_REVERSAL" => Some(Self::Reversal),
             _ => None,
         }
     }
