@@ -130,6 +130,8 @@ pub struct Traffic {
     /// By day of the week; most campaigns have seen a few of them.
     days: [Option<Box<Day>>; 7],
     last_ms: Option<u64>,
+    /// The beginning and the end of the latest long silence.
+    silence_ms: (u64, u64),
 }
 
 /// Counts over the mass in which they came.
@@ -164,6 +166,7 @@ impl Traffic {
             level: Ratio::default(),
             days: Default::default(),
             last_ms: None,
+            silence_ms: (0, 0),
         };
         if let Some(level) = level.filter(|l| l.is_finite() && *l > 0.0) {
             let mass = flight_ms as f64 * PRIOR_SHARE_OF_FLIGHT;
@@ -216,8 +219,7 @@ impl Traffic {
             return;
         }
         let n = n as f64;
-        let longest = self.level.value().map_or(OUTAGE_MS, |level| OUTAGE_MS.max(OUTAGE_SPACINGS / level));
-        let elapsed_ms = ((now_ms - last_ms) as f64).min(longest).min(HOURS as f64 * HOUR_MS as f64);
+        let elapsed_ms = self.without_outage_ms(last_ms, now_ms).min(HOURS as f64 * HOUR_MS as f64);
         self.last_ms = Some(now_ms);
         if elapsed_ms < 1.0 {
             // The same moment as the last call.
@@ -235,6 +237,20 @@ impl Traffic {
                 day.seen.iter_mut().chain(&mut day.exposure_ms).for_each(|v| *v *= keep);
             }
         }
+    }
+
+    /// The part of a silence that tells something about demand. One long silence is an outage. If another one follows
+    /// soon, they are the pauses of a ranker that works in batches.
+    fn without_outage_ms(&mut self, from_ms: u64, until_ms: u64) -> f64 {
+        let usual_ms = self.level.value().map_or(OUTAGE_MS, |level| OUTAGE_MS.max(OUTAGE_SPACINGS / level));
+        let silence_ms = (until_ms - from_ms) as f64;
+        if silence_ms <= usual_ms {
+            return silence_ms;
+        }
+        let (began_ms, ended_ms) = std::mem::replace(&mut self.silence_ms, (from_ms, until_ms));
+        let previous_ms = ended_ms - began_ms;
+        let is_pause = from_ms.saturating_sub(ended_ms) <= previous_ms;
+        silence_ms.min(if is_pause { usual_ms.max(2.0 * previous_ms as f64) } else { usual_ms })
     }
 
     /// Opportunities expected between two moments; `None` while nothing is known of the traffic.
@@ -416,6 +432,19 @@ mod tests {
         traffic.observe(MONDAY_MS + 4 * HOUR_MS, 10);
         let after = traffic.expected(MONDAY_MS, MONDAY_MS + HOUR_MS).unwrap();
         assert!((after / before - 1.0).abs() < 0.02, "{before} {after}");
+    }
+
+    #[test]
+    fn the_pauses_between_batches_are_not_outages() {
+        for (every_s, lasts_s) in [(300, 1), (300, 60), (1_800, 600)] {
+            let mut traffic = Traffic::new(Arc::new(Shape::flat()), 7 * DAY_MS, None);
+            for second in (0..86_400).filter(|second| second % every_s < lasts_s) {
+                traffic.observe(MONDAY_MS + second * 1000, 100);
+            }
+            let expected = traffic.expected(MONDAY_MS, MONDAY_MS + DAY_MS).unwrap();
+            let ratio = expected / (86_400 / every_s * lasts_s * 100) as f64;
+            assert!((0.9..1.1).contains(&ratio), "{ratio} with {lasts_s} s of every {every_s} s");
+        }
     }
 
     #[test]

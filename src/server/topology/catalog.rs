@@ -350,11 +350,12 @@ impl Catalog {
         let map = self.by_track.pin();
         let Err(taken) = map.try_insert(track, TrackEntries::One(entry.clone())) else { return };
         let others = taken.current.as_ref();
-        let mut entries: Vec<_> = others.iter().filter(|other| other.key() != entry.key()).cloned().collect();
-        entries.push(entry.clone());
         // Of equal offers the lower key wins, whatever the order of arrival was.
-        entries.sort_unstable_by_key(Entry::key);
-        map.insert(track, TrackEntries::Several(entries.into()));
+        let (before, after) = match others.binary_search_by_key(&entry.key(), Entry::key) {
+            Ok(at) => (&others[..at], &others[at + 1..]),
+            Err(at) => others.split_at(at),
+        };
+        map.insert(track, TrackEntries::Several(before.iter().chain([entry]).chain(after).cloned().collect()));
     }
 
     fn unlist(&self, track: u64, entry: &Entry) {
