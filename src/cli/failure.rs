@@ -84,6 +84,16 @@ impl Failure {
         lines.join("\n  ")
     }
 
+    /// The gRPC code, if a server has answered.
+    pub(super) fn code(&self) -> Option<&'static str> {
+        self.code
+    }
+
+    /// The invalid fields, each with the reason.
+    pub(super) fn violations(&self) -> &[(String, String)] {
+        &self.violations
+    }
+
     pub(super) fn to_json(&self) -> Value {
         let violations: Vec<Value> =
             self.violations.iter().map(|(field, why)| json!({"field": field, "description": why})).collect();

@@ -11,6 +11,7 @@ mod cluster;
 mod cluster_settings;
 mod completions;
 mod connect;
+mod console;
 mod debug;
 mod demo;
 #[cfg(test)]
@@ -69,7 +70,7 @@ const VERSION: &str = if andante_machine::mutants::BUILT_IN {
 enum Command {
     /// Run a node.
     ///
-    /// By default the node keeps its data in ./andante-data. It serves gRPC on 127.0.0.1:7400, metrics and health
+    /// By default the node keeps its data in ./andante-data. It serves gRPC and the console on 127.0.0.1:7400, metrics and health
     /// checks on 127.0.0.1:7401, and other nodes on 127.0.0.1:7402. Options override environment variables (such as
     /// ANDANTE_GRPC or ANDANTE_SETTINGS__TICK_MS), and environment variables override the configuration file. SIGTERM
     /// or Ctrl-C shuts the node down gracefully. A second signal stops it at once.

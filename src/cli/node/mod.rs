@@ -29,10 +29,14 @@ use self::{
     actors::Actors,
     check::{Checked, check_files, describe},
     membership::{forms, peer_config, start},
-    signals::{stop_signal, tell_systemd, tell_when_ready},
+    signals::{tell_systemd, tell_when_ready},
 };
-pub(super) use self::{args::Args, signals::signal};
-use super::{failure::Failure, output::Output};
+pub(super) use self::{args::Args, signals::{signal, stop_signal}};
+use super::{
+    console::{self, Protection},
+    failure::Failure,
+    output::Output,
+};
 use andante_server::{
     access::{CertificateSource, ServerTls},
     config::{self, Config, Loaded, LogFormat},
@@ -108,6 +112,7 @@ async fn server_tls(config: &Config, node: &Node, env: &Env) -> anyhow::Result<O
 #[derive(Debug, Serialize)]
 struct Running {
     grpc: String,
+    console: Option<String>,
     http: String,
     peer: String,
     data_dir: PathBuf,
@@ -118,9 +123,10 @@ struct Running {
 
 impl Running {
     fn sentence(&self) -> String {
-        let Self { grpc, http, peer, data_dir, node_id, boot_id, shards } = self;
+        let Self { grpc, console, http, peer, data_dir, node_id, boot_id, shards } = self;
         let node = format!("node {node_id} (boot {boot_id}, {shards} shards, data in {})", data_dir.display());
-        format!("{node} serves gRPC on {grpc}, metrics and probes on {http}, peers on {peer}")
+        let console = console.as_ref().map(|url| format!(", the console on {url}")).unwrap_or_default();
+        format!("{node} serves gRPC on {grpc}, metrics and probes on {http}, peers on {peer}{console}")
     }
 }
 
@@ -165,8 +171,12 @@ async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow:
     let _traces = telemetry::export_traces(config.otlp_endpoint.as_deref(), instance);
     let (tls, auth) = (server_tls(&config, &node, &env).await?, config.auth_on());
     let scheme = if tls.is_some() { "https" } else { "http" };
+    let protection = Protection { needs_token: auth, has_tls: tls.is_some(), host_names: config.certificate_names() };
+    // A browser cannot open an address such as 0.0.0.0.
+    let host = if grpc.ip().is_unspecified() { format!("localhost:{}", grpc.port()) } else { grpc.to_string() };
     let running = Running {
         grpc: format!("{scheme}://{grpc}"),
+        console: config.console.then(|| format!("{scheme}://{host}/")),
         http: format!("http://{http}"),
         peer: node.peer_addr().to_string(),
         data_dir: config.data_dir,
@@ -199,6 +209,7 @@ async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow:
         tls,
         auth,
         connection_age: Duration::from_millis(config.max_connection_age_ms),
+        pages: config.console.then(|| console::pages(protection, &env)),
     };
     // The reason why the node must stop at once, if there is one.
     let (fatal, mut was_fatal) = oneshot::channel();

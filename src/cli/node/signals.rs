@@ -36,7 +36,7 @@ pub(super) fn tell_systemd(state: NotifyState<'_>) {
 }
 
 /// Waits for what stops a node: SIGTERM, Ctrl-C, or the end of its terminal.
-pub(super) async fn stop_signal() -> &'static str {
+pub(in super::super) async fn stop_signal() -> &'static str {
     tokio::select! {
         signal = signal() => signal,
         signal = hangup() => signal,

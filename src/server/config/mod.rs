@@ -49,6 +49,8 @@ documented! {
         pub data_dir: PathBuf,
         /// The address on which the node listens for clients.
         pub grpc: SocketAddr,
+        /// Serve the web console on the `grpc` address.
+        pub console: bool,
         /// The address on which the node serves metrics and health checks.
         pub http: SocketAddr,
         /// The address on which the node listens for the other nodes of its cluster.
@@ -78,7 +80,7 @@ documented! {
         /// A PEM file with the private key for `tls_cert`.
         pub tls_key: Option<PathBuf>,
         /// Additional host names and IP addresses to put in the certificate that the cluster issues, separated by
-        /// commas.
+        /// commas. The console of a node without access tokens also answers under these names.
         pub tls_names: Option<String>,
         /// Whether clients must send an access token: on, off or auto. Auto works as it does for `tls`.
         pub auth: Switch,
@@ -148,6 +150,7 @@ impl Default for Config {
         Self {
             data_dir: PathBuf::from("./andante-data"),
             grpc: SocketAddr::from(([127, 0, 0, 1], 7400)),
+            console: true,
             http: SocketAddr::from(([127, 0, 0, 1], 7401)),
             peer: SocketAddr::from(([127, 0, 0, 1], 7402)),
             advertise: None,

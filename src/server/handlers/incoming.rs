@@ -37,9 +37,10 @@ const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 const CROWDED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to answer the farewell of a server that stops. It contains a ping, which living clients answer at once.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Each HTTP/2 connection begins with these bytes, `PRI * HTTP/2.0` and some more. TLS never begins with a `P`.
+/// Each HTTP/2 connection begins with these bytes, `PRI * HTTP/2.0` and some more.
 const PREFACE_BYTES: usize = 24;
-const PREFACE_BEGINS: u8 = b'P';
+/// The first letters of that preface and of a browser's `GET`. TLS never begins with them.
+const PLAIN_BEGINS: [u8; 2] = *b"PG";
 
 /// A connection with its permit.
 pub(crate) struct Connection {
@@ -95,7 +96,7 @@ impl Places {
 }
 
 /// One of the connections allowed at once, counted as open until it is dropped.
-struct Permit {
+pub(super) struct Permit {
     open: Gauge,
     _permit: OwnedSemaphorePermit,
 }
@@ -107,7 +108,7 @@ impl Drop for Permit {
 }
 
 impl Connection {
-    fn new(io: Box<dyn Io>, permit: Option<Permit>) -> Self {
+    pub(super) fn new(io: Box<dyn Io>, permit: Option<Permit>) -> Self {
         Self {
             io,
             first: None,
@@ -187,14 +188,14 @@ pub(crate) async fn until_draining(mut draining: watch::Receiver<bool>) {
     let _ = draining.wait_for(|draining| *draining).await;
 }
 
-/// The same connection with TLS; `None`: the handshake failed. A client that speaks HTTP/2 without TLS keeps its
+/// The same connection with TLS; `None`: the handshake failed. A client that speaks HTTP without TLS keeps its
 /// connection, so that its calls can be told what they lack.
 async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter) -> Option<Connection> {
     let (limit, crowded) = (plain.patience(HANDSHAKE_TIMEOUT), plain.crowded);
     let shaken = async move {
         let first = plain.read_u8().await?;
         plain.first = Some(first);
-        if first == PREFACE_BEGINS {
+        if PLAIN_BEGINS.contains(&first) {
             plain.lacks_tls = true;
             return Ok(plain);
         }

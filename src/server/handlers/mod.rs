@@ -2,11 +2,11 @@
 //! and map errors.
 //!
 //! - [`Listeners`], [`serve`]: sockets, start and drain.
-//! - `validate`, `spec`, `mask`, `page`: requests, as pure functions.
+//! - `validate`, `spec`, `mask`, `review`, `page`: requests, as pure functions.
 //! - `call`: what all RPCs share: deadline, admission, metrics, span, panics. `shed`: refuses new requests under
 //!   overload.
 //! - `incoming`, `connections`: TLS, limits and the end of connections.
-//! - `http`, `monitor`: HTTP.
+//! - `http`, `monitor`: HTTP. `pages`: the place of the console on the gRPC port.
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
 //! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`, `backup`: the handlers.
@@ -38,7 +38,9 @@ mod monitor;
 mod operation;
 mod outcome;
 mod page;
+mod pages;
 mod report;
+mod review;
 mod score;
 mod serve;
 mod server;
@@ -51,4 +53,6 @@ mod watch;
 pub mod http;
 
 pub use import::doubts;
+pub use pages::Pages;
+pub use review::{Review, review_new, review_update, setting_changes};
 pub use serve::{Listeners, ServeConfig, serve};

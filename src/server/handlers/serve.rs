@@ -28,6 +28,7 @@ use super::{
     http,
     incoming::{Connection, connections},
     outcome::OutcomeHandler,
+    pages::{self, Pages},
     score::ScoreLayer,
     server::ServerHandler,
 };
@@ -71,12 +72,14 @@ pub struct ServeConfig {
     pub auth: bool,
     /// Clients are asked to open a new connection after about this time, and lose no call by it; zero: never.
     pub connection_age: Duration,
+    /// The web pages on the gRPC port, if it has any.
+    pub pages: Option<Pages>,
 }
 
 impl ServeConfig {
     /// Without TLS and authentication: for loopback addresses and trusted networks.
     pub fn plain(max_connections: u32, drain: Duration) -> Self {
-        Self { max_connections, drain, tls: None, auth: false, connection_age: Duration::ZERO }
+        Self { max_connections, drain, tls: None, auth: false, connection_age: Duration::ZERO, pages: None }
     }
 }
 
@@ -151,7 +154,9 @@ pub async fn serve<'a>(
     // Many tools know only this version.
     let reflection_v1alpha = reflection().build_v1alpha().context(failed)?;
 
+    let (pages, from_pages) = pages::start(config.pages);
     let router = Server::builder()
+        .accept_http1(pages.has_pages())
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .http2_max_pending_accept_reset_streams(Some(GIVEN_UP_REQUESTS_MAX))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -159,6 +164,7 @@ pub async fn serve<'a>(
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
+        .layer(pages)
         .layer(HomeLayer::new(&node.info().cluster_id))
         .layer(DetailsLayer)
         .layer(AuthLayer::new(Arc::clone(&node), config.auth))
@@ -185,7 +191,7 @@ pub async fn serve<'a>(
     }
     let accepted = connections(listeners.grpc, config.max_connections as usize, tls, node.metrics(), draining.clone());
     let ages = Ages { usual: config.connection_age, rng: Arc::clone(&env.rng) };
-    let grpc = serve_each(accepted, ages, draining.clone(), serve_one);
+    let grpc = serve_each(stream::select(accepted, from_pages), ages, draining.clone(), serve_one);
     let http = http::serve(listeners.http, Arc::clone(&node), draining);
 
     let mut grpc = std::pin::pin!(grpc);

@@ -5,7 +5,13 @@ use std::{fmt::Write as _, sync::Arc};
 use tonic::{Request, Response, Status};
 
 use super::{call::Api, error::ApiError};
-use crate::{campaigns::WriteError, node::ConfirmClockError, rpc::Method, settings::Settings};
+use crate::{
+    access::{Grant, Role},
+    campaigns::WriteError,
+    node::ConfirmClockError,
+    rpc::Method,
+    settings::Settings,
+};
 use andante_api::{CANDIDATES_MAX, EVENTS_MAX, MESSAGE_BYTES_MAX, PAGE_SIZE_MAX, v1};
 use andante_campaign::limits::{HOLD_MAX_MS, HOLD_MIN_MS, MICROS_MAX, TRACKS_MAX};
 
@@ -18,6 +24,8 @@ impl v1::server_service_server::ServerService for ServerHandler {
         request: Request<v1::GetServerInfoRequest>,
     ) -> Result<Response<v1::GetServerInfoResponse>, Status> {
         let api = &*self.0;
+        let token = request.extensions().get::<Grant>().map(|grant| &*grant.0);
+        let allowed = Role::ALL.into_iter().filter(move |role| token.is_none_or(|token| token.roles.allow(*role)));
         api.answer(Method::GetServerInfo, request.metadata(), "", |_| async move {
             let info = api.node.info();
             Ok(v1::GetServerInfoResponse {
@@ -31,6 +39,9 @@ impl v1::server_service_server::ServerService for ServerHandler {
                 clock_trusted: api.node.clock_trusted(),
                 now_ms: api.node.wall_ms(),
                 currency: api.node.cluster_settings().currency.into(),
+                token_name: token.map(|token| token.name.clone()).unwrap_or_default(),
+                roles: allowed.map(Role::number).collect(),
+                owners: token.map(|token| token.owners.clone()).unwrap_or_default(),
             })
         })
         .await

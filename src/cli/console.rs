@@ -1,0 +1,90 @@
+//! The web console, which every node serves on its client port.
+//!
+//! The console is a client like the commands, and shares their parsers and wording. Each request gets a client of its own
+//! with the visitor's token, so the API alone decides what a visitor may see and do. Nothing runs between requests.
+//!
+//! - [`guard`] checks every request and sets the security headers.
+//! - [`visit`] gives a handler its client, and puts its page into the layout. [`problem`] shows failures.
+//! - [`fields`] reads queries and forms. [`text`] formats values and commands.
+//! - The other modules have the pages. Their templates are in `templates`, and escape every value.
+
+mod campaigns;
+mod cluster;
+mod editing;
+mod fields;
+mod guard;
+mod login;
+mod problem;
+mod text;
+mod trial;
+mod visit;
+
+use std::sync::Arc;
+
+use andante_cluster::env::{CallerEnv, Env};
+use andante_server::handlers::Pages;
+use axum::{
+    Router,
+    http::{StatusCode, header::CONTENT_TYPE},
+    middleware::from_fn_with_state,
+    routing::get,
+};
+use tokio::sync::Semaphore;
+
+use self::problem::Problem;
+
+/// Pages that a node renders at once. Further requests wait, so that visitors cannot crowd out the rankers.
+const PAGES_AT_ONCE: usize = 8;
+
+/// The files that pages refer to, each with its path and type.
+const ASSETS: [(&str, &str, &str); 3] = [
+    (
+        "/assets/console.css",
+        "text/css; charset=utf-8",
+        concat!(
+            include_str!("console/assets/base.css"),
+            include_str!("console/assets/campaigns.css"),
+            include_str!("console/assets/editing.css"),
+            include_str!("console/assets/cluster.css"),
+        ),
+    ),
+    ("/assets/console.js", "text/javascript; charset=utf-8", include_str!("console/assets/console.js")),
+    ("/assets/icon.svg", "image/svg+xml", include_str!("console/assets/icon.svg")),
+];
+
+/// How the client port is protected.
+#[derive(Debug, Clone)]
+pub(crate) struct Protection {
+    pub(crate) needs_token: bool,
+    pub(crate) has_tls: bool,
+    /// The names under which a node without tokens answers, beside IP addresses.
+    pub(crate) host_names: Vec<String>,
+}
+
+/// What all requests share.
+struct Console {
+    protection: Protection,
+    /// Its network leads to this node's API.
+    env: CallerEnv,
+    places: Semaphore,
+}
+
+/// The routes of some pages.
+type Routes = Router<Arc<Console>>;
+
+pub(crate) fn pages(protection: Protection, env: &Env) -> Pages {
+    let (clock, rng) = (Arc::clone(&env.clock), Arc::clone(&env.rng));
+    Box::new(move |network| {
+        let env = CallerEnv { clock, network, rng };
+        let console = Arc::new(Console { protection, env, places: Semaphore::new(PAGES_AT_ONCE) });
+        let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {
+            routes.route(path, get(async move || ([(CONTENT_TYPE, kind)], content)))
+        });
+        [login::routes(), campaigns::routes(), editing::routes(), trial::routes(), cluster::routes()]
+            .into_iter()
+            .fold(assets, Routes::merge)
+            .fallback(async || Problem::new(StatusCode::NOT_FOUND, "The console has no page at this address."))
+            .layer(from_fn_with_state(Arc::clone(&console), guard::guard))
+            .with_state(console)
+    })
+}

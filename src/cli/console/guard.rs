@@ -1,0 +1,134 @@
+//! What every request passes: the checks against other sites, the limits and the security headers.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use axum::{
+    extract::{Request, State},
+    http::{HeaderMap, HeaderValue, StatusCode, header, uri::Authority},
+    middleware::Next,
+    response::{IntoResponse as _, Response},
+};
+use tokio::time::timeout;
+
+use super::{Console, Protection, fields::Fields, problem::Problem};
+
+/// The longest time for a request, including an upload and the wait for a free place.
+const REQUEST_MAX: Duration = Duration::from_secs(120);
+
+const HEADERS: [(&str, &str); 7] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+    let uri = request.uri().clone();
+    // A form that was sent cannot be sent again after the login.
+    let return_to = uri.path_and_query().filter(|_| request.method().is_safe()).map_or("/", |target| target.as_str());
+    let answer = async {
+        check(&console.protection, &request)?;
+        let is_asset = uri.path().starts_with("/assets/");
+        let _place = if is_asset { None } else { console.places.acquire().await.ok() };
+        Ok(next.run(request).await)
+    };
+    let too_slow = format!("The node did not finish this page within {} seconds.", REQUEST_MAX.as_secs());
+    let answer = timeout(REQUEST_MAX, answer).await.unwrap_or(Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, too_slow)));
+    let mut response = answer.unwrap_or_else(|problem| problem.into_response());
+    if let Some(problem) = response.extensions_mut().remove::<Problem>() {
+        response = problem.show(Fields::of_query(&uri).wants_json(), return_to);
+    }
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn check(protection: &Protection, request: &Request) -> Result<(), Problem> {
+    let named = request.uri().authority().cloned().or_else(|| text(request.headers(), "host")?.parse().ok());
+    let Some(host) = named else { return Err(Problem::new(StatusCode::BAD_REQUEST, "The request names no host.")) };
+    if !protection.needs_token && !is_own_name(&protection.host_names, host.host()) {
+        let text = "This node needs no token, so its console answers only under the node's own names. Use its IP \
+                    address, or add this name to the configuration key tls_names.";
+        return Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, text));
+    }
+    if !request.method().is_safe() && !is_same_origin(request.headers(), &host) {
+        return Err(Problem::new(StatusCode::FORBIDDEN, "This form was sent from another site, so it was ignored."));
+    }
+    Ok(())
+}
+
+/// Another site can make its own name resolve to this node, and then read the pages. It cannot do so with these names.
+fn is_own_name(names: &[String], host: &str) -> bool {
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || names.iter().any(|name| name.eq_ignore_ascii_case(host))
+}
+
+/// Browsers send at least one of the two headers with a form. A request without either comes from a script.
+fn is_same_origin(headers: &HeaderMap, host: &Authority) -> bool {
+    match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
+        (Some(site), _) => site == "same-origin" || site == "none",
+        (None, Some(_)) => {
+            text(headers, "origin").and_then(|origin| origin.split_once("://")).is_some_and(|(_, from)| host == from)
+        }
+        (None, None) => true,
+    }
+}
+
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    fn status(needs_token: bool, method: &str, headers: &[(&str, &str)]) -> u16 {
+        let protection = Protection { needs_token, has_tls: false, host_names: vec!["localhost".into()] };
+        let request = headers.iter().fold(Request::builder().method(method), |request, (k, v)| request.header(*k, *v));
+        check(&protection, &request.body(Body::empty()).unwrap())
+            .map_or_else(|problem| problem.status.as_u16(), |()| 200)
+    }
+
+    #[test]
+    fn a_node_without_tokens_answers_only_under_its_own_names() {
+        for (host, expected) in [
+            ("127.0.0.1:7400", 200),
+            ("[::1]:7400", 200),
+            ("LocalHost:7400", 200),
+            ("other.example:7400", 421),
+            ("localhost.other.example", 421),
+            ("127.0.0.1.other.example", 421),
+            ("", 400),
+        ] {
+            assert_eq!(status(false, "GET", &[("host", host)]), expected, "{host}");
+        }
+        assert_eq!(status(true, "GET", &[("host", "proxy.example")]), 200);
+    }
+
+    #[test]
+    fn a_form_is_accepted_only_from_the_same_origin() {
+        for (header, expected) in [
+            (("sec-fetch-site", "same-origin"), 200),
+            (("sec-fetch-site", "same-site"), 403),
+            (("sec-fetch-site", "cross-site"), 403),
+            (("origin", "http://localhost:7400"), 200),
+            (("origin", "http://localhost:8080"), 403),
+            (("origin", "null"), 403),
+            (("user-agent", "script"), 200),
+        ] {
+            for needs_token in [false, true] {
+                assert_eq!(status(needs_token, "POST", &[("host", "localhost:7400"), header]), expected, "{header:?}");
+                assert_eq!(status(needs_token, "GET", &[("host", "localhost:7400"), header]), 200, "{header:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Logging in and out. The browser keeps the access token in a cookie that scripts cannot read, so a login is valid on
+//! every node behind one address, and ends when the token is revoked.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::{
+    extract::State,
+    http::{
+        HeaderMap, StatusCode, Uri,
+        header::{AUTHORIZATION, COOKIE, SET_COOKIE},
+    },
+    response::{IntoResponse as _, Redirect, Response},
+    routing::{get, post},
+};
+
+use super::{
+    Console, Protection, Routes,
+    fields::Fields,
+    visit::{Answer, Layout, Visit, connect},
+};
+
+#[derive(Template)]
+#[template(path = "login.html")]
+struct Page<'a> {
+    next: &'a str,
+    was_refused: bool,
+}
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .route("/", get(async |visit: Visit| Redirect::to(visit.home())))
+        .route("/login", get(ask).post(log_in))
+        .route("/logout", post(log_out))
+}
+
+/// The token of a request. A script sends it as it does to the API.
+pub(super) fn token<'a>(protection: &Protection, headers: &'a HeaderMap) -> Option<&'a str> {
+    let values = |name| headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    let bearer = values(AUTHORIZATION).find_map(|value| value.strip_prefix("Bearer "));
+    let mut cookies = values(COOKIE).flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    let cookie = cookies.find(|(name, _)| *name == cookie_name(protection)).map(|(_, token)| token);
+    bearer.or(cookie).filter(|_| protection.needs_token)
+}
+
+/// With the prefix, a browser accepts the cookie only from this host and over TLS.
+fn cookie_name(protection: &Protection) -> &'static str {
+    if protection.has_tls { "__Host-andante" } else { "andante" }
+}
+
+/// An empty token removes the cookie.
+fn redirect_with(protection: &Protection, token: &str, to: &str) -> Response {
+    let (name, secure) = (cookie_name(protection), if protection.has_tls { "; Secure" } else { "" });
+    let age = if token.is_empty() { "; Max-Age=0" } else { "" };
+    let cookie = format!("{name}={token}; Path=/; HttpOnly; SameSite=Lax{secure}{age}");
+    ([(SET_COOKIE, cookie)], Redirect::to(to)).into_response()
+}
+
+/// The page that follows the login. It is never on another site.
+fn next(fields: &Fields) -> &str {
+    let next = fields.get("next");
+    let is_plain = next.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if is_plain && next.starts_with('/') && !next.starts_with("//") { next } else { "/" }
+}
+
+async fn ask(State(console): State<Arc<Console>>, uri: Uri) -> Response {
+    let query = Fields::of_query(&uri);
+    if !console.protection.needs_token {
+        return Redirect::to(next(&query)).into_response();
+    }
+    Layout::bare("Log in", &Page { next: next(&query), was_refused: false }).into_response()
+}
+
+async fn log_in(State(console): State<Arc<Console>>, form: Fields) -> Answer {
+    if !console.protection.needs_token {
+        return Ok(Redirect::to(next(&form)).into_response());
+    }
+    let token = form.get("token");
+    match connect(&console, Some(token)).await {
+        Ok(_) => Ok(redirect_with(&console.protection, token, next(&form))),
+        Err(problem) if problem.status == StatusCode::UNAUTHORIZED => {
+            Ok(Layout::bare("Log in", &Page { next: next(&form), was_refused: true }).into_response())
+        }
+        Err(problem) => Err(problem),
+    }
+}
+
+async fn log_out(State(console): State<Arc<Console>>) -> Response {
+    redirect_with(&console.protection, "", "/login")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_never_leads_to_another_site() {
+        let after = |typed: &str| next(&Fields::default().with("next", typed)).to_owned();
+        for elsewhere in ["", "https://other.example", "//other.example", "/\\other.example", "/\t/other.example"] {
+            assert_eq!(after(elsewhere), "/", "{elsewhere:?}");
+        }
+        assert_eq!(after("/campaign?name=a%20b"), "/campaign?name=a%20b");
+    }
+}

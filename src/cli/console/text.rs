@@ -1,0 +1,67 @@
+//! Values and commands as the pages show them.
+
+use jiff::{Timestamp, tz::TimeZone};
+
+/// A count with thousands separators, such as `12,345`.
+pub(super) fn count(number: u64) -> String {
+    let digits = number.to_string();
+    let separator = |at: usize| if at > 0 && (digits.len() - at).is_multiple_of(3) { "," } else { "" };
+    digits.chars().enumerate().map(|(at, digit)| format!("{}{digit}", separator(at))).collect()
+}
+
+/// An amount rounded to hundredths, such as `1,234.50 EUR`. An amount below 1, such as a price, keeps all its digits.
+pub(super) fn money(micros: impl Into<i128>, currency: &str) -> String {
+    let micros: i128 = micros.into();
+    let (sign, size) = (if micros < 0 { "−" } else { "" }, micros.unsigned_abs());
+    let amount = if size < 1_000_000 {
+        format!("0.{:0<2}", format!("{size:06}").trim_end_matches('0'))
+    } else {
+        let cents = (size + 5_000) / 10_000;
+        format!("{}.{:02}", count((cents / 100) as u64), cents % 100)
+    };
+    if currency.is_empty() { format!("{sign}{amount}") } else { format!("{sign}{amount}\u{a0}{currency}") }
+}
+
+/// A time such as `2027-03-14 09:30 CET`. An empty or unknown time zone means UTC.
+pub(super) fn time(ms: u64, time_zone: &str) -> String {
+    let zone = TimeZone::get(time_zone).unwrap_or(TimeZone::UTC);
+    let at = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
+    at.to_zoned(zone).strftime("%Y-%m-%d %H:%M %Z").to_string()
+}
+
+/// A message of the API as a sentence, with a capital letter and a full stop.
+pub(super) fn sentence(message: &str) -> String {
+    let mut letters = message.trim().chars();
+    let first: String = letters.next().into_iter().flat_map(char::to_uppercase).collect();
+    let end = if first.is_empty() || message.trim().ends_with(['.', '?', '!']) { "" } else { "." };
+    format!("{first}{}{end}", letters.as_str())
+}
+
+/// The command line for these arguments of `andante`. A POSIX shell passes each of them on unchanged.
+pub(super) fn command(arguments: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:,=%+@".contains(letter);
+    arguments.into_iter().fold("andante".to_owned(), |line, argument| match argument.as_ref() {
+        plain if !plain.is_empty() && plain.chars().all(is_plain) => format!("{line} {plain}"),
+        other => format!("{line} '{}'", other.replace('\'', r"'\''")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn amounts_are_rounded_but_prices_are_not() {
+        let table =
+            [(0, "0.00"), (4_500, "0.0045"), (500_000, "0.50"), (999_995_000, "1,000.00"), (-1_230_000, "−1.23")];
+        for (micros, expected) in table {
+            assert_eq!(money(micros, ""), expected);
+        }
+        assert_eq!(money(1_234_567_000_000_u64, "EUR"), "1,234,567.00\u{a0}EUR");
+    }
+
+    #[test]
+    fn a_command_quotes_what_a_shell_would_interpret() {
+        assert_eq!(command(["a-1", "", "it's $HOME; x"]), r"andante a-1 '' 'it'\''s $HOME; x'");
+    }
+}

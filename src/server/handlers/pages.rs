@@ -1,0 +1,129 @@
+//! Serves web pages on the client port, beside gRPC. The pages reach the API through connections inside the process, so
+//! they pass the same checks as any client.
+
+use std::{
+    future::Future,
+    io,
+    net::SocketAddr,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use andante_cluster::env::{Incoming, Io, Network};
+use futures::{
+    FutureExt as _, Stream, StreamExt as _,
+    future::{BoxFuture, Either},
+};
+use http::{
+    HeaderValue, Request, Response, StatusCode, Version,
+    header::{CONNECTION, CONTENT_TYPE},
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
+use tower::{Layer, Service, ServiceExt as _};
+
+use super::incoming::{Arrival, Connection};
+
+/// The buffer of a connection inside the process, in each direction.
+const BUFFER_BYTES: usize = 256 << 10;
+/// Connections inside the process that wait to be served.
+const WAITING_MAX: usize = 64;
+
+/// Builds the pages. Every address of the network that it gets leads to this node's API, without TLS.
+pub type Pages = Box<dyn FnOnce(Arc<dyn Network>) -> axum::Router + Send + Sync>;
+
+/// Returns the layer that serves the pages, and the connections that they open to the API.
+pub(super) fn start(pages: Option<Pages>) -> (PagesLayer, impl Stream<Item = Connection>) {
+    let (opened, connections) = mpsc::channel(WAITING_MAX);
+    let router = pages.map(|pages| pages(Arc::new(Inside(opened))));
+    (PagesLayer(router), ReceiverStream::new(connections).map(|io| Connection::new(io, None)))
+}
+
+struct Inside(mpsc::Sender<Box<dyn Io>>);
+
+#[tonic::async_trait]
+impl Network for Inside {
+    async fn connect(&self, _: &str) -> io::Result<Box<dyn Io>> {
+        let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+        self.0.send(Box::new(server)).await.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+        Ok(Box::new(client))
+    }
+
+    async fn listen(&self, _: SocketAddr) -> io::Result<Box<dyn Incoming>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// Passes gRPC calls on, and gives all other requests to the pages.
+#[derive(Clone)]
+pub(super) struct PagesLayer(Option<axum::Router>);
+
+impl PagesLayer {
+    pub(super) fn has_pages(&self) -> bool {
+        self.0.is_some()
+    }
+}
+
+impl<S> Layer<S> for PagesLayer {
+    type Service = WithPages<S>;
+
+    fn layer(&self, grpc: S) -> WithPages<S> {
+        WithPages { grpc, pages: self.0.clone() }
+    }
+}
+
+/// See [`PagesLayer`].
+#[derive(Clone)]
+pub(super) struct WithPages<S> {
+    grpc: S,
+    pages: Option<axum::Router>,
+}
+
+impl<S> Service<Request<Body>> for WithPages<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+    S::Error: 'static,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Either<S::Future, BoxFuture<'static, Result<S::Response, S::Error>>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.grpc.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        match &self.pages {
+            Some(pages) if !is_call(&request) => Either::Right(page(pages.clone(), request).map(Ok).boxed()),
+            _ => Either::Left(self.grpc.call(request)),
+        }
+    }
+}
+
+/// A browser uses HTTP/2 only with TLS. A foreign site can therefore not call a node that has neither TLS nor tokens,
+/// even if that site's name resolves to the node.
+fn is_call(request: &Request<Body>) -> bool {
+    let path = request.uri().path();
+    let is_grpc = |kind: &HeaderValue| kind.as_bytes().starts_with(b"application/grpc");
+    request.version() == Version::HTTP_2
+        && (path.starts_with("/andante.") || request.headers().get(CONTENT_TYPE).is_some_and(is_grpc))
+}
+
+fn page(pages: axum::Router, request: Request<Body>) -> impl Future<Output = Response<Body>> + Send {
+    let lacks_tls = request.extensions().get::<Arrival>().is_some_and(|arrival| arrival.lacks_tls);
+    let is_http_1 = request.version() != Version::HTTP_2;
+    async move {
+        let mut response = if lacks_tls {
+            let text = "This port uses TLS. Open the same address with https:// instead of http://.\n";
+            axum::response::IntoResponse::into_response((StatusCode::BAD_REQUEST, text))
+        } else {
+            pages.oneshot(request).await.unwrap_or_else(|never| match never {})
+        };
+        if is_http_1 {
+            // HTTP/1 has no pings, so an idle connection could keep its place for ever.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response.map(Body::new)
+    }
+}
