@@ -24,9 +24,9 @@ pub(super) fn money(micros: impl Into<i128>, currency: &str) -> String {
 
 /// A time such as `2027-03-14 09:30 CET`. An empty or unknown time zone means UTC.
 pub(super) fn time(ms: u64, time_zone: &str) -> String {
-    let zone = TimeZone::get(time_zone).unwrap_or(TimeZone::UTC);
+    let zone = andante_server::calendar::zone(time_zone).unwrap_or(TimeZone::UTC);
     let at = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or(Timestamp::MAX);
-    at.to_zoned(zone).strftime("%Y-%m-%d %H:%M %Z").to_string()
+    at.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M %Z").to_string()
 }
 
 /// A message of the API as a sentence, with a capital letter and a full stop.
