@@ -1,5 +1,7 @@
 //! `andante campaign list`, and which campaigns other commands read.
 
+use std::collections::HashSet;
+
 use clap::builder::RangedU64ValueParser;
 use serde::Serialize;
 
@@ -10,7 +12,7 @@ use crate::{
     output::Output,
     time, typed,
 };
-use andante_api::v1::{self, Campaign, CampaignPhase, CampaignState};
+use andante_api::v1::{self, Campaign, CampaignOrder, CampaignPhase, CampaignState};
 use andante_client::Client;
 
 /// Campaigns read per page.
@@ -40,27 +42,30 @@ enum Order {
 
 /// Which campaigns.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct Filter {
+pub(crate) struct Filter {
+    /// Include only campaigns whose name, display name or owner contains this text, in any case.
+    #[arg(long, value_name = "TEXT", value_parser = typed::filter)]
+    pub(crate) search: Option<String>,
     /// Include only the campaigns of this owner.
     #[arg(long, value_parser = typed::filter)]
-    pub(super) owner: Option<String>,
+    pub(crate) owner: Option<String>,
     /// Include only campaigns that contain this track.
     #[arg(long, value_name = "ID", value_parser = typed::filter)]
-    pub(super) track: Option<String>,
+    pub(crate) track: Option<String>,
     /// Include only campaigns with this label, written as `key` or `key=value`.
     #[arg(long, value_parser = typed::label_filter)]
-    pub(super) label: Option<String>,
+    pub(crate) label: Option<String>,
     /// Include only campaigns in this state.
     #[arg(long, value_enum, ignore_case = true)]
-    pub(super) state: Option<State>,
+    pub(crate) state: Option<State>,
     /// Include only campaigns for which `campaign list` shows exactly this state.
     #[arg(long, value_enum, ignore_case = true)]
-    pub(super) phase: Option<CampaignPhase>,
+    pub(crate) phase: Option<CampaignPhase>,
 }
 
 /// Every word that an output uses for a campaign's state. `list` shows the phase, and `export` the stored state.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-pub(super) enum State {
+pub(crate) enum State {
     /// Not paused, ended or being deleted.
     Active,
     /// Active, but the start time has not come yet.
@@ -80,7 +85,7 @@ pub(super) enum State {
 }
 
 impl State {
-    /// The stored state that the node can filter by, and the phase that is left to check here.
+    /// The stored state and the phase that the word stands for.
     fn parts(self) -> (CampaignState, Option<CampaignPhase>) {
         match self {
             Self::Active => (CampaignState::Active, None),
@@ -95,46 +100,64 @@ impl State {
     }
 }
 
-/// Campaigns page by page, in the order of their names.
+impl Filter {
+    fn phases(&self) -> impl Iterator<Item = CampaignPhase> {
+        self.phase.into_iter().chain(self.state.and_then(|state| state.parts().1))
+    }
+
+    /// The request for the first page.
+    pub(crate) fn request(&self) -> v1::ListCampaignsRequest {
+        v1::ListCampaignsRequest {
+            search: self.search.clone().unwrap_or_default(),
+            owner: self.owner.clone().unwrap_or_default(),
+            track_id: self.track.clone().unwrap_or_default(),
+            label: self.label.clone().unwrap_or_default(),
+            state: self.state.map_or(CampaignState::Unspecified, |state| state.parts().0).into(),
+            phase: self.phases().next().unwrap_or_default().into(),
+            ..Default::default()
+        }
+    }
+
+    /// Checks the filters that a node of an earlier release ignores.
+    fn admits(&self, campaign: &Campaign) -> bool {
+        let Some(spec) = &campaign.spec else { return false };
+        let is_found = |search: &String| {
+            let texts = [&spec.name, &spec.display_name, &spec.owner];
+            texts.iter().any(|text| text.to_lowercase().contains(&search.to_lowercase()))
+        };
+        self.track.iter().all(|track| spec.track_ids.contains(track))
+            && self.search.iter().all(is_found)
+            && self.phases().all(|phase| phase == campaign.phase())
+    }
+}
+
+/// Campaigns page by page, by default in the order of their names.
 pub(super) struct Pages<'a> {
     client: &'a Client,
     filter: Filter,
+    /// The order to ask for. After the first page it is the one that the cluster uses.
+    order: CampaignOrder,
     /// `None`: the last page was read.
     page_token: Option<String>,
 }
 
 impl<'a> Pages<'a> {
     pub(super) fn new(client: &'a Client, filter: Filter) -> Self {
-        Self { client, filter, page_token: Some(String::new()) }
+        Self { client, filter, order: CampaignOrder::Name, page_token: Some(String::new()) }
     }
 
-    /// The next campaigns, about as many as asked for: servers cut large pages, and a phase is only known once a
-    /// campaign is read, so that there may be none. `None`: there are no more.
+    /// The next campaigns, about as many as asked for. There may be none, because servers cut large pages and older ones
+    /// ignore some filters. `None`: there are no more.
     pub(super) async fn next(&mut self, count: usize) -> anyhow::Result<Option<Vec<Campaign>>> {
         let Some(page_token) = self.page_token.take() else { return Ok(None) };
-        let Filter { owner, track, label, state, phase } = &self.filter;
-        let (state, phase_of_state) = state.map_or((CampaignState::Unspecified, None), State::parts);
-        let phases: Vec<CampaignPhase> = phase.iter().copied().chain(phase_of_state).collect();
-        let count = if phases.is_empty() { u32::try_from(count).unwrap_or(PAGE_SIZE) } else { PAGE_SIZE };
-        let request = v1::ListCampaignsRequest {
-            page_size: count.clamp(1, PAGE_SIZE),
-            page_token,
-            owner: owner.clone().unwrap_or_default(),
-            track_id: track.clone().unwrap_or_default(),
-            label: label.clone().unwrap_or_default(),
-            state: state.into(),
-        };
+        let may_be_short = self.filter.phases().next().is_some() || self.filter.search.is_some();
+        let count = if may_be_short { PAGE_SIZE } else { u32::try_from(count).unwrap_or(PAGE_SIZE) };
+        let (page_size, order) = (count.clamp(1, PAGE_SIZE), self.order.into());
+        let request = v1::ListCampaignsRequest { page_size, page_token, order, ..self.filter.request() };
         let page = self.client.list_campaigns(request).await?;
+        self.order = page.order();
         self.page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
-        // A node of an earlier release ignores the track.
-        let has_track =
-            |c: &Campaign| track.iter().all(|track| c.spec.iter().any(|spec| spec.track_ids.contains(track)));
-        Ok(Some(
-            page.campaigns
-                .into_iter()
-                .filter(|c| has_track(c) && phases.iter().all(|phase| *phase == c.phase()))
-                .collect(),
-        ))
+        Ok(Some(page.campaigns.into_iter().filter(|campaign| self.filter.admits(campaign)).collect()))
     }
 }
 
@@ -146,10 +169,19 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let bar = look::bar(args.common.json, None, "{spinner} {pos} campaigns {elapsed}");
     // One more than the limit tells whether there are more.
     let (kept, is_sorted) = (args.limit.saturating_add(1), args.sort == Order::Behind);
-    while (is_sorted || campaigns.len() < kept)
-        && let Some(page) = pages.next(if is_sorted { PAGE_SIZE as usize } else { kept - campaigns.len() }).await?
+    if is_sorted {
+        pages.order = CampaignOrder::Behind;
+    }
+    let mut ranked = HashSet::new();
+    // A cluster below feature level 4 cannot rank, so all its campaigns are read and sorted here.
+    while (campaigns.len() < kept || is_sorted && pages.order != CampaignOrder::Behind)
+        && let Some(mut page) = pages.next(if is_sorted { PAGE_SIZE as usize } else { kept - campaigns.len() }).await?
     {
         bar.inc(page.len() as u64);
+        if pages.order == CampaignOrder::Behind {
+            // A campaign that delivers between two pages may be on both.
+            page.retain(|campaign| ranked.insert(campaign.spec.as_ref().map(|spec| spec.name.clone())));
+        }
         campaigns.extend(page);
         if is_sorted {
             campaigns.sort_by(|one, other| share_of_plan(one).total_cmp(&share_of_plan(other)));
@@ -174,7 +206,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
 }
 
 /// What a campaign has delivered and what it should have, in micros or in plays.
-fn progress(campaign: &Campaign) -> (u64, u64) {
+pub(crate) fn progress(campaign: &Campaign) -> (u64, u64) {
     let ledger = campaign.ledger.unwrap_or_default();
     match campaign.spec.as_ref().map_or(0, |spec| spec.goal_plays) {
         0 => (ledger.settled_micros, campaign.planned_micros()),
@@ -184,7 +216,7 @@ fn progress(campaign: &Campaign) -> (u64, u64) {
 
 /// The share of its plan that a running campaign has delivered. It is infinite for any other campaign, and for one
 /// whose plan has not reached its first delivery yet.
-fn share_of_plan(campaign: &Campaign) -> f64 {
+pub(crate) fn share_of_plan(campaign: &Campaign) -> f64 {
     let ((delivered, planned), price) =
         (progress(campaign), campaign.spec.as_ref().map_or(0, |spec| spec.price_micros));
     let is_due = campaign.phase() == CampaignPhase::Running && planned >= price.max(1);

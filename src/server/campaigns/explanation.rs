@@ -35,15 +35,25 @@ impl CampaignView {
 fn phase(campaign: &proto::Campaign, now_ms: u64) -> CampaignPhase {
     // Every campaign in the book has settings.
     let Some(spec) = &campaign.spec else { return CampaignPhase::Unspecified };
-    let unbilled_micros = spec.budget_micros.saturating_sub(campaign.settled_micros);
-    match campaign.state() {
+    phase_of(spec, campaign.state(), campaign.settled_micros, campaign.open_micros, now_ms)
+}
+
+pub(super) fn phase_of(
+    spec: &proto::Spec,
+    state: State,
+    settled_micros: u64,
+    open_micros: u64,
+    now_ms: u64,
+) -> CampaignPhase {
+    let unbilled_micros = spec.budget_micros.saturating_sub(settled_micros);
+    match state {
         State::Unspecified => CampaignPhase::Unspecified,
         State::Deleting => CampaignPhase::Deleting,
         State::Ended => CampaignPhase::Ended,
         State::Active | State::Paused if now_ms >= spec.end_ms => CampaignPhase::Finished,
         State::Paused => CampaignPhase::Paused,
         State::Active if now_ms < spec.start_ms => CampaignPhase::Scheduled,
-        State::Active if campaign.open_micros == 0 && unbilled_micros < spec.price_micros => CampaignPhase::Exhausted,
+        State::Active if open_micros == 0 && unbilled_micros < spec.price_micros => CampaignPhase::Exhausted,
         State::Active => CampaignPhase::Running,
     }
 }

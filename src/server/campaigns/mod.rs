@@ -1,7 +1,8 @@
 //! Reads and writes of campaigns. Any node accepts them and passes them to the leader of the campaign's shard.
 //!
 //! - `writes` creates and changes campaigns through the log.
-//! - `reads` answers linearizable reads. It lists with a `scan` and adds an `explanation` to each campaign.
+//! - `reads` answers linearizable reads. It adds an `explanation` to each campaign.
+//! - `list` collects a page of campaigns from all shards, each of which it reads with a `scan`.
 //! - `checklist` checks every condition for one campaign's delivery.
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
@@ -12,6 +13,7 @@ mod checklist;
 mod explanation;
 mod feed;
 mod histories;
+mod list;
 mod reads;
 mod report;
 mod scan;
@@ -21,7 +23,10 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-pub use self::backup::ShardParts;
+pub use self::{
+    backup::ShardParts,
+    list::{ListPage, ListQuery, Position},
+};
 pub(crate) use self::{
     feed::{FeedShard, reader_id},
     histories::ReportError,
@@ -32,6 +37,7 @@ use crate::{
     settings::{Settings, SettingsInForce},
     topology::Topology,
 };
+use andante_api::v1::CampaignPhase;
 use andante_campaign::proto;
 
 /// One node's access to the campaigns of the whole cluster.
@@ -115,6 +121,10 @@ pub struct ListFilter {
     pub owners: Vec<String>,
     /// Only those with this track.
     pub track: Option<String>,
+    /// Only those whose name, display name or owner contains this lowercase text.
+    pub search: Option<String>,
+    /// Only those in this phase. Nodes before feature level 4 ignore it.
+    pub phase: Option<CampaignPhase>,
 }
 
 /// Why a read failed.

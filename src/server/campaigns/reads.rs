@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use andante_cluster::{NodeId, ShardId, env::Backoff, host::ProposeError};
+use andante_cluster::{ShardId, env::Backoff, host::ProposeError};
 use andante_machine::mutant;
 use futures::{
     StreamExt as _,
@@ -16,7 +16,7 @@ use futures::{
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
 
-use super::{CampaignView, Campaigns, ListFilter, PacingView, ReadError, explanation, scan::Scan};
+use super::{CampaignView, Campaigns, PacingView, ReadError, explanation, list::List};
 use crate::{
     cell::HolderState,
     peer::{CallError, v1},
@@ -32,8 +32,6 @@ const TRY_PART: u32 = 2;
 const RETRY_AFTER_MS: u64 = 200;
 /// Campaigns read one by one at the same time.
 const READS_AT_ONCE: usize = 64;
-/// Bytes of the campaigns in one page of a list: gRPC clients refuse answers above 4 MiB by default.
-const PAGE_BYTES: usize = 3 << 20;
 
 /// The campaigns that have or had one name.
 #[derive(Debug, Default)]
@@ -52,14 +50,6 @@ impl Named {
     }
 }
 
-/// Campaigns of a list so far.
-#[derive(Default)]
-struct Listed {
-    views: Vec<CampaignView>,
-    /// Campaigns after this name may be missing, because a part of the list was cut off.
-    complete_until: Option<String>,
-}
-
 /// A read, as nodes send it to each other.
 #[derive(Debug, Clone)]
 pub(crate) enum Read {
@@ -73,15 +63,6 @@ pub(crate) enum Read {
     Decisions(v1::TakeDecisions),
 }
 
-/// A part of a list.
-#[derive(Debug, Clone)]
-pub(crate) struct List {
-    shards: Vec<ShardId>,
-    filter: ListFilter,
-    after: String,
-    limit: usize,
-}
-
 impl Read {
     pub(crate) fn from_wire(request: v1::ReadCampaignsRequest) -> Option<Self> {
         use v1::read_campaigns_request::Read as Wire;
@@ -93,19 +74,7 @@ impl Read {
             Wire::Report(report) => Read::Report(report),
             Wire::Feed(feed) => Read::Feed(feed),
             Wire::Decisions(take) => Read::Decisions(take),
-            Wire::List(list) => {
-                let state = Some(list.state()).filter(|state| *state != proto::State::Unspecified);
-                let v1::ListCampaigns { shards, after, limit, owner, label, label_value, owners, track, .. } = list;
-                let filter = ListFilter {
-                    owner: Some(owner).filter(|owner| !owner.is_empty()),
-                    label: Some((label, label_value)).filter(|(label, _)| !label.is_empty()),
-                    state,
-                    owners,
-                    track: Some(track).filter(|track| !track.is_empty()),
-                };
-                let shards = shards.into_iter().map(ShardId).collect();
-                Read::List(List { shards, filter, after, limit: limit as usize })
-            }
+            Wire::List(list) => Read::List(List::from_wire(list)),
         })
     }
 
@@ -119,20 +88,7 @@ impl Read {
             Read::Report(report) => Wire::Report(report.clone()),
             Read::Feed(feed) => Wire::Feed(feed.clone()),
             Read::Decisions(take) => Wire::Decisions(take.clone()),
-            Read::List(List { shards, filter, after, limit }) => {
-                let (label, label_value) = filter.label.clone().unwrap_or_default();
-                Wire::List(v1::ListCampaigns {
-                    shards: shards.iter().map(|shard| shard.0).collect(),
-                    after: after.clone(),
-                    limit: u32::try_from(*limit).unwrap_or(u32::MAX),
-                    owner: filter.owner.clone().unwrap_or_default(),
-                    label,
-                    label_value,
-                    state: filter.state.unwrap_or_default().into(),
-                    owners: filter.owners.clone(),
-                    track: filter.track.clone().unwrap_or_default(),
-                })
-            }
+            Read::List(list) => Wire::List(list.to_wire()),
         };
         v1::ReadCampaignsRequest { read: Some(read) }
     }
@@ -192,93 +148,6 @@ impl Campaigns {
             Some(PacingView { view, now_ms, planned_micros, mu, billable_share, claimed_share, stranded_micros })
         };
         self.read_one(self.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
-    }
-
-    /// Up to `limit` campaigns with names after `after`, in name order, fewer if they are large; and whether there may
-    /// be more. Each shard's part is linearizable. If a shard does not answer, the list fails.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn list(
-        &self,
-        filter: &ListFilter,
-        after: &str,
-        limit: usize,
-        deadline: Instant,
-    ) -> Result<(Vec<CampaignView>, bool), ReadError> {
-        let mut open: Vec<ShardId> = (0..self.topology.shards.count() as u32).map(ShardId).collect();
-        let mut listed = Listed::default();
-        let mut backoff = RETRY;
-        loop {
-            let mut groups: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
-            for shard in &open {
-                if let Some(leader) = self.topology.shards.leader(*shard) {
-                    groups.entry(leader).or_default().push(*shard);
-                }
-            }
-            let until = part_of(deadline);
-            // The first `limit` campaigns of all shards are among the first `limit + 1` of each part.
-            let list = |shards| List { shards, filter: filter.clone(), after: after.to_owned(), limit: limit + 1 };
-            let parts = groups.into_iter().map(|(node, shards)| self.list_at(node, list(shards), until));
-            self.collect(join_all(parts).await, limit, &mut open, &mut listed);
-            // Shards whose leaders did not answer are read from local replicas.
-            let local: Vec<_> = open.iter().copied().filter(|shard| self.topology.host.has_replica(*shard)).collect();
-            if !local.is_empty() {
-                let part = self.list_where_confirmed(list(local), part_of(deadline)).await;
-                self.collect(vec![part], limit, &mut open, &mut listed);
-            }
-            if open.is_empty() {
-                break;
-            }
-            if !pause(&mut backoff, deadline).await {
-                let shard = open.first().map_or(0, |shard| shard.0);
-                return Err(unavailable(format!("shard {shard} (and {} more) did not answer", open.len() - 1)));
-            }
-        }
-        Ok(listed.page(limit))
-    }
-
-    /// Adds parts of a list, each of at most `limit + 1` campaigns.
-    fn collect(
-        &self,
-        parts: Vec<(Vec<ShardId>, Vec<CampaignView>)>,
-        limit: usize,
-        open: &mut Vec<ShardId>,
-        listed: &mut Listed,
-    ) {
-        for (answered, part) in parts {
-            let was_cut = part.len() > limit || part.iter().map(bytes_of).sum::<usize>() >= PAGE_BYTES;
-            let until = part.last().filter(|_| was_cut).map(name_of);
-            listed.complete_until = listed.complete_until.take().into_iter().chain(until).min();
-            // A shard that moved meanwhile may be in two replies.
-            let new = part.into_iter().filter(|view| open.contains(&self.topology.host.shard_of(view.campaign.key)));
-            listed.views.extend(new);
-            open.retain(|shard| !answered.contains(shard));
-        }
-    }
-
-    /// A part of a list at one node: the shards that answered, and their campaigns.
-    async fn list_at(&self, node: NodeId, list: List, until: Instant) -> (Vec<ShardId>, Vec<CampaignView>) {
-        if node == self.topology.me {
-            return self.list_where_confirmed(list, until).await;
-        }
-        let shards = list.shards.clone();
-        match self.topology.links.read(node, Read::List(list).to_wire(), until).await {
-            Ok(response) => {
-                let unanswered = |shard: &ShardId| response.silent.iter().any(|silent| silent.shard == shard.0);
-                let answered = shards.into_iter().filter(|shard| !unanswered(shard)).collect();
-                (answered, response.campaigns.into_iter().filter_map(view_from_wire).collect())
-            }
-            Err(_) => (Vec::new(), Vec::new()),
-        }
-    }
-
-    /// A part of a list from the local replicas that pass a ReadIndex.
-    async fn list_where_confirmed(&self, list: List, until: Instant) -> (Vec<ShardId>, Vec<CampaignView>) {
-        let confirmed = join_all(list.shards.iter().map(|shard| self.confirmed(*shard, until))).await;
-        let answered: Vec<_> =
-            list.shards.iter().zip(confirmed).filter(|(_, confirmed)| confirmed.is_ok()).map(|(s, _)| *s).collect();
-        self.list_here(&List { shards: answered, ..list }).await
     }
 
     /// Reads at the leader, or else from the local replica; retries until the deadline.
@@ -386,10 +255,12 @@ impl Campaigns {
             }
             Read::Decisions(_) => Vec::new(),
             Read::List(list) => {
-                let (answered, views) = self.list_here(&List { shards: confirmed.clone(), ..list.clone() }).await;
-                let gone = confirmed.into_iter().filter(|shard| !answered.contains(shard));
+                let part = self.list_here(confirmed.clone(), &list.query).await;
+                let gone = confirmed.into_iter().filter(|shard| !part.shards.contains(shard));
                 response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
-                views
+                response.total = part.total;
+                response.ranks = part.entries.iter().map(|entry| entry.position.rank).collect();
+                part.entries.into_iter().map(|entry| entry.view).collect()
             }
         };
         response.campaigns = views.into_iter().map(view_to_wire).collect();
@@ -398,7 +269,7 @@ impl Campaigns {
 
     /// Resolves when the local replica has applied everything that was acknowledged before. Boxed, because the futures
     /// of reads nest deep.
-    fn confirmed(&self, shard: ShardId, deadline: Instant) -> BoxFuture<'_, Result<(), ProposeError>> {
+    pub(super) fn confirmed(&self, shard: ShardId, deadline: Instant) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(self.topology.host.read_index(shard, deadline))
     }
 
@@ -455,25 +326,6 @@ impl Campaigns {
         })
     }
 
-    /// The shards that answer a part of a list from their local replicas, and their campaigns.
-    async fn list_here(&self, list: &List) -> (Vec<ShardId>, Vec<CampaignView>) {
-        let shards = list.shards.iter().filter_map(|shard| self.topology.shards.get(*shard));
-        let mut scan = Scan::new(shards.map(|shard| &**shard).collect(), &list.after);
-        let (mut views, mut bytes) = (Vec::new(), 0);
-        while views.len() < list.limit
-            && bytes < PAGE_BYTES
-            && let Some(campaign) = scan.next(&list.filter).await
-        {
-            // Lists leave out a campaign's remembered requests.
-            let view = self.view(proto::Campaign { requests: Vec::new(), ..campaign.state().to_proto() });
-            bytes += bytes_of(&view);
-            views.push(view);
-        }
-        // A replica that was removed during the scan looks empty, so the result would be incomplete.
-        let is_whole = list.shards.iter().all(|shard| self.topology.host.has_replica(*shard));
-        if is_whole { (list.shards.clone(), views) } else { Default::default() }
-    }
-
     pub(super) fn shard_of(&self, name: &str) -> ShardId {
         self.topology.host.shard_of(campaign_key(name))
     }
@@ -492,27 +344,6 @@ impl Campaigns {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), at_ms))
         });
         CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros }
-    }
-}
-
-impl Listed {
-    /// The first page of them, and whether there may be more.
-    fn page(self, limit: usize) -> (Vec<CampaignView>, bool) {
-        let Self { mut views, complete_until } = self;
-        let found = views.len();
-        views.sort_by_cached_key(name_of);
-        if let Some(until) = &complete_until {
-            views.retain(|view| name_of(view) <= *until);
-        }
-        let mut bytes = 0;
-        let fits = |view: &&CampaignView| {
-            bytes += bytes_of(view);
-            bytes <= PAGE_BYTES
-        };
-        let fitting = views.iter().take(limit).take_while(fits).count();
-        views.truncate(fitting);
-        let more = complete_until.is_some() || fitting < found;
-        (views, more)
     }
 }
 
@@ -535,57 +366,13 @@ pub(super) fn unavailable(reason: String) -> ReadError {
     ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }
 }
 
-fn name_of(view: &CampaignView) -> String {
-    view.campaign.spec.as_ref().map(|spec| spec.name.clone()).unwrap_or_default()
-}
-
-fn bytes_of(view: &CampaignView) -> usize {
-    view.campaign.encoded_len()
-}
-
 fn view_to_wire(view: CampaignView) -> v1::CampaignView {
     let CampaignView { campaign, open_allowances, explanation, planned_micros } = view;
     let campaign = Arc::unwrap_or_clone(campaign);
     v1::CampaignView { campaign: Some(campaign), open_allowances, explanation, planned_micros }
 }
 
-fn view_from_wire(view: v1::CampaignView) -> Option<CampaignView> {
+pub(super) fn view_from_wire(view: v1::CampaignView) -> Option<CampaignView> {
     let v1::CampaignView { campaign, open_allowances, explanation, planned_micros } = view;
     Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation, planned_micros })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A campaign with tracks of some bytes.
-    fn view(name: &str, bytes: usize) -> CampaignView {
-        let spec = proto::Spec { name: name.into(), tracks: vec!["t".repeat(bytes)], ..Default::default() };
-        let campaign = Arc::new(proto::Campaign { spec: Some(spec), ..Default::default() });
-        CampaignView { campaign, open_allowances: 0, explanation: String::new(), planned_micros: None }
-    }
-
-    fn page(campaigns: &[(&str, usize)], complete_until: Option<&str>, limit: usize) -> (String, bool) {
-        let views = campaigns.iter().map(|(name, bytes)| view(name, *bytes)).collect();
-        let (page, more) = Listed { views, complete_until: complete_until.map(str::to_owned) }.page(limit);
-        (page.iter().map(name_of).collect(), more)
-    }
-
-    #[test]
-    fn a_page_ends_at_its_number_at_its_size_or_where_a_part_was_cut() {
-        let small = [("c", 9), ("a", 9), ("b", 9)];
-        let large = [("c", PAGE_BYTES / 2 - 99), ("a", PAGE_BYTES / 2 - 99), ("b", PAGE_BYTES / 2 - 99)];
-        for (campaigns, complete_until, limit, expected) in [
-            (&small, None, 3, ("abc", false)),
-            (&small, None, 2, ("ab", true)),
-            (&small, Some("b"), 3, ("ab", true)),
-            (&small, Some("c"), 3, ("abc", true)),
-            (&large, None, 3, ("ab", true)),
-            (&large, Some("a"), 3, ("a", true)),
-        ] {
-            let (names, more) = page(campaigns, complete_until, limit);
-            assert_eq!((names.as_str(), more), expected, "{complete_until:?} {limit}");
-        }
-        assert_eq!(page(&[], None, 3), (String::new(), false));
-    }
 }

@@ -7,10 +7,14 @@ use std::{
     sync::Arc,
 };
 
-use andante_campaign::book::StoredCampaign;
+use andante_api::v1::CampaignPhase;
+use andante_campaign::{
+    book::{CampaignState, StoredCampaign},
+    pacing::Settings,
+};
 use tokio::task::yield_now;
 
-use super::ListFilter;
+use super::{ListFilter, explanation::phase_of};
 use crate::shard::Shard;
 
 /// Campaigns read from a book at once.
@@ -35,8 +39,8 @@ impl<'a> Scan<'a> {
         scan
     }
 
-    /// The next campaign that passes the filter.
-    pub(super) async fn next(&mut self, filter: &ListFilter) -> Option<StoredCampaign> {
+    /// The next campaign that passes the filter at this time.
+    pub(super) async fn next(&mut self, filter: &ListFilter, now_ms: u64) -> Option<Arc<CampaignState>> {
         loop {
             let Reverse((name, at)) = self.firsts.pop()?;
             let (_, campaign) = self.read[at].pop_front()?;
@@ -45,8 +49,11 @@ impl<'a> Scan<'a> {
             if self.looked_at.is_multiple_of(YIELD_EVERY) {
                 yield_now().await;
             }
-            if passes(filter, &campaign) {
-                return Some(campaign);
+            if passes_head(filter, &campaign) {
+                let campaign = campaign.state();
+                if passes_rest(filter, &campaign, now_ms) {
+                    return Some(campaign);
+                }
             }
         }
     }
@@ -61,15 +68,49 @@ impl<'a> Scan<'a> {
     }
 }
 
-fn passes(filter: &ListFilter, campaign: &StoredCampaign) -> bool {
-    let passes_head = campaign.passes(|state, owner, labels| {
-        let has_label = filter.label.as_ref().is_none_or(|(key, value)| {
-            labels.get(key).is_some_and(|have| value.as_ref().is_none_or(|want| want == have))
+/// Checks what can be checked without unpacking the campaign.
+fn passes_head(filter: &ListFilter, campaign: &StoredCampaign) -> bool {
+    let admits_all =
+        filter.label.is_none() && filter.owner.is_none() && filter.owners.is_empty() && filter.state.is_none();
+    let passes_head = admits_all
+        || campaign.passes(|state, owner, labels| {
+            let has_label = filter.label.as_ref().is_none_or(|(key, value)| {
+                labels.get(key).is_some_and(|have| value.as_ref().is_none_or(|want| want == have))
+            });
+            has_label
+                && filter.owner.as_ref().is_none_or(|want| want == owner)
+                && andante_campaign::request::admits(&filter.owners, owner)
+                && filter.state.is_none_or(|want| want == state)
         });
-        has_label
-            && filter.owner.as_ref().is_none_or(|want| want == owner)
-            && andante_campaign::request::admits(&filter.owners, owner)
-            && filter.state.is_none_or(|want| want == state)
-    });
     passes_head && filter.track.as_ref().is_none_or(|track| campaign.has_track(track))
+}
+
+fn passes_rest(filter: &ListFilter, campaign: &CampaignState, now_ms: u64) -> bool {
+    let spec = &campaign.spec;
+    let is_found = |search: &String| {
+        // A name has no capital letters.
+        spec.name.contains(search)
+            || [&spec.display_name, &spec.owner].iter().any(|text| text.to_lowercase().contains(search))
+    };
+    filter.phase.is_none_or(|want| want == phase(campaign, now_ms)) && filter.search.as_ref().is_none_or(is_found)
+}
+
+fn phase(campaign: &CampaignState, now_ms: u64) -> CampaignPhase {
+    let ledger = campaign.ledger;
+    phase_of(&campaign.spec, campaign.state, ledger.settled_micros(), ledger.open_micros(), now_ms)
+}
+
+/// A number that grows with the share of its plan that a campaign has delivered. It is highest for a campaign that does
+/// not run, or whose first delivery is not due yet.
+pub(super) fn rank(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> u64 {
+    let CampaignState { plan_from_ms, plan_from_micros, ref spec, .. } = *campaign;
+    if phase(campaign, now_ms) != CampaignPhase::Running {
+        return u64::MAX;
+    }
+    let settings = Settings { plan_from_ms, plan_from_micros, ..Settings::from(&**spec) };
+    match settings.planned_micros(&shard.week(&spec.markets), now_ms) {
+        planned_micros if planned_micros < spec.price_micros.max(1) => u64::MAX,
+        // The bits of floats without a sign have the same order as their values.
+        planned_micros => (campaign.ledger.settled_micros() as f64 / planned_micros as f64).to_bits(),
+    }
 }

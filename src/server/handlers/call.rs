@@ -45,7 +45,9 @@ pub(crate) struct Api {
     /// Pacing watches.
     pub(crate) watches: Arc<Semaphore>,
     /// The reports that are being made or sent.
-    pub(crate) reports: Arc<Semaphore>,
+    reports: Arc<Semaphore>,
+    /// The reports about one campaign. They are small, and a page of the console asks for several at once.
+    campaign_reports: Arc<Semaphore>,
     /// The streams of the feed and of the decision log.
     pub(crate) feeds: Arc<Semaphore>,
     /// True once the server drains.
@@ -69,6 +71,8 @@ impl Drop for Events<'_> {
 const WATCHES_MAX: usize = 1_000;
 /// Most reports at once. The largest report takes some 400 MB.
 const REPORTS_MAX: usize = 8;
+/// Most reports about one campaign at once. Each has about a thousand rows at most.
+const CAMPAIGN_REPORTS_MAX: usize = 128;
 /// Most streams of the feed at once. Each holds up to a megabyte for each shard.
 const FEEDS_MAX: usize = 128;
 
@@ -82,6 +86,12 @@ impl Api {
         let text =
             format!("{what} need feature level {needed}, but the cluster uses level {level}. Upgrade every node");
         Err(ApiError::FeatureLevel { level, text })
+    }
+
+    /// Admits a report about this campaign, or about many if the name is empty.
+    pub(super) fn admit_report(&self, campaign: &str) -> Result<tokio::sync::OwnedSemaphorePermit, ApiError> {
+        let places = if campaign.is_empty() { &self.reports } else { &self.campaign_reports };
+        Arc::clone(places).try_acquire_owned().map_err(|_| ApiError::Overloaded("reports"))
     }
 
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
@@ -99,6 +109,7 @@ impl Api {
             events,
             watches,
             reports: Arc::new(Semaphore::new(REPORTS_MAX)),
+            campaign_reports: Arc::new(Semaphore::new(CAMPAIGN_REPORTS_MAX)),
             feeds: Arc::new(Semaphore::new(FEEDS_MAX)),
             draining,
         }

@@ -23,7 +23,7 @@ use super::{
     watch,
 };
 use crate::{
-    campaigns::{CampaignView, ListFilter, WriteError},
+    campaigns::{CampaignView, ListFilter, ListQuery, WriteError},
     feature,
     rpc::Method,
 };
@@ -95,15 +95,30 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (request, caller) = (&request, book_caller(&extensions));
         api.answer(Method::ListCampaigns, &metadata, "", |deadline| async move {
             let limit = validate::list(request).map_err(ApiError::Invalid)?;
-            let after = page::after(request)?;
             if !request.track_id.is_empty() {
                 api.require_level(feature::HISTORY, "lists by track")?;
             }
-            let (views, more) = api.node.campaigns().list(&filter(request, caller), &after, limit, deadline).await?;
-            let campaigns: Vec<v1::Campaign> = views.iter().map(|view| shown(api, view)).collect();
-            let last = campaigns.last().and_then(|c| c.spec.as_ref()).filter(|_| more);
-            let next_page_token = last.map_or(String::new(), |spec| page::next(request, &spec.name));
-            Ok(v1::ListCampaignsResponse { campaigns, next_page_token })
+            if !request.search.is_empty() {
+                api.require_level(feature::HISTORY, "searches for campaigns")?;
+            }
+            let can_rank = api.node.router().feature_level() >= feature::HISTORY;
+            let is_ranked = can_rank && request.order() == v1::CampaignOrder::Behind;
+            let (after, behind_at_ms) = page::start(request, is_ranked.then(|| api.node.agreed_ms()))?;
+            let (filter, may_miss_shards) = (filter(request, caller), request.allow_missing_shards);
+            let query = ListQuery { filter, after, limit, behind_at_ms, may_miss_shards };
+            let listed = api.node.campaigns().list(&query, deadline).await?;
+            let campaigns = listed.views.iter().map(|view| shown(api, view));
+            let order = if behind_at_ms.is_some() { v1::CampaignOrder::Behind } else { v1::CampaignOrder::Name };
+            Ok(v1::ListCampaignsResponse {
+                // Nodes before feature level 4 ignore the phase.
+                campaigns: campaigns
+                    .filter(|shown| query.filter.phase.is_none_or(|want| want == shown.phase()))
+                    .collect(),
+                next_page_token: listed.next.map_or(String::new(), |last| page::next(request, &last, behind_at_ms)),
+                order: order.into(),
+                total: behind_at_ms.map(|_| listed.total),
+                missing_shards: listed.missing.iter().map(|shard| shard.0).collect(),
+            })
         })
         .await
     }
@@ -337,6 +352,8 @@ fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
         state: spec::state_from_wire(request.state()),
         owners: caller.owners,
         track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
+        search: Some(request.search.to_lowercase()).filter(|search| !search.is_empty()),
+        phase: Some(request.phase()).filter(|phase| *phase != v1::CampaignPhase::Unspecified),
     }
 }
 

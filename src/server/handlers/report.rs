@@ -1,7 +1,5 @@
 //! `GetReport`: checks the request, and sends the rows in parts.
 
-use std::sync::Arc;
-
 use andante_api::v1::{self, ReportDimension};
 use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name};
 use futures::{Stream, stream};
@@ -29,7 +27,7 @@ pub(super) async fn run(
     let now_ms = api.node.agreed_ms();
     let query = query(request, caller, now_ms)?;
     api.require_level(feature::HISTORY, "reports")?;
-    let permit = Arc::clone(&api.reports).try_acquire_owned().map_err(|_| ApiError::Overloaded("reports"))?;
+    let permit = api.admit_report(&query.campaign)?;
     let days = query.days;
     let report = api.node.campaigns().report(query, deadline).await.map_err(|error| match error {
         ReportError::TooLarge => ApiError::TooMany(error.to_string()),

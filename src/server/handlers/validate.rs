@@ -6,8 +6,8 @@ use crate::router::ScoreCall;
 use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, QUOTES_MAX, v1};
 use andante_campaign::{
     limits::{
-        HOLD_MAX_MS, LABEL_BYTES_MAX, NAME_BYTES_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX,
-        TRACK_BYTES_MAX,
+        DISPLAY_NAME_BYTES_MAX, HOLD_MAX_MS, LABEL_BYTES_MAX, NAME_BYTES_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX,
+        SURFACE_BYTES_MAX, TRACK_BYTES_MAX,
     },
     spec::{is_market_code, is_name, is_surface},
     version::Version,
@@ -72,6 +72,8 @@ pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
     bad.bytes("model", model, 0, MODEL_BYTES_MAX);
     bad.check(*arm <= ARM_MAX, || "arm".into(), || format!("must be at most {ARM_MAX}, but is {arm}"));
     let count = check_candidates(&mut bad, call);
+    let why = "can't be combined with `offers` or `slots`, because a dry run is a preview";
+    bad.check(!call.fields.dry_run || (!*offers && *slots == 0), || "dry_run".into(), || why.into());
     if *offers {
         let why = "must be 0 in a request for offers, because the caller chooses and claims the placements";
         bad.check(*slots == 0, || "slots".into(), || why.into());
@@ -249,6 +251,18 @@ pub(crate) fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<Fiel
         || "state".into(),
         || format!("{state} is not a known state"),
     );
+    bad.bytes("search", &request.search, 0, DISPLAY_NAME_BYTES_MAX);
+    let (phase, order) = (request.phase, request.order);
+    bad.check(
+        v1::CampaignPhase::try_from(phase).is_ok(),
+        || "phase".into(),
+        || format!("{phase} is not a known phase"),
+    );
+    bad.check(
+        v1::CampaignOrder::try_from(order).is_ok(),
+        || "order".into(),
+        || format!("{order} is not a known order"),
+    );
     bad.finish()?;
     Ok(if size == 0 { PAGE_SIZE_DEFAULT } else { size } as usize)
 }
@@ -334,6 +348,8 @@ mod tests {
             ("slots", |r| r.offers = true),
             ("hold_ms", |r| (r.offers, r.slots, r.hold_ms) = (true, 0, 1_000)),
             ("slots", |r| r.slots = 3),
+            ("dry_run", |r| r.dry_run = true),
+            ("dry_run", |r| (r.dry_run, r.offers, r.slots) = (true, true, 0)),
             ("slots", |r| r.slots = u32::MAX),
             ("hold_ms", |r| r.hold_ms = 999),
             ("hold_ms", |r| r.hold_ms = 3_600_001),

@@ -13,7 +13,7 @@ use andante_campaign::{
 };
 use andante_cluster::{ShardId, host::Leadership};
 use andante_server::{
-    campaigns::ListFilter,
+    campaigns::ListQuery,
     feature::HOLDERS,
     peer::v1::{ScoreRequest, router_service_client::RouterServiceClient},
     settings::Settings,
@@ -94,7 +94,8 @@ async fn every_node_scores_settles_writes_and_reads_what_the_others_lead() {
     }
     for i in 0..NODES {
         let campaigns = trio.node(i).campaigns();
-        let (views, more) = campaigns.list(&ListFilter::default(), "", 4, trio.deadline()).await.expect("lists");
+        let page = campaigns.list(&ListQuery { limit: 4, ..Default::default() }, trio.deadline()).await.expect("lists");
+        let (views, more) = (page.views, page.next.is_some());
         let listed: Vec<_> = views.iter().map(|v| v.campaign.spec.as_ref().expect("settings").name.clone()).collect();
         let mut sorted = names.clone();
         sorted.sort();
@@ -418,8 +419,8 @@ async fn a_node_follows_the_shards_that_it_has_no_replica_of() {
         assert_eq!(trio.place(i, missing).await.campaign, *missing);
         let view = trio.node(i).campaigns().campaign(missing, trio.deadline()).await.expect("reads");
         assert!(view.is_some(), "reads go to the leader");
-        let (views, _) =
-            trio.node(i).campaigns().list(&ListFilter::default(), "", 100, trio.deadline()).await.expect("lists");
+        let all = ListQuery { limit: 100, ..Default::default() };
+        let views = trio.node(i).campaigns().list(&all, trio.deadline()).await.expect("lists").views;
         assert_eq!(views.len(), names.len());
     }
     // Changes arrive as they happen: a new campaign, other tracks, a removed campaign.

@@ -9,6 +9,7 @@ mod feed;
 mod guardrails;
 mod holders;
 mod leadership;
+mod lists;
 #[cfg(andante_mutants)]
 mod mutants;
 mod node;
@@ -16,3 +17,4 @@ mod offers;
 mod owners;
 mod partition;
 mod reports;
+mod status;

@@ -244,12 +244,18 @@ async fn lists_are_in_name_order_filtered_and_paged() {
         views.iter().map(|view| view.campaign.spec.clone().expect("it has settings").name).collect()
     };
     let campaigns = fixture.node.campaigns();
-    let (page, more) = campaigns.list(&Default::default(), "", 2, fixture.deadline()).await.expect("lists");
+    let list = async |filter, after: &str, limit| {
+        let after = andante_server::campaigns::Position { rank: 0, name: after.into() };
+        let query = andante_server::campaigns::ListQuery { filter, after, limit, ..Default::default() };
+        let page = campaigns.list(&query, fixture.deadline()).await.expect("lists");
+        (page.views, page.next.is_some())
+    };
+    let (page, more) = list(Default::default(), "", 2).await;
     assert_eq!((names(&page), more), (vec!["c1".into(), "c2".into()], true));
-    let (page, more) = campaigns.list(&Default::default(), "c2", 10, fixture.deadline()).await.expect("lists");
+    let (page, more) = list(Default::default(), "c2", 10).await;
     assert_eq!((names(&page), more), (vec!["c3".into(), "c4".into(), "c5".into()], false));
     let odd = andante_server::campaigns::ListFilter { owner: Some("odd".into()), ..Default::default() };
-    let (page, _) = campaigns.list(&odd, "", 10, fixture.deadline()).await.expect("lists");
+    let (page, _) = list(odd, "", 10).await;
     assert_eq!(names(&page), ["c1", "c3", "c5"]);
 }
 

@@ -93,7 +93,15 @@ impl<'a> Caller<'a> {
                         v1::ListCampaignsRequest { owner: owner.into(), track_id: track.into(), ..Default::default() };
                     self.sees::<v1::ListCampaignsResponse>(method, request)
                 };
-                list("", "").await + &list(SECRET, "").await + &list("", SECRET).await
+                let mut seen = list("", "").await + &list(SECRET, "").await + &list("", SECRET).await;
+                for search in ["", SECRET] {
+                    let (search, order) = (search.to_owned(), v1::CampaignOrder::Behind.into());
+                    let request = v1::ListCampaignsRequest { search, order, ..Default::default() };
+                    let ranked: v1::ListCampaignsResponse = self.call(method, request).await.expect("lists");
+                    assert_eq!(ranked.total, Some(ranked.campaigns.len() as u64), "it counts only what it shows");
+                    seen += &format!("{ranked:?}");
+                }
+                seen
             }
             UpdateCampaign => {
                 let update_mask = Some(prost_types::FieldMask { paths: vec!["owner".into()] });
@@ -293,6 +301,23 @@ async fn a_reader_sees_campaigns_and_can_change_nothing() {
             operator.with_token(role, &[SECRET]).await.err().map(|status| status.code()),
             Some(Code::InvalidArgument)
         );
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_operators_see_the_backups_in_a_shared_status() {
+    let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
+    let operator = Caller::operator(&served);
+    let (target, keeper) = (format!("/{SECRET}"), "host".to_owned());
+    let report = v1::ReportBackupsRequest { target, keeper, every_ms: 3_600_000, ..Default::default() };
+    operator.call::<_, ()>(Method::ReportBackups, report).await.expect("is noted");
+    let reader = operator.with_token(Role::Reader, &[]).await.expect("creates");
+    for (caller, backups) in [(&reader, 0), (&operator, 1), (&reader, 0)] {
+        let request = v1::GetClusterStatusRequest { max_age_ms: u32::MAX };
+        let status: v1::GetClusterStatusResponse =
+            caller.call(Method::GetClusterStatus, request).await.expect("answers");
+        assert_eq!(status.backups.len(), backups);
     }
     served.stop().await;
 }

@@ -330,6 +330,18 @@ pub struct ListCampaigns {
     /// Only those with this track; empty: all. Feature level 4.
     #[prost(string, tag = "9")]
     pub track: ::prost::alloc::string::String,
+    /// If set, only those whose name, display name or owner contains this lowercase text. Feature level 4.
+    #[prost(string, tag = "10")]
+    pub search: ::prost::alloc::string::String,
+    /// If this is not 0, only those in this andante.v1.CampaignPhase. Feature level 4.
+    #[prost(int32, tag = "11")]
+    pub phase: i32,
+    /// If set, the campaigns are ranked by their share of the plan at this time, in UTC milliseconds. Feature level 4.
+    #[prost(uint64, optional, tag = "12")]
+    pub behind_at_ms: ::core::option::Option<u64>,
+    /// The rank of the campaign `after`. Feature level 4.
+    #[prost(fixed64, tag = "13")]
+    pub after_rank: u64,
 }
 /// What was read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -358,6 +370,12 @@ pub struct ReadCampaignsResponse {
     /// An encoded andante.v1.WatchDecisionsResponse, if the request asked for it. Feature level 4.
     #[prost(bytes = "vec", optional, tag = "8")]
     pub decisions: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// The rank of each of the `campaigns`, if the request asked for a ranked list. Feature level 4.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub ranks: ::prost::alloc::vec::Vec<u64>,
+    /// How many campaigns passed the filter of a ranked list. Feature level 4.
+    #[prost(uint64, tag = "10")]
+    pub total: u64,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,0 +1,107 @@
+//! Searches, filters and orders of the list of campaigns, on a cluster whose shards have different leaders.
+
+use andante_api::v1::{
+    self, CampaignOrder, CampaignPhase, ListCampaignsRequest, ListCampaignsResponse,
+    campaign_service_client::CampaignServiceClient,
+};
+use andante_server::{campaigns::ListQuery, feature::HISTORY, settings::Settings};
+use andante_testkit::{
+    served::{fields, spec, why},
+    trio::{NODES, Trio, streamed},
+};
+use tokio::time::{Duration, Instant};
+use tonic::{Code, transport::Channel};
+
+const SHARDS: u32 = 6;
+const MINUTE_MS: u64 = 60_000;
+
+type Client = CampaignServiceClient<Channel>;
+
+/// Campaigns `c0` to `c7`, of which `c0` has not started and `c1` is paused. The others began half an hour ago.
+async fn create(client: &mut Client) {
+    for number in 0..8 {
+        let usual = spec(&format!("c{number}"));
+        let start_ms = usual.end_ms - if number == 0 { MINUTE_MS } else { 90 * MINUTE_MS };
+        let owner = if number == 5 { "Ödland Records".into() } else { usual.owner.clone() };
+        let spec = v1::CampaignSpec { start_ms, owner, ..usual };
+        let request = v1::CreateCampaignRequest { request_id: "create".into(), spec: Some(spec) };
+        client.create_campaign(request).await.expect("creates");
+    }
+    client.pause_campaign(v1::PauseCampaignRequest { name: "c1".into(), ..Default::default() }).await.expect("pauses");
+}
+
+/// The names on all pages of three campaigns, and the last page.
+async fn list(client: &mut Client, mut request: ListCampaignsRequest) -> (String, ListCampaignsResponse) {
+    let mut names = Vec::new();
+    loop {
+        let page = client.list_campaigns(ListCampaignsRequest { page_size: 3, ..request.clone() }).await;
+        let page = page.expect("lists").into_inner();
+        names.extend(page.campaigns.iter().flat_map(|campaign| &campaign.spec).map(|spec| spec.name.clone()));
+        if page.next_page_token.is_empty() {
+            return (names.join(" "), page);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+fn behind() -> ListCampaignsRequest {
+    ListCampaignsRequest { order: CampaignOrder::Behind.into(), ..Default::default() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
+    let mut trio = Trio::start(SHARDS).await;
+    let api = trio.serve(0).await;
+    let client = &mut Client::new(api.channel.clone());
+    create(client).await;
+    for name in ["c2", "c2", "c2", "c2", "c4"] {
+        let placement = trio.place(0, name).await;
+        let results = trio.node(0).router().report(&streamed(&placement.token), trio.deadline()).await;
+        assert_eq!(results[0].status(), v1::OutcomeStatus::Billed);
+    }
+    let rename = v1::UpdateCampaignRequest {
+        spec: Some(v1::CampaignSpec { display_name: "Spring Single".into(), ..spec("c1") }),
+        update_mask: Some(prost_types::FieldMask { paths: vec!["display_name".into()] }),
+        ..Default::default()
+    };
+    client.update_campaign(rename).await.expect("updates");
+
+    let (names, last) = list(client, behind()).await;
+    assert_eq!((&*names, last.order(), last.total), ("c3 c5 c6 c7 c4 c2 c0 c1", CampaignOrder::Behind, Some(8)));
+    for (search, phase, expected) in [
+        ("C4", CampaignPhase::Unspecified, "c4"),
+        ("ING sIN", CampaignPhase::Unspecified, "c1"),
+        ("ödland", CampaignPhase::Running, "c5"),
+        ("ödland", CampaignPhase::Paused, ""),
+        ("", CampaignPhase::Scheduled, "c0"),
+    ] {
+        let by_name = ListCampaignsRequest { search: search.into(), phase: phase.into(), ..Default::default() };
+        let (names, last) = list(client, ListCampaignsRequest { order: behind().order, ..by_name.clone() }).await;
+        assert_eq!((&*names, last.total), (expected, Some(u64::from(!expected.is_empty()))), "{search:?}");
+        let (names, last) = list(client, by_name).await;
+        assert_eq!((&*names, last.order(), last.total), (expected, CampaignOrder::Name, None), "{search:?}");
+    }
+    let bad = ListCampaignsRequest { search: "x".repeat(301), phase: 99, order: 99, ..Default::default() };
+    assert_eq!(fields(client.list_campaigns(bad).await), ["search", "phase", "order"]);
+
+    // Without a quorum no shard answers. Only a caller who allows that gets a page.
+    for node in 1..NODES {
+        trio.crash(node).await;
+    }
+    let (names, last) = list(client, ListCampaignsRequest { allow_missing_shards: true, ..behind() }).await;
+    assert_eq!((&*names, last.total, last.missing_shards), ("", Some(0), Vec::from_iter(0..SHARDS)));
+    let (whole, soon) = (ListQuery { limit: 9, ..Default::default() }, Instant::now() + Duration::from_millis(50));
+    assert!(trio.node(0).campaigns().list(&whole, soon).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_may_have_older_nodes_lists_by_name_and_refuses_a_search() {
+    let trio = Trio::of_level(HISTORY - 1, SHARDS, Settings::default()).await;
+    let api = trio.serve(0).await;
+    let client = &mut Client::new(api.channel.clone());
+    create(client).await;
+    let (names, last) = list(client, ListCampaignsRequest { phase: CampaignPhase::Running.into(), ..behind() }).await;
+    assert_eq!((&*names, last.order(), last.total), ("c2 c3 c4 c5 c6 c7", CampaignOrder::Name, None));
+    let search = ListCampaignsRequest { search: "c".into(), ..Default::default() };
+    assert_eq!(why(client.list_campaigns(search).await).0, Code::FailedPrecondition);
+}
