@@ -9,6 +9,7 @@
 //! - The other modules have the pages. Their templates are in `templates`, and escape every value.
 
 mod campaigns;
+mod chart;
 mod cluster;
 mod editing;
 mod fields;

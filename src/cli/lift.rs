@@ -8,7 +8,7 @@ use super::{
     output::Output,
     typed,
 };
-use andante_api::v1::{GetLiftRequest, GetLiftResponse, LiftEstimate};
+use andante_api::v1::{GetLiftRequest, GetLiftResponse, LiftEstimate, LiftGroup};
 
 const HOW_TO_START: &str = "To measure lift, ask the ranker's team to hold out a share of the listeners, such as 10 %. \
                             The ranker claims their offers with `hold_out`, and those of all other listeners with \
@@ -48,27 +48,39 @@ pub(super) async fn run(Args { campaign, owner, common }: Args) -> anyhow::Resul
     Ok(ExitCode::SUCCESS)
 }
 
-fn describe(lift: &GetLiftResponse, subject: &str) -> String {
-    if lift.campaigns + lift.campaigns_left_out == 0 {
-        return format!("The lift of {subject} is unknown, because no placement has been measured.\n{HOW_TO_START}");
+/// The lift in words and figures.
+pub(crate) struct Account {
+    pub(crate) findings: Vec<String>,
+    /// The promoted and the held-out listeners, each with the share that was streamed. It is empty if nothing was
+    /// measured.
+    pub(crate) groups: Vec<(&'static str, LiftGroup, String)>,
+    pub(crate) remarks: Vec<String>,
+}
+
+impl Account {
+    pub(crate) fn new(lift: &GetLiftResponse, subject: &str) -> Self {
+        if lift.campaigns + lift.campaigns_left_out == 0 {
+            let unknown = format!("The lift of {subject} is unknown, because no placement has been measured.");
+            return Self { findings: vec![unknown], groups: Vec::new(), remarks: vec![HOW_TO_START.to_owned()] };
+        }
+        let findings = match &lift.estimate {
+            Some(estimate) => sentences(estimate, subject, &lift.currency),
+            None => vec![format!("There is not enough data yet to estimate the lift of {subject}."), needed(lift)],
+        };
+        let groups = [("promoted", lift.promoted), ("held out", lift.held_out)].map(|(name, group)| {
+            let group = group.unwrap_or_default();
+            (name, group, format!("{:.1} %", 100.0 * group.streams as f64 / group.placements.max(1) as f64))
+        });
+        Self { findings, groups: groups.into(), remarks: remarks(lift) }
     }
-    let mut lines = match &lift.estimate {
-        Some(estimate) => sentences(estimate, subject, &lift.currency),
-        None => vec![format!("There is not enough data yet to estimate the lift of {subject}."), needed(lift)],
-    };
-    let mut table = look::table(["listeners", "placements", "streams", "streamed"]);
-    for (name, group) in [("promoted", lift.promoted), ("held out", lift.held_out)] {
-        let group = group.unwrap_or_default();
-        let share = format!("{:.1} %", 100.0 * group.streams as f64 / group.placements.max(1) as f64);
-        table.add_row([name.to_owned(), group.placements.to_string(), group.streams.to_string(), share]);
-    }
-    look::align_right(&mut table, 1..4);
-    lines.push(table.to_string());
+}
+
+fn remarks(lift: &GetLiftResponse) -> Vec<String> {
     if lift.campaigns == 0 {
         let has_hold_outs = lift.held_out.is_some_and(|group| group.placements > 0);
-        lines.push((if has_hold_outs { TOO_FEW_LISTENERS } else { HOW_TO_START }).to_owned());
-        return lines.join("\n");
+        return vec![(if has_hold_outs { TOO_FEW_LISTENERS } else { HOW_TO_START }).to_owned()];
     }
+    let mut lines = Vec::new();
     if lift.campaigns + lift.campaigns_left_out > 1 {
         lines.push(format!("The figures cover {}.", counted(lift.campaigns, "campaign")));
     }
@@ -76,6 +88,20 @@ fn describe(lift: &GetLiftResponse, subject: &str) -> String {
         let left_out = counted(lift.campaigns_left_out, "campaign");
         lines.push(format!("They leave out {left_out} with too few promoted or held-out listeners."));
     }
+    lines
+}
+
+fn describe(lift: &GetLiftResponse, subject: &str) -> String {
+    let Account { findings: mut lines, groups, remarks } = Account::new(lift, subject);
+    if !groups.is_empty() {
+        let mut table = look::table(["listeners", "placements", "streams", "streamed"]);
+        for (name, group, share) in groups {
+            table.add_row([name.to_owned(), group.placements.to_string(), group.streams.to_string(), share]);
+        }
+        look::align_right(&mut table, 1..4);
+        lines.push(table.to_string());
+    }
+    lines.extend(remarks);
     lines.join("\n")
 }
 
@@ -123,7 +149,6 @@ fn price(micros: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use andante_api::v1::LiftGroup;
 
     fn lift(estimate: Option<[f64; 3]>) -> GetLiftResponse {
         let price = |streams: f64| (streams > 0.0).then(|| 40e6 / streams);

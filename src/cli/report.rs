@@ -4,9 +4,12 @@ mod view;
 
 use std::{io::Cursor, process::ExitCode};
 
-use andante_api::v1::{GetReportRequest, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+use andante_api::v1::{
+    GetReportRequest, GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary,
+};
 use serde::{Serialize, Serializer};
 
+pub(crate) use self::view::remarks;
 use super::{
     campaign::sheet::cell::{self, Dialect, MARK},
     connect::Common,
@@ -64,18 +67,37 @@ enum Format {
 
 /// A report with what it was grouped by.
 #[derive(Debug, Serialize)]
-struct Report {
+pub(crate) struct Report {
     group_by: Vec<ReportDimension>,
     #[serde(flatten)]
-    summary: ReportSummary,
+    pub(crate) summary: ReportSummary,
     /// The amount due of the total.
     due_micros: u64,
     #[serde(serialize_with = "rows_with_due")]
-    rows: Vec<ReportRow>,
+    pub(crate) rows: Vec<ReportRow>,
+}
+
+/// What a statement is grouped by.
+pub(crate) const STATEMENT: [ReportDimension; 2] = [ReportDimension::Owner, ReportDimension::Campaign];
+
+impl Report {
+    pub(crate) fn new(group_by: Vec<ReportDimension>, answer: GetReportResponse) -> Self {
+        let summary = answer.summary.unwrap_or_default();
+        Self { group_by, due_micros: summary.total.as_ref().map_or(0, due_micros), summary, rows: answer.rows }
+    }
+
+    /// A statement has only the campaigns with money, and its rows add up to its total.
+    pub(crate) fn into_statement(self) -> Self {
+        let Self { group_by, mut summary, mut rows, .. } = self;
+        rows.retain(|row| row.figures.is_some_and(|figures| figures.spent_micros > 0 || figures.credited_micros > 0));
+        rows.iter_mut().for_each(|row| row.figures = Some(statement_figures([&*row])));
+        summary.total = Some(statement_figures(&rows));
+        Self::new(group_by, GetReportResponse { summary: Some(summary), rows })
+    }
 }
 
 /// What the owner owes: the billed money minus the credits.
-fn due_micros(figures: &ReportFigures) -> u64 {
+pub(crate) fn due_micros(figures: &ReportFigures) -> u64 {
     figures.spent_micros.saturating_sub(figures.credited_micros)
 }
 
@@ -109,7 +131,7 @@ impl Args {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.json());
-    let mut group_by = if args.statement { vec![ReportDimension::Owner, ReportDimension::Campaign] } else { args.by };
+    let mut group_by = if args.statement { STATEMENT.into() } else { args.by };
     group_by.sort();
     group_by.dedup();
     let has_filter = args.owner.is_some() || args.campaign.is_some();
@@ -125,19 +147,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     waiting.enable_steady_tick(std::time::Duration::from_millis(200));
     let answer = args.common.client()?.get_report(request).await;
     waiting.finish_and_clear();
-    let answer = answer?;
-    let (mut summary, mut rows) = (answer.summary.unwrap_or_default(), answer.rows);
-    if has_filter && rows.is_empty() {
+    let report = Report::new(group_by, answer?);
+    if has_filter && report.rows.is_empty() {
         output
             .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner or the campaign");
     }
-    if args.statement {
-        // A statement has only the campaigns with money, and its rows add up to its total.
-        rows.retain(|row| row.figures.is_some_and(|figures| figures.spent_micros > 0 || figures.credited_micros > 0));
-        rows.iter_mut().for_each(|row| row.figures = Some(statement_figures([&*row])));
-        summary.total = Some(statement_figures(&rows));
-    }
-    let report = Report { group_by, due_micros: summary.total.as_ref().map_or(0, due_micros), summary, rows };
+    let report = if args.statement { report.into_statement() } else { report };
     let dialect = match args.format {
         Format::Csv if !output.is_json() => Dialect::COMMAS,
         Format::CsvSemicolon if !output.is_json() => Dialect::SEMICOLONS,
@@ -148,12 +163,12 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     Output::copy(&mut Cursor::new(csv(&report, dialect, args.statement)))?;
-    view::remarks(&report.summary).into_iter().for_each(|remark| output.note(remark));
+    remarks(&report.summary).into_iter().for_each(|remark| output.note(remark));
     Ok(ExitCode::SUCCESS)
 }
 
 /// The cell of a row for one of the dimensions that the report is grouped by.
-fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
+pub(crate) fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
     match (dimension, row.kind()) {
         (ReportDimension::Owner, _) => &row.owner,
         (ReportDimension::Campaign, _) => &row.campaign,
@@ -166,7 +181,7 @@ fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
 
 /// The rows without a total, so that a spreadsheet can sum them. Each row of a statement also has the period and its
 /// finality.
-fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
+pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
     const COUNTS: [&str; 12] = [
         "billed",
         "goal_plays",

@@ -6,7 +6,7 @@ use crate::{
     output::Output,
     time, typed,
 };
-use andante_api::v1::{FieldChange, ListCampaignChangesRequest, ListCampaignChangesResponse};
+use andante_api::v1::{CampaignChange, FieldChange, ListCampaignChangesRequest, ListCampaignChangesResponse};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -30,17 +30,21 @@ fn table(log: &ListCampaignChangesResponse) -> String {
         } else {
             format!("{} ({})", change.author, change.token_id)
         };
-        let what = match (change.created, &change.changes[..]) {
-            (true, _) => "created".to_owned(),
-            (false, []) => "saved without a difference".to_owned(),
-            (false, changes) => lines(changes).join("\n"),
-        };
         let how = if change.imported { " by import" } else { "" };
-        table.add_row([time::show(change.at_ms / 1_000 * 1_000), format!("{who}{how}"), what]);
+        table.add_row([time::show(change.at_ms / 1_000 * 1_000), format!("{who}{how}"), what(change).join("\n")]);
     }
     match log.omitted {
         0 => table.to_string(),
         omitted => format!("{table}\nThe log lacks {} that came before the listed ones.", counted(omitted, "change")),
+    }
+}
+
+/// What an entry of the log did, in a line for each setting.
+pub(crate) fn what(change: &CampaignChange) -> Vec<String> {
+    match (change.created, &change.changes[..]) {
+        (true, _) => vec!["created".to_owned()],
+        (false, []) => vec!["saved without a difference".to_owned()],
+        (false, changes) => lines(changes),
     }
 }
 

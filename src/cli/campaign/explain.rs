@@ -65,7 +65,7 @@ fn describe(explained: &ExplainCampaignResponse) -> String {
     lines.join("\n")
 }
 
-fn condition(check: &DeliveryCheck) -> String {
+pub(crate) fn condition(check: &DeliveryCheck) -> String {
     json::name(check.condition()).to_lowercase().replace('_', " ")
 }
 

@@ -131,7 +131,7 @@ fn decimals(rows: &[ReportRow]) -> usize {
 }
 
 /// What a reader must know before relying on the figures.
-pub(super) fn remarks(summary: &ReportSummary) -> Vec<String> {
+pub(crate) fn remarks(summary: &ReportSummary) -> Vec<String> {
     let mut remarks = Vec::new();
     if summary.is_final {
         remarks.push("The amounts are final.".to_owned());

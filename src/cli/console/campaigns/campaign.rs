@@ -1,0 +1,215 @@
+//! The page of one campaign.
+
+use andante_api::v1::{
+    Campaign, CampaignChange, CampaignPhase, CampaignState, CheckResult, DeliveryCheck, ExplainCampaignRequest,
+    ExplainCampaignResponse, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignChangesRequest,
+    ListCampaignChangesResponse, ReportDimension, ReportRow, Role,
+};
+use andante_server::calendar;
+use askama::Template;
+use futures::future::join_all;
+use jiff::tz::TimeZone;
+use serde::Serialize;
+
+use super::{
+    Missing, in_time, read_report,
+    results::Results,
+    row::{Row, unit},
+    settings::{figures, settings},
+    spend::{Flight, Panel},
+};
+use crate::{
+    campaign::{changes, explain},
+    console::{
+        chart::{Meter, Unit},
+        fields::link,
+        text,
+        visit::{Answer, Section, Visit},
+    },
+    lift,
+    look::of_plan,
+    report::Report,
+};
+
+/// The reports of the page, each with its title.
+const REPORTS: [(ReportDimension, &str); 5] = [
+    (ReportDimension::Day, "Day"),
+    (ReportDimension::Hour, "Hour"),
+    (ReportDimension::Track, "Track"),
+    (ReportDimension::Surface, "Surface"),
+    (ReportDimension::Market, "Market"),
+];
+/// The rows of each table of results, and the entries of the change log. The page's JSON has all of them.
+const RESULTS_SHOWN: usize = 15;
+const CHANGES_SHOWN: usize = 30;
+
+/// Each part has the JSON of its command, or null if it could not be read.
+#[derive(Serialize)]
+struct Data {
+    campaign: Campaign,
+    explain: Option<ExplainCampaignResponse>,
+    /// In the order of [`REPORTS`].
+    reports: Vec<Option<Report>>,
+    lift: Option<GetLiftResponse>,
+    changes: Option<ListCampaignChangesResponse>,
+    missing: Missing,
+}
+
+#[derive(Template)]
+#[template(path = "campaigns/campaign.html")]
+struct Page<'a> {
+    row: Row,
+    etag: &'a str,
+    missing: &'a [String],
+    edit_link: Option<String>,
+    /// The title and the last part of the address of Pause or Resume.
+    switch: Option<(&'static str, &'static str)>,
+    /// What each command does, and its line.
+    commands: Vec<(&'static str, String)>,
+    figures: Vec<(&'static str, String, String)>,
+    panels: Vec<Panel>,
+    delivery: Option<Delivery>,
+    results: Vec<Results>,
+    lift: Option<lift::Account>,
+    changes: Option<Log>,
+    settings: Vec<(&'static str, String)>,
+}
+
+/// The checklist and the projection.
+struct Delivery {
+    /// The sentences at the top of the page, and their tone.
+    verdict: [String; 2],
+    tone: &'static str,
+    checks: Vec<Check>,
+    /// The conditions that no traffic gets as far as.
+    unchecked: Vec<String>,
+    projected: String,
+    projected_share: String,
+    meter: Meter,
+    verb: &'static str,
+    held_back: Vec<String>,
+}
+
+struct Check {
+    title: String,
+    blocks: bool,
+    finding: String,
+    advice: String,
+}
+
+struct Log {
+    /// The time, the author and what changed. The latest comes first.
+    entries: Vec<(String, String, Vec<String>)>,
+    omitted: u64,
+}
+
+pub(super) async fn show(visit: Visit) -> Answer {
+    let data = Box::pin(read(&visit)).await?;
+    let Data { campaign, explain, reports, .. } = &data;
+    let (spec, unit) = (campaign.spec.clone().unwrap_or_default(), unit(campaign, &visit.info.currency));
+    let rows = |at: usize| reports[at].as_ref().map(|report| &report.rows[..]);
+    let zone = calendar::zone(&spec.time_zone).unwrap_or(TimeZone::UTC);
+    let flight = Flight { campaign, zone: &zone, unit, now_ms: visit.info.now_ms };
+    let projected = explain.as_ref().filter(|_| campaign.phase() == CampaignPhase::Running);
+    let (projected, hours) = (projected.map(|explain| explain.projected_micros), rows(1).unwrap_or_default());
+    let totals = rows(0).and_then(|days| flight.totals(days, hours, projected));
+    let results = |at: usize, rows: &[ReportRow]| Results::new(REPORTS[at].1, REPORTS[at].0, rows, unit, RESULTS_SHOWN);
+    let switch = match campaign.state() {
+        _ if !visit.may(Role::Campaign) => None,
+        CampaignState::Active => Some(("Pause", "pause")),
+        CampaignState::Paused => Some(("Resume", "resume")),
+        _ => None,
+    };
+    let command = |verb| text::command(["campaign", verb, &spec.name]);
+    let mut commands = Vec::from_iter(switch.map(|(title, verb)| (title, command(verb))));
+    commands.extend(switch.map(|_| ("List the options for an edit", command("update") + " --help")));
+    commands.extend([("Show the checklist", command("explain")), ("Show the change log", command("changes"))]);
+    let page = Page {
+        row: Row::new(campaign, &visit.info.currency),
+        etag: &campaign.etag,
+        missing: &data.missing.0,
+        edit_link: switch.map(|_| link("/campaign/edit", &[("name", &spec.name)])),
+        switch,
+        commands,
+        figures: figures(campaign, &spec, unit),
+        panels: totals.into_iter().chain(flight.hours(hours)).collect(),
+        delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign.phase(), unit)),
+        results: (2..REPORTS.len()).filter_map(|at| Some(results(at, rows(at)?))).collect(),
+        lift: data.lift.as_ref().map(|lift| lift::Account::new(lift, "this campaign")),
+        changes: data.changes.as_ref().map(|log| Log::new(log, &spec.time_zone)),
+        settings: settings(&spec, unit),
+    };
+    Ok(visit.show_live(Section::Campaigns, &page.row.title, &page, &data))
+}
+
+async fn read(visit: &Visit) -> Result<Data, crate::console::problem::Problem> {
+    let (client, name) = (&visit.client, visit.query.get("name"));
+    // Reports and lift without a name would cover all campaigns, so the name is checked first.
+    let campaign = client.get_campaign(name).await?;
+    let request = || GetReportRequest { campaign: name.to_owned(), ..Default::default() };
+    let (explain, reports, lift, changes) = tokio::join!(
+        in_time(client.explain_campaign(ExplainCampaignRequest { name: name.to_owned() })),
+        join_all(REPORTS.map(|(by, _)| in_time(read_report(visit, vec![by], request())))),
+        in_time(client.lift(GetLiftRequest { campaign: name.to_owned(), owner: String::new() })),
+        in_time(client.list_campaign_changes(ListCampaignChangesRequest { name: name.to_owned() })),
+    );
+    let mut missing = Missing::default();
+    let explain = missing.note("The checklist and the projection", explain);
+    let titles = REPORTS.iter().map(|(_, title)| format!("The figures by {}", title.to_lowercase()));
+    let reports = titles.zip(reports).map(|(title, report)| missing.note(&title, report)).collect();
+    let (lift, changes) = (missing.note("The lift", lift), missing.note("The change log", changes));
+    Ok(Data { campaign, explain, reports, lift, changes, missing })
+}
+
+impl Delivery {
+    fn new(explained: &ExplainCampaignResponse, phase: CampaignPhase, unit: Unit) -> Self {
+        let ExplainCampaignResponse { budget_micros, settled_micros, planned_micros, projected_micros, .. } =
+            *explained;
+        let title = |check: &DeliveryCheck| text::sentence(&explain::condition(check)).trim_end_matches('.').to_owned();
+        let (checked, unchecked): (Vec<&DeliveryCheck>, Vec<_>) =
+            explained.checks.iter().partition(|check| check.result() != CheckResult::Unknown);
+        let check = |check: &&DeliveryCheck| Check {
+            title: title(check),
+            blocks: check.result() == CheckResult::Blocks,
+            finding: check.finding.clone(),
+            advice: check.advice.clone(),
+        };
+        let checks: Vec<Check> = checked.iter().map(check).collect();
+        let (verdict, tone) = match checks.iter().find(|check| check.blocks) {
+            Some(first) if phase == CampaignPhase::Running => {
+                let blocked = format!("The first condition that blocks delivery is “{}”.", first.title);
+                ([blocked, format!("{} {}", first.finding, first.advice)], "warn")
+            }
+            Some(first) => ([first.finding.clone(), first.advice.clone()], "info"),
+            None if explained.explanation.is_empty() => (["Nothing blocks this campaign.".into(), String::new()], "ok"),
+            None => ([text::sentence(&explained.explanation), String::new()], "info"),
+        };
+        let held_back = explained.tracks.iter().filter(|track| track.held_back).take(RESULTS_SHOWN);
+        Self {
+            verdict,
+            tone,
+            checks,
+            unchecked: unchecked.into_iter().map(explain::condition).collect(),
+            projected: unit.show_about(projected_micros),
+            projected_share: of_plan(projected_micros, budget_micros),
+            meter: Meter::projection(settled_micros, planned_micros, projected_micros, budget_micros),
+            verb: unit.verb(),
+            held_back: held_back.map(|track| track.track_id.clone()).collect(),
+        }
+    }
+}
+
+impl Log {
+    fn new(log: &ListCampaignChangesResponse, time_zone: &str) -> Self {
+        let entry = |change: &CampaignChange| {
+            let who = if change.author.is_empty() { String::new() } else { format!("by {}", change.author) };
+            let how = if change.imported { " in an import" } else { "" };
+            let what = changes::what(change).iter().map(|line| line.replacen(" -> ", " → ", 1)).collect();
+            (text::time(change.at_ms, time_zone), format!("{who}{how}"), what)
+        };
+        Self {
+            entries: log.changes.iter().rev().take(CHANGES_SHOWN).map(entry).collect(),
+            omitted: log.omitted + log.changes.len().saturating_sub(CHANGES_SHOWN) as u64,
+        }
+    }
+}

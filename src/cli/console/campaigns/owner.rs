@@ -1,0 +1,293 @@
+//! The list of owners, the page of one owner, and its statement as a file.
+
+use andante_api::v1::{CampaignOrder, GetReportRequest, ListCampaignsRequest, ReportDimension, ReportRow};
+use askama::Template;
+use axum::{
+    http::{
+        StatusCode,
+        header::{CONTENT_DISPOSITION, CONTENT_TYPE},
+    },
+    response::{IntoResponse as _, Response},
+};
+use serde::Serialize;
+
+use super::{
+    Missing, in_time,
+    list::Listed,
+    read_report,
+    results::Results,
+    row::Row,
+    spend::{self, Panel},
+};
+use crate::{
+    campaign::sheet::cell::Dialect,
+    console::{
+        chart::Unit,
+        fields::{Fields, link},
+        problem::Problem,
+        text::{self, count, money},
+        visit::{Answer, Section, Visit, json},
+    },
+    look::of_plan,
+    report::{self, Report, due_micros},
+    typed,
+};
+
+const DEFAULT_PERIOD: &str = "this-month";
+/// The periods that have a link, each with its title.
+const PERIODS: [(&str, &str); 4] =
+    [("today", "Today"), ("yesterday", "Yesterday"), (DEFAULT_PERIOD, "This month"), ("last-month", "Last month")];
+/// The most rows of each table. The JSON and the statement's file have all rows of a report.
+const OWNERS_SHOWN: usize = 200;
+const CAMPAIGNS_SHOWN: u32 = 20;
+
+/// The choice of a period.
+#[derive(Template)]
+#[template(path = "campaigns/period.html")]
+struct PeriodForm<'a> {
+    path: &'static str,
+    query: &'a Fields,
+    period: &'a str,
+    /// Why the period was refused.
+    error: Option<String>,
+}
+
+impl<'a> PeriodForm<'a> {
+    fn new(path: &'static str, query: &'a Fields, refusal: Option<&Problem>) -> Self {
+        let error = refusal.map(|problem| text::sentence(&problem.failure.to_string()));
+        Self { path, query, period: period(query), error }
+    }
+
+    fn link(&self, period: &str) -> String {
+        self.query.with("period", period).link(self.path)
+    }
+
+    /// Gives a page that shows a refusal its status.
+    fn finish(&self, mut response: Response) -> Response {
+        if self.error.is_some() {
+            *response.status_mut() = StatusCode::BAD_REQUEST;
+        }
+        response
+    }
+}
+
+fn period(query: &Fields) -> &str {
+    Some(query.get("period")).filter(|period| !period.is_empty()).unwrap_or(DEFAULT_PERIOD)
+}
+
+/// The days of a report in words.
+fn days_of(report: &Report) -> String {
+    match (&report.summary.first_day, &report.summary.last_day) {
+        (first, last) if first == last => format!("on {first}"),
+        (first, last) => format!("from {first} to {last}"),
+    }
+}
+
+/// Runs the work on a large report outside the threads that serve rankers.
+async fn aside(work: impl FnOnce() -> Response + Send + 'static) -> Answer {
+    Ok(tokio::task::spawn_blocking(work).await.map_err(anyhow::Error::from)?)
+}
+
+#[derive(Template)]
+#[template(path = "campaigns/owners.html")]
+struct Owners<'a> {
+    form: PeriodForm<'a>,
+    /// The days in words, and the owners.
+    results: Option<(String, Results)>,
+    command: String,
+}
+
+impl Owners<'_> {
+    fn link(&self, owner: &str) -> String {
+        link("/owner", &[("name", owner), ("period", self.form.query.get("period"))])
+    }
+}
+
+pub(super) async fn show_all(visit: Visit) -> Answer {
+    let request = GetReportRequest { period: period(&visit.query).to_owned(), ..Default::default() };
+    let report = read_report(&visit, vec![ReportDimension::Owner], request).await.map_err(Problem::from);
+    let report = match report {
+        Err(problem) if problem.status != StatusCode::BAD_REQUEST || visit.query.wants_json() => return Err(problem),
+        report => report,
+    };
+    aside(move || {
+        let results = |report: &Report| {
+            let unit = Unit::Money(&report.summary.currency);
+            (days_of(report), Results::new("Owner", ReportDimension::Owner, &report.rows, unit, OWNERS_SHOWN))
+        };
+        let page = Owners {
+            form: PeriodForm::new("/owners", &visit.query, report.as_ref().err()),
+            results: report.as_ref().ok().map(results),
+            command: text::command(["report", period(&visit.query), "--time-zone", "UTC"]),
+        };
+        page.form.finish(visit.show(Section::Owners, "Owners", &page, &report.as_ref().ok()))
+    })
+    .await
+}
+
+/// Each part has the JSON of its command, or null if it could not be read.
+#[derive(Serialize)]
+struct Data {
+    days: Option<Report>,
+    statement: Option<Report>,
+    list: Option<Listed>,
+    missing: Missing,
+}
+
+#[derive(Template)]
+#[template(path = "campaigns/owner.html")]
+struct Owner<'a> {
+    name: &'a str,
+    form: PeriodForm<'a>,
+    missing: &'a [String],
+    figures: Vec<(&'static str, String, String)>,
+    /// The days in words, and a chart for money and one for plays.
+    spend: Option<(String, Vec<Panel>)>,
+    statement: Option<Statement>,
+    rows: Option<Vec<Row>>,
+    all_link: Option<String>,
+}
+
+struct Statement {
+    days: String,
+    /// The campaign and its link, if it still exists. The billed plays, their amount, the credits and what is due follow.
+    rows: Vec<(String, Option<String>, [String; 4])>,
+    total: [String; 4],
+    omitted: usize,
+    remarks: Vec<String>,
+    /// The file with commas, and the one with semicolons.
+    links: [String; 2],
+    command: String,
+}
+
+/// The owner that the query names.
+fn owner(visit: &Visit) -> Result<String, Problem> {
+    let name = typed::filter(visit.query.get("name"));
+    let name = name.map_err(|_| Problem::new(StatusCode::BAD_REQUEST, "The address names no owner."))?;
+    if !visit.info.owners.is_empty() && !visit.info.owners.contains(&name) {
+        return Err(Problem::new(StatusCode::NOT_FOUND, "Your access token covers no owner of this name."));
+    }
+    Ok(name)
+}
+
+fn request(visit: &Visit, owner: &str) -> GetReportRequest {
+    GetReportRequest { owner: owner.to_owned(), period: period(&visit.query).to_owned(), ..Default::default() }
+}
+
+pub(super) async fn show(visit: Visit) -> Answer {
+    let name = owner(&visit)?;
+    let (page_size, order) = (CAMPAIGNS_SHOWN, CampaignOrder::Behind.into());
+    let (days, statement, list) = tokio::join!(
+        in_time(read_report(&visit, vec![ReportDimension::Day], request(&visit, &name))),
+        in_time(read_report(&visit, report::STATEMENT.into(), request(&visit, &name))),
+        in_time(Listed::read(
+            &visit,
+            ListCampaignsRequest { owner: name.clone(), page_size, order, ..Default::default() }
+        )),
+    );
+    let mut missing = Missing::default();
+    let (days, statement, refusal) = match days {
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST && visit.query.wants_json() => return Err(problem),
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, None, Some(problem)),
+        days => (missing.note("The spend by day", days), missing.note("The statement", statement), None),
+    };
+    let list = missing.note("The campaigns", list);
+    missing.0.extend(list.as_ref().and_then(Listed::missing));
+    aside(move || {
+        let data = Data { days, statement: statement.map(Report::into_statement), list, missing };
+        let currency = &visit.info.currency;
+        let spend = |report: &Report| {
+            let days = [&*report.summary.first_day, &report.summary.last_day];
+            let panels = [Unit::Money(currency), Unit::Plays].map(|unit| spend::days(&report.rows, days, unit));
+            (days_of(report), panels.into_iter().flatten().collect())
+        };
+        let page = Owner {
+            name: &name,
+            form: PeriodForm::new("/owner", &visit.query, refusal.as_ref()),
+            missing: &data.missing.0,
+            figures: data.days.as_ref().map(figures).unwrap_or_default(),
+            spend: data.days.as_ref().map(spend),
+            statement: data.statement.as_ref().map(|statement| Statement::new(statement, &name)),
+            rows: data.list.as_ref().map(|list| list.rows(currency)),
+            all_link: data.list.as_ref().filter(|list| list.more).map(|_| link("/campaigns", &[("owner", &name)])),
+        };
+        page.form.finish(visit.show(Section::Owners, &name, &page, &data))
+    })
+    .await
+}
+
+fn figures(report: &Report) -> Vec<(&'static str, String, String)> {
+    let (total, unit) = (report.summary.total.unwrap_or_default(), Unit::Money(&report.summary.currency));
+    let reached = Some(of_plan(total.spent_micros, total.planned_micros)).filter(|share| !share.is_empty());
+    let reached = reached.map(|share| format!("{share} of it is reached")).unwrap_or_default();
+    vec![
+        ("Spent", unit.show(total.spent_micros), String::new()),
+        ("Plan so far", unit.show_about(total.planned_micros), reached),
+        ("Streams", count(total.streams), String::new()),
+        ("Saves", count(total.saves), String::new()),
+    ]
+}
+
+impl Statement {
+    fn new(report: &Report, owner: &str) -> Self {
+        let cells = |figures: Option<_>| {
+            let figures = figures.unwrap_or_default();
+            let amounts = [due_micros(&figures), figures.spent_micros, figures.credited_micros];
+            let [due, spent, credited] = amounts.map(|micros| money(micros, &report.summary.currency));
+            [count(figures.billed), spent, credited, due]
+        };
+        let row = |row: &ReportRow| {
+            let title = if row.display_name.is_empty() { &row.campaign } else { &row.display_name };
+            let link = (!row.deleted).then(|| link("/campaign", &[("name", &row.campaign)]));
+            (if row.deleted { format!("{title} (deleted)") } else { title.clone() }, link, cells(row.figures))
+        };
+        // The dates are spelled out, so that the link and the command mean the same days at any time and place.
+        let period = format!("{}..{}", report.summary.first_day, report.summary.last_day);
+        let file = |dialect| link("/owner/statement", &[("name", owner), ("period", &period), ("dialect", dialect)]);
+        Self {
+            days: days_of(report),
+            rows: report.rows.iter().take(CAMPAIGNS_SHOWN as usize).map(row).collect(),
+            total: cells(report.summary.total),
+            omitted: report.rows.len().saturating_sub(CAMPAIGNS_SHOWN as usize),
+            remarks: report::remarks(&report.summary),
+            links: ["", "semicolon"].map(file),
+            command: text::command(["report", &period, "--statement", &format!("--owner={owner}"), "--format", "csv"]),
+        }
+    }
+}
+
+pub(super) async fn download(visit: Visit) -> Answer {
+    let name = owner(&visit)?;
+    let report = read_report(&visit, report::STATEMENT.into(), request(&visit, &name)).await?;
+    aside(move || {
+        let statement = report.into_statement();
+        if visit.query.wants_json() {
+            return json(&statement);
+        }
+        let dialect = if visit.query.get("dialect") == "semicolon" { Dialect::SEMICOLONS } else { Dialect::COMMAS };
+        let file = file_name(&[&name, &statement.summary.first_day, &statement.summary.last_day]);
+        let headers = [
+            (CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
+            (CONTENT_DISPOSITION, format!("attachment; filename=\"{file}\"")),
+        ];
+        (headers, report::csv(&statement, dialect, true)).into_response()
+    })
+    .await
+}
+
+/// A name that has only the ASCII letters and digits of these parts, with hyphens between them.
+fn file_name(parts: &[&str]) -> String {
+    let words = parts.iter().flat_map(|part| part.split(|letter: char| !letter.is_ascii_alphanumeric()));
+    words.filter(|word| !word.is_empty()).fold("statement".to_owned(), |name, word| format!("{name}-{word}")) + ".csv"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_name_is_safe_in_a_header_and_on_a_disk() {
+        assert_eq!(file_name(&["../Nörd \"A\";\r\n.exe", "2027-03-01"]), "statement-N-rd-A-exe-2027-03-01.csv");
+        assert_eq!(file_name(&["音楽"]), "statement.csv");
+    }
+}

@@ -1,0 +1,107 @@
+//! How one campaign stands, as lists and its own page show it.
+
+use andante_api::v1::{Campaign, CampaignPhase};
+use andante_server::calendar;
+
+use crate::{
+    campaign::list::{progress, share_of_plan},
+    console::{
+        chart::{Meter, Unit},
+        fields::link,
+        text,
+    },
+    look::of_plan,
+};
+
+/// A campaign is behind if it lacks at least two plays and has less than this share of its plan. The API then gives a
+/// reason.
+const BEHIND_SHARE: f64 = 0.95;
+
+pub(super) struct Row {
+    pub(super) name: String,
+    /// The display name, or the name if there is none.
+    pub(super) title: String,
+    pub(super) link: String,
+    pub(super) owner: String,
+    pub(super) owner_link: String,
+    pub(super) state: &'static str,
+    pub(super) tone: &'static str,
+    /// Why a running campaign does not deliver as planned.
+    pub(super) reason: String,
+    /// The share of the plan as a bar and as text, once a delivery is due.
+    pub(super) pace: Option<(Meter, String)>,
+    pub(super) delivered: String,
+    pub(super) budget: String,
+    pub(super) last_day: String,
+}
+
+impl Row {
+    pub(super) fn new(campaign: &Campaign, currency: &str) -> Self {
+        let (spec, unit) = (campaign.spec.clone().unwrap_or_default(), unit(campaign, currency));
+        let ((delivered, planned), price) = (progress(campaign), spec.price_micros.max(1));
+        let is_behind = share_of_plan(campaign) < BEHIND_SHARE && planned.saturating_sub(delivered) / price >= 2;
+        let (state, tone) = if is_behind { ("Behind plan", "warn") } else { standing(campaign.phase()) };
+        let is_running = campaign.phase() == CampaignPhase::Running;
+        let zone = calendar::zone(&spec.time_zone).unwrap_or(jiff::tz::TimeZone::UTC);
+        Self {
+            title: if spec.display_name.is_empty() { spec.name.clone() } else { spec.display_name },
+            link: link("/campaign", &[("name", &spec.name)]),
+            owner_link: link("/owner", &[("name", &spec.owner)]),
+            state,
+            tone,
+            reason: if is_running { text::sentence(&campaign.explanation) } else { String::new() },
+            pace: (planned >= price).then(|| (Meter::against_plan(delivered, planned), of_plan(delivered, planned))),
+            delivered: unit.show(delivered),
+            budget: unit.show(spec.budget_micros.max(spec.goal_plays)),
+            last_day: calendar::date(calendar::day_at(&zone, spec.end_ms.saturating_sub(1))).to_string(),
+            name: spec.name,
+            owner: spec.owner,
+        }
+    }
+}
+
+pub(super) fn unit<'a>(campaign: &Campaign, currency: &'a str) -> Unit<'a> {
+    if campaign.spec.as_ref().is_some_and(|spec| spec.goal_plays > 0) { Unit::Plays } else { Unit::Money(currency) }
+}
+
+/// What the pages call a phase, and the tone of its badge.
+pub(super) fn standing(phase: CampaignPhase) -> (&'static str, &'static str) {
+    match phase {
+        CampaignPhase::Running => ("Running", "ok"),
+        CampaignPhase::Scheduled => ("Scheduled", "info"),
+        CampaignPhase::Paused => ("Paused", ""),
+        CampaignPhase::Exhausted => ("Exhausted", ""),
+        CampaignPhase::Finished => ("Finished", ""),
+        CampaignPhase::Ended => ("Ended", ""),
+        CampaignPhase::Deleting => ("Being deleted", "bad"),
+        CampaignPhase::Unspecified => ("Unknown", ""),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_api::v1::{CampaignSpec, Ledger};
+
+    use super::*;
+
+    #[test]
+    fn only_a_running_campaign_that_lacks_two_plays_and_a_twentieth_is_behind() {
+        for (phase, billed, planned_plays, expected) in [
+            (CampaignPhase::Running, 0, 1, "Running"),
+            (CampaignPhase::Running, 0, 2, "Behind plan"),
+            (CampaignPhase::Running, 94, 100, "Behind plan"),
+            (CampaignPhase::Running, 95, 100, "Running"),
+            (CampaignPhase::Paused, 0, 100, "Paused"),
+        ] {
+            let campaign = Campaign {
+                spec: Some(CampaignSpec { goal_plays: 1_000, ..Default::default() }),
+                ledger: Some(Ledger { billed, ..Default::default() }),
+                phase: phase.into(),
+                planned_plays,
+                ..Default::default()
+            };
+            let row = Row::new(&campaign, "EUR");
+            assert_eq!((row.state, &*row.budget), (expected, "1,000\u{a0}plays"), "{billed} of {planned_plays}");
+        }
+    }
+}
