@@ -23,6 +23,7 @@ use crate::{
     console::{
         chart::{Meter, Unit},
         fields::link,
+        problem::Problem,
         text,
         visit::{Answer, Section, Visit},
     },
@@ -60,6 +61,7 @@ struct Data {
 struct Page<'a> {
     row: Row,
     etag: &'a str,
+    ends: String,
     missing: &'a [String],
     edit_link: Option<String>,
     /// The title and the last part of the address of Pause or Resume.
@@ -87,6 +89,8 @@ struct Delivery {
     projected_share: String,
     meter: Meter,
     verb: &'static str,
+    /// `budget` or `goal`.
+    limit: &'static str,
     held_back: Vec<String>,
 }
 
@@ -127,6 +131,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let page = Page {
         row: Row::new(campaign, &visit.info.currency),
         etag: &campaign.etag,
+        ends: text::time(spec.end_ms, &spec.time_zone),
         missing: &data.missing.0,
         edit_link: switch.map(|_| link("/campaign/edit", &[("name", &spec.name)])),
         switch,
@@ -142,7 +147,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     Ok(visit.show_live(Section::Campaigns, &page.row.title, &page, &data))
 }
 
-async fn read(visit: &Visit) -> Result<Data, crate::console::problem::Problem> {
+async fn read(visit: &Visit) -> Result<Data, Problem> {
     let (client, name) = (&visit.client, visit.query.get("name"));
     // Reports and lift without a name would cover all campaigns, so the name is checked first.
     let campaign = client.get_campaign(name).await?;
@@ -194,6 +199,7 @@ impl Delivery {
             projected_share: of_plan(projected_micros, budget_micros),
             meter: Meter::projection(settled_micros, planned_micros, projected_micros, budget_micros),
             verb: unit.verb(),
+            limit: if explained.counts_plays { "goal" } else { "budget" },
             held_back: held_back.map(|track| track.track_id.clone()).collect(),
         }
     }

@@ -77,6 +77,8 @@ struct Page<'a> {
     query: &'a Fields,
     may_edit: bool,
     is_filtered: bool,
+    /// Whether one of the filters that are hidden at first is set.
+    has_more_filters: bool,
     is_by_name: bool,
     /// Why the filters were refused.
     error: Option<String>,
@@ -109,6 +111,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         query,
         may_edit: visit.may(Role::Campaign),
         is_filtered: given().next().is_some(),
+        has_more_filters: given().any(|name| !matches!(name, "search" | "state")),
         is_by_name,
         error,
         missing: Vec::from_iter(listed.missing()),

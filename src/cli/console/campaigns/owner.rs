@@ -150,7 +150,7 @@ struct Owner<'a> {
 
 struct Statement {
     days: String,
-    /// The campaign and its link, if it still exists. The billed plays, their amount, the credits and what is due follow.
+    /// The campaign, its link if it still exists, and its billed plays, amount, credits and amount due.
     rows: Vec<(String, Option<String>, [String; 4])>,
     total: [String; 4],
     omitted: usize,

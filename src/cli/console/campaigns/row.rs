@@ -1,7 +1,6 @@
 //! How one campaign stands, as lists and its own page show it.
 
 use andante_api::v1::{Campaign, CampaignPhase};
-use andante_server::calendar;
 
 use crate::{
     campaign::list::{progress, share_of_plan},
@@ -32,7 +31,6 @@ pub(super) struct Row {
     pub(super) pace: Option<(Meter, String)>,
     pub(super) delivered: String,
     pub(super) budget: String,
-    pub(super) last_day: String,
 }
 
 impl Row {
@@ -41,19 +39,18 @@ impl Row {
         let ((delivered, planned), price) = (progress(campaign), spec.price_micros.max(1));
         let is_behind = share_of_plan(campaign) < BEHIND_SHARE && planned.saturating_sub(delivered) / price >= 2;
         let (state, tone) = if is_behind { ("Behind plan", "warn") } else { standing(campaign.phase()) };
-        let is_running = campaign.phase() == CampaignPhase::Running;
-        let zone = calendar::zone(&spec.time_zone).unwrap_or(jiff::tz::TimeZone::UTC);
+        let is_ahead = planned >= price && delivered >= planned;
+        let needs_reason = campaign.phase() == CampaignPhase::Running && !is_ahead;
         Self {
             title: if spec.display_name.is_empty() { spec.name.clone() } else { spec.display_name },
             link: link("/campaign", &[("name", &spec.name)]),
             owner_link: link("/owner", &[("name", &spec.owner)]),
             state,
             tone,
-            reason: if is_running { text::sentence(&campaign.explanation) } else { String::new() },
+            reason: if needs_reason { text::sentence(&campaign.explanation) } else { String::new() },
             pace: (planned >= price).then(|| (Meter::against_plan(delivered, planned), of_plan(delivered, planned))),
             delivered: unit.show(delivered),
             budget: unit.show(spec.budget_micros.max(spec.goal_plays)),
-            last_day: calendar::date(calendar::day_at(&zone, spec.end_ms.saturating_sub(1))).to_string(),
             name: spec.name,
             owner: spec.owner,
         }

@@ -24,20 +24,18 @@ pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> V
     } else {
         format!("{} of it is reached", of_plan(delivered, planned))
     };
-    let plays = ledger.streams + ledger.short_streams + ledger.skips;
-    let of_plays = |part| if plays == 0 { String::new() } else { format!("{} of all plays", of_plan(part, plays)) };
     let mut figures = vec![
         (unit.verb(), unit.show(delivered), of_budget),
         ("Plan so far", unit.show_about(planned), pace),
-        ("Streams", count(ledger.streams), of_plays(ledger.streams)),
-        ("Skips", count(ledger.skips), of_plays(ledger.skips)),
+        ("Streams", count(ledger.streams), String::new()),
+        ("Skips", count(ledger.skips), String::new()),
         ("Saves", count(ledger.saves), String::new()),
     ];
     if spec.billable() == BillableKind::Impression {
         figures.insert(2, ("Impressions", count(ledger.impressions), String::new()));
     }
     if spec.goal_plays == 0 {
-        figures.insert(2, ("Reserved", unit.show(ledger.open_micros), "for current and next plays".into()));
+        figures.insert(2, ("Reserved", unit.show(ledger.open_micros), "for upcoming plays".into()));
     }
     if ledger.credited_micros > 0 {
         figures.push(("Credited", unit.show(ledger.credited_micros), counted(ledger.reversed, "reversed play")));
