@@ -237,8 +237,17 @@ impl Client {
     /// See [`CallError`].
     #[boxed]
     pub async fn cluster_status(&self) -> Result<v1::GetClusterStatusResponse, CallError> {
+        self.recent_cluster_status(0).await
+    }
+
+    /// Like [`Client::cluster_status`], but the node may answer with a status that is up to `max_age_ms` old.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn recent_cluster_status(&self, max_age_ms: u32) -> Result<v1::GetClusterStatusResponse, CallError> {
         let send = |service, request| async move { Cluster::new(service).get_cluster_status(request).await };
-        self.call(Kind::Read, self.deadlines.campaigns, &v1::GetClusterStatusRequest {}, send).await
+        self.call(Kind::Read, self.deadlines.campaigns, &v1::GetClusterStatusRequest { max_age_ms }, send).await
     }
 
     /// Finishes an upgrade that the nodes hold. Idempotent.

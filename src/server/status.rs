@@ -120,6 +120,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
                 flaws: flaws.map(|ailment| ailment.name().to_owned()).collect(),
                 cpu_micros: seen.conditions.get(id).map_or(0, |condition| condition.cpu_micros),
                 links: seen.reports.get(id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
+                calls: seen.conditions.get(id).into_iter().flat_map(|own| &own.calls).map(recent_calls).collect(),
             }
         })
         .collect();
@@ -138,6 +139,8 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         feature_level: directory.cluster.as_ref().map_or(0, |cluster| cluster.feature_level),
         troubles,
         notes,
+        backups: Vec::new(),
+        collected_ms: seen.now_ms,
     }
 }
 
@@ -153,6 +156,11 @@ pub fn under_replicated(directory: &Directory, replication_factor: u32, reports:
 fn cordon(cordon: andante_cluster::directory::Cordon) -> v1::Cordon {
     let andante_cluster::directory::Cordon { owner, reason, until_ms, operation_id, maintenance } = cordon;
     v1::Cordon { owner, reason, until_ms, operation_id, maintenance }
+}
+
+fn recent_calls(calls: &crate::records::RecentCalls) -> v1::RecentCalls {
+    let crate::records::RecentCalls { method, window_ms, count, failed, p50_micros, p99_micros } = calls.clone();
+    v1::RecentCalls { method, window_ms, count, failed, p50_micros, p99_micros }
 }
 
 fn link(link: &LinkReport) -> v1::Link {

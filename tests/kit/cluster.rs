@@ -119,7 +119,7 @@ impl Member {
         let uri = format!("http://{}", self.grpc);
         let call = async {
             let mut client = ClusterServiceClient::new(Channel::from_shared(uri).ok()?.connect().await.ok()?);
-            let mut request = tonic::Request::new(GetClusterStatusRequest {});
+            let mut request = tonic::Request::new(GetClusterStatusRequest::default());
             request.set_timeout(REQUEST_TIMEOUT);
             Some(client.get_cluster_status(request).await.ok()?.into_inner())
         };

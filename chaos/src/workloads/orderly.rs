@@ -60,7 +60,7 @@ async fn succeeds(client: &Client, choose: impl Fn(&v1::GetClusterStatusResponse
     while client.stage.now() < Stage::Quiet {
         client.pause(POLL_EVERY_MS).await;
         let mut service = ClusterServiceClient::new(client.channel(client.any_node()));
-        let status = v1::GetClusterStatusRequest {};
+        let status = v1::GetClusterStatusRequest::default();
         let status = client.call(DEADLINE, status, async |request| service.get_cluster_status(request).await).await;
         let Ok(status) = status else { continue };
         let Some(spec) = choose(&status) else { return false };

@@ -1559,6 +1559,21 @@ pub struct ListCampaignsRequest {
     /// If set, only campaigns that contain this track are listed. This filter needs feature level 4.
     #[prost(string, tag = "6")]
     pub track_id: ::prost::alloc::string::String,
+    /// If set, only campaigns whose name, display name or owner contains this text are listed. Case does not matter. The
+    /// text may have up to 300 bytes. This filter needs feature level 4.
+    #[prost(string, tag = "7")]
+    pub search: ::prost::alloc::string::String,
+    /// If set, only campaigns in this phase are listed. A page may then be short or empty although more pages follow.
+    /// Programs below feature level 4 ignore this field.
+    #[prost(enumeration = "CampaignPhase", tag = "8")]
+    pub phase: i32,
+    /// The order of the list. The default is NAME, and a cluster below feature level 4 always uses it.
+    #[prost(enumeration = "CampaignOrder", tag = "9")]
+    pub order: i32,
+    /// If true, shards that do not answer within about a second are left out and named in `missing_shards`. Otherwise the
+    /// call fails if a shard does not answer.
+    #[prost(bool, tag = "10")]
+    pub allow_missing_shards: bool,
 }
 /// The response of ListCampaigns.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1569,6 +1584,15 @@ pub struct ListCampaignsResponse {
     /// The token for the next page. It is empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
+    /// The order that was used. Programs below feature level 4 leave it unset, and sort by name.
+    #[prost(enumeration = "CampaignOrder", tag = "3")]
+    pub order: i32,
+    /// The number of campaigns on all pages together. It is set only with the order BEHIND.
+    #[prost(uint64, optional, tag = "4")]
+    pub total: ::core::option::Option<u64>,
+    /// The shards whose campaigns are missing from this page and from `total`. See `allow_missing_shards`.
+    #[prost(uint32, repeated, tag = "5")]
+    pub missing_shards: ::prost::alloc::vec::Vec<u32>,
 }
 /// The request of UpdateCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2230,6 +2254,42 @@ impl CampaignPhase {
         }
     }
 }
+/// The order of a list of campaigns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CampaignOrder {
+    /// Not set, which means NAME.
+    Unspecified = 0,
+    /// By name.
+    Name = 1,
+    /// The running campaigns that have delivered the smallest share of their plan come first. Campaigns that do not run,
+    /// or whose first delivery is not due yet, come last. Ties are sorted by name. All pages compare with the plan at the
+    /// time of the first page, so a campaign that delivers meanwhile may appear on a later page again. Each page costs
+    /// time in proportion to the number of campaigns in the cluster.
+    Behind = 2,
+}
+impl CampaignOrder {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CAMPAIGN_ORDER_UNSPECIFIED",
+            Self::Name => "CAMPAIGN_ORDER_NAME",
+            Self::Behind => "CAMPAIGN_ORDER_BEHIND",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CAMPAIGN_ORDER_UNSPECIFIED" => Some(Self::Unspecified),
+            "CAMPAIGN_ORDER_NAME" => Some(Self::Name),
+            "CAMPAIGN_ORDER_BEHIND" => Some(Self::Behind),
+            _ => None,
+        }
+    }
+}
 /// Whether a condition blocks a campaign's delivery.
 #[cfg_attr(
     feature = "serde",
@@ -2544,7 +2604,7 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "GetCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
+        /// Returns one page of campaigns, by default sorted by name. A page ends at the requested size or at about 3 MiB.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn list_campaigns(
@@ -3032,7 +3092,7 @@ pub mod campaign_service_server {
             tonic::Response<super::GetCampaignResponse>,
             tonic::Status,
         >;
-        /// Returns one page of campaigns, sorted by name. A page ends at the requested size or at about 3 MiB.
+        /// Returns one page of campaigns, by default sorted by name. A page ends at the requested size or at about 3 MiB.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn list_campaigns(
@@ -4651,7 +4711,12 @@ impl StepState {
 }
 /// The request of GetClusterStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetClusterStatusRequest {}
+pub struct GetClusterStatusRequest {
+    /// If above 0, the node may answer with a status that it has collected for another such call within this many
+    /// milliseconds. Dashboards should set it, because each new status writes a probe to every shard.
+    #[prost(uint32, tag = "1")]
+    pub max_age_ms: u32,
+}
 /// The response of GetClusterStatus.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4695,6 +4760,33 @@ pub struct GetClusterStatusResponse {
     /// Information that is useful to know but is not a problem.
     #[prost(message, repeated, tag = "10")]
     pub notes: ::prost::alloc::vec::Vec<Remark>,
+    /// The schedules of backups, with the latest backup of each. Backups that are made without a schedule are not known to
+    /// the cluster. Empty unless the caller has the operator role.
+    #[prost(message, repeated, tag = "11")]
+    pub backups: ::prost::alloc::vec::Vec<BackupStatus>,
+    /// When the status was collected, in UTC milliseconds. 0 if the answering node runs a program below feature level 4.
+    #[prost(uint64, tag = "12")]
+    pub collected_ms: u64,
+}
+/// One schedule of backups, as its scheduler last reported it.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupStatus {
+    /// Where the backups are kept.
+    #[prost(string, tag = "1")]
+    pub target: ::prost::alloc::string::String,
+    /// The name of the scheduler that makes the backups.
+    #[prost(string, tag = "2")]
+    pub keeper: ::prost::alloc::string::String,
+    /// The time between two backups, in milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub every_ms: u64,
+    /// When the latest complete backup began, in UTC milliseconds. 0 if there is none.
+    #[prost(uint64, tag = "4")]
+    pub latest_ms: u64,
+    /// True if there has been no backup for one and a half times `every_ms`.
+    #[prost(bool, tag = "5")]
+    pub overdue: bool,
 }
 /// A problem or a note for operators.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -4760,6 +4852,35 @@ pub struct NodeStatus {
     /// How the node reaches each other node. Empty if the node did not answer or runs a program below feature level 4.
     #[prost(message, repeated, tag = "14")]
     pub links: ::prost::alloc::vec::Vec<Link>,
+    /// The node's recent Score, Claim and Report calls. Empty if the node did not answer or runs a program below feature
+    /// level 4.
+    #[prost(message, repeated, tag = "15")]
+    pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
+}
+/// The calls of one method that a node has answered recently.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecentCalls {
+    /// The method's name, such as `Score`.
+    #[prost(string, tag = "1")]
+    pub method: ::prost::alloc::string::String,
+    /// The time that the figures cover, in milliseconds before the status. It begins at the earliest status of the last
+    /// minute. If there was none, it begins at the latest status before that, or at the node's start.
+    #[prost(uint64, tag = "2")]
+    pub window_ms: u64,
+    /// The number of calls that ended in this time.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+    /// How many of them ended with an error or were cancelled.
+    #[prost(uint64, tag = "4")]
+    pub failed: u64,
+    /// Half of the calls took at most this many microseconds inside the node. The value is rounded up to 1, 2 or 5 times a
+    /// power of ten. 0 if there was no call.
+    #[prost(uint64, tag = "5")]
+    pub p50_micros: u64,
+    /// The same for 99 % of the calls.
+    #[prost(uint64, tag = "6")]
+    pub p99_micros: u64,
 }
 /// The connection from one node to another.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -7051,6 +7172,11 @@ pub struct ScoreRequest {
     /// and is rounded up. With offers, it is usually better to give the size to Claim, so that you can choose among all.
     #[prost(uint32, tag = "14")]
     pub slate_size: u32,
+    /// Marks a preview whose relevances are made up. The node does not learn the scale of the surface and model from it, and
+    /// leaves it out of the decision log. It cannot be combined with `offers` or `slots`. Nodes before feature level 4
+    /// treat the request as an ordinary preview.
+    #[prost(bool, tag = "15")]
+    pub dry_run: bool,
 }
 /// A track that the caller is considering.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
@@ -10087,6 +10213,16 @@ pub struct GetServerInfoResponse {
     /// The cluster's currency, such as `EUR`. It is empty if the operator has not named one.
     #[prost(string, tag = "10")]
     pub currency: ::prost::alloc::string::String,
+    /// The name of the caller's access token. It is empty if the node needs no token.
+    #[prost(string, tag = "11")]
+    pub token_name: ::prost::alloc::string::String,
+    /// The roles that the caller may use, including those that its own roles imply. Programs below feature level 4 leave
+    /// it empty.
+    #[prost(enumeration = "Role", repeated, tag = "12")]
+    pub roles: ::prost::alloc::vec::Vec<i32>,
+    /// The owners to which the caller's token is bound. Empty means all owners.
+    #[prost(string, repeated, tag = "13")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The limits that a node applies.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

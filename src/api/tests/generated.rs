@@ -168,6 +168,7 @@ const PRINTED: &[&str] = &[
     "RevokeTokenResponse",
     "RotateTokenKeysResponse",
     // The cluster and its nodes.
+    "BackupStatus",
     "ConfirmClockResponse",
     "Cordon",
     "FinalizeUpgradeResponse",
@@ -178,6 +179,7 @@ const PRINTED: &[&str] = &[
     "Load",
     "NodeStatus",
     "OperationStep",
+    "RecentCalls",
     "Remark",
     "ReplicaStatus",
     "ShardStatus",

@@ -1,6 +1,6 @@
 //! `ClusterService`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use tonic::{Request, Response, Status};
@@ -14,6 +14,7 @@ use super::{
     validate::{self, Violations},
 };
 use crate::{
+    access::{Grant, Role},
     node::SettingsChangeError,
     rpc::Method,
     settings::{ClusterSettings, Currency, VersionedSettings},
@@ -32,8 +33,14 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         request: Request<v1::GetClusterStatusRequest>,
     ) -> Result<Response<v1::GetClusterStatusResponse>, Status> {
         let api = &*self.0;
+        let max_age = Duration::from_millis(request.get_ref().max_age_ms.into());
+        let is_operator = request.extensions().get::<Grant>().is_none_or(|grant| grant.0.roles.allow(Role::Operator));
         api.answer(Method::GetClusterStatus, request.metadata(), "", |deadline| async move {
-            Ok(api.node.cluster_status(deadline).await)
+            let mut status = api.node.recent_cluster_status(max_age, deadline).await;
+            if !is_operator {
+                status.backups.clear();
+            }
+            Ok(status)
         })
         .await
     }

@@ -42,7 +42,42 @@ impl DurationHistogram {
 
     /// Durations counted so far.
     pub fn count(&self) -> u64 {
-        self.0.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
+        self.durations().count()
+    }
+
+    pub(super) fn durations(&self) -> Durations {
+        Durations(self.0.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed)))
+    }
+}
+
+/// The upper bound of the last bucket. No call has a longer deadline.
+const LONGEST_MICROS: u64 = 600_000_000;
+
+/// A copy of a histogram's buckets.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Durations([u64; BOUNDS_MICROS.len() + 1]);
+
+impl Durations {
+    pub(super) fn count(&self) -> u64 {
+        self.0.iter().sum()
+    }
+
+    /// The durations that were counted after an earlier copy.
+    pub(super) fn since(&self, earlier: &Self) -> Self {
+        Self(std::array::from_fn(|bucket| self.0[bucket].saturating_sub(earlier.0[bucket])))
+    }
+
+    /// The lowest bound that this share of the durations does not exceed. It is 0 if there are none.
+    pub(super) fn percentile_micros(&self, percent: u64) -> u64 {
+        let mut needed = (self.count() * percent).div_ceil(100);
+        if needed == 0 {
+            return 0;
+        }
+        let bound = BOUNDS_MICROS.into_iter().zip(self.0).find(|(_, count)| {
+            needed = needed.saturating_sub(*count);
+            needed == 0
+        });
+        bound.map_or(LONGEST_MICROS, |(bound, _)| bound)
     }
 }
 

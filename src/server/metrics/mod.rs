@@ -7,6 +7,7 @@
 mod exposition;
 mod histogram;
 mod peer;
+mod recent;
 mod registrar;
 mod rpc;
 mod transport;
@@ -22,6 +23,7 @@ use prometheus_client::{
 
 pub use histogram::DurationHistogram;
 pub use peer::{PeerCall, PeerGuard, PeerMetrics, PeerOutcome};
+pub(crate) use recent::CallWindow;
 pub use registrar::Description;
 pub use rpc::{RpcGuard, RpcMetrics, code_name};
 pub use transport::TransportMetrics;

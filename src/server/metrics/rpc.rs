@@ -8,6 +8,7 @@ use tonic::Code;
 
 use super::{
     DurationHistogram,
+    histogram::Durations,
     registrar::{GaugeBy, Label, Registrar},
 };
 use crate::rpc::Method;
@@ -17,7 +18,7 @@ const CODES: usize = 17;
 
 /// The methods that alerts watch have a series for every code from the start. Otherwise `rate` would miss the first
 /// errors.
-const FROM_THE_START: [Method; 3] = [Method::Score, Method::Claim, Method::Report];
+pub(super) const FROM_THE_START: [Method; 3] = [Method::Score, Method::Claim, Method::Report];
 
 /// Counts RPCs.
 #[derive(Debug)]
@@ -65,6 +66,13 @@ impl RpcMetrics {
         self.methods[method as usize].codes[code as usize].get_or_init(|| {
             self.requests.get_or_create(&[("method", method.name()), ("code", code_name(code))]).clone()
         })
+    }
+
+    /// The durations of all calls of a method so far, and the number of calls that did not succeed.
+    pub(super) fn totals(&self, method: Method) -> (Durations, u64) {
+        let method = &self.methods[method as usize];
+        let errors = method.codes[Code::Ok as usize + 1..].iter().filter_map(OnceLock::get);
+        (method.duration.durations(), errors.map(Counter::get).sum())
     }
 
     /// An RPC begins. It ends with [`RpcGuard::finish`]; a guard that is dropped counts as CANCELLED.

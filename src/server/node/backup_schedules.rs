@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Node;
 use crate::directory_setting;
 use crate::records::{BackupSchedule, BackupSchedules};
-use andante_api::v1::Remark;
+use andante_api::v1::{BackupStatus, Remark};
 
 /// Name of the directory's setting.
 const SETTING: &str = "backups";
@@ -156,6 +156,17 @@ impl Node {
         });
         let (answer, _) = noted.await?;
         Ok(answer)
+    }
+
+    /// The latest backup of each schedule.
+    pub(super) fn backups(&self) -> Vec<BackupStatus> {
+        let (directory, now_ms) = (self.host.directory().borrow().clone(), self.agreed_ms());
+        let status = |schedule: BackupSchedule| {
+            let overdue = schedule.is_overdue(now_ms);
+            let BackupSchedule { target, keeper, every_ms, latest_ms, .. } = schedule;
+            BackupStatus { target, keeper, every_ms, latest_ms, overdue }
+        };
+        schedules(&directory).into_iter().map(status).collect()
     }
 
     /// One remark for each schedule whose next backup is overdue.

@@ -13,22 +13,28 @@ use crate::records::{
     condition_service_client::ConditionServiceClient,
     condition_service_server::{ConditionService, ConditionServiceServer},
 };
-use crate::status::Condition;
+use crate::{
+    metrics::{CallWindow, Metrics},
+    status::Condition,
+};
 
 /// The condition of this node, as the sampler saw it last. Clones share it.
 #[derive(Clone)]
 pub(super) struct OwnCondition {
     sampled: Arc<Mutex<Condition>>,
     clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
+    calls: Arc<Mutex<CallWindow>>,
 }
 
 impl OwnCondition {
     /// All is well until the first sample.
-    pub(super) fn new(clock: Arc<dyn Clock>, supported_level: u32) -> Self {
-        Self { sampled: Arc::new(Mutex::new(Condition { supported_level, ..Condition::default() })), clock }
+    pub(super) fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, supported_level: u32) -> Self {
+        let sampled = Arc::new(Mutex::new(Condition { supported_level, ..Condition::default() }));
+        Self { sampled, clock, metrics, calls: Arc::new(Mutex::new(CallWindow::new(Instant::now()))) }
     }
 
-    /// Sets all but the CPU time, which is read when somebody asks.
+    /// Sets all but the CPU time and the recent calls, which are read when somebody asks.
     pub(super) fn set(&self, condition: Condition) {
         *self.sampled.lock() = condition;
     }
@@ -39,7 +45,8 @@ impl OwnCondition {
     }
 
     fn now(&self) -> Condition {
-        Condition { cpu_micros: self.cpu_micros(), ..self.sampled.lock().clone() }
+        let calls = self.calls.lock().read(&self.metrics.rpc, Instant::now());
+        Condition { cpu_micros: self.cpu_micros(), calls, ..self.sampled.lock().clone() }
     }
 
     /// Tells it to other nodes.

@@ -110,6 +110,7 @@ pub struct Node {
     tasks: Vec<JoinHandle<()>>,
     week_recorder: Arc<WeekRecorder>,
     condition: OwnCondition,
+    shared_status: status::SharedStatus,
     access: Arc<Access>,
     rng: Arc<dyn Rng>,
     /// The node is stopping, and hands over its shards or has done so.

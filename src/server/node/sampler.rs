@@ -78,6 +78,7 @@ async fn sample(sampled: &Sampled) {
             restoring: topology.shards.iter().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
             disk_full: host.disk_full(),
             cpu_micros: 0,
+            calls: Vec::new(),
             supported_level: host.supported_level(),
             tentative: host.is_tentative(),
         });

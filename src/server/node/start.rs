@@ -67,7 +67,7 @@ impl Node {
         let table =
             Arc::new(ShardTable::new(settings.tick_ms, weeks.clone(), catalog.clone(), config.observer.clone()));
         let peer_parts = Arc::new(OnceLock::new());
-        let condition = OwnCondition::new(env.clock.clone(), config.feature_level);
+        let condition = OwnCondition::new(env.clock.clone(), metrics.clone(), config.feature_level);
         let services = peer_service::routes(peer_parts.clone()).add_service(condition.service());
         let host = Arc::new(start_host(&env, &config, table.clone(), services).await?);
         // The actors read the markets' weeks when they start.
@@ -119,6 +119,7 @@ impl Node {
             condition,
             access,
             rng: env.rng,
+            shared_status: Default::default(),
             leaving: AtomicBool::new(false),
         };
         node.start_tasks(config);

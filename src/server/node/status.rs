@@ -3,7 +3,10 @@
 use async_recursion::async_recursion as boxed;
 
 use andante_cluster::directory::Directory;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::{
+    sync::Mutex,
+    time::{Duration, Instant, sleep},
+};
 
 use super::Node;
 use crate::status::{self, Reports, Seen, Stuck};
@@ -32,6 +35,9 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Between two questions.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
+/// The latest status for callers that accept an older one, with the time at which it was complete.
+pub(super) type SharedStatus = Mutex<Option<(Instant, v1::GetClusterStatusResponse)>>;
+
 impl Node {
     /// Waits for a short time until this node's copy of the directory is current: a node that has just started may be
     /// behind. Returns whether it is.
@@ -54,6 +60,28 @@ impl Node {
         }
     }
 
+    /// A status that is at most `max_age` old. Callers that come while one is being collected wait for it and share it.
+    #[boxed]
+    pub async fn recent_cluster_status(&self, max_age: Duration, deadline: Instant) -> v1::GetClusterStatusResponse {
+        // A caller in a hurry cannot wait for others, and may take a working node for one that is down.
+        let has_time = || Instant::now() + NODE_TIMEOUT <= deadline;
+        if max_age.is_zero() || !has_time() {
+            return self.cluster_status(deadline).await;
+        }
+        let Ok(mut shared) = tokio::time::timeout_at(deadline, self.shared_status.lock()).await else {
+            return self.cluster_status(deadline).await;
+        };
+        if let Some((_, status)) = shared.as_ref().filter(|(at, _)| at.elapsed() <= max_age) {
+            return status.clone();
+        }
+        let is_shared = has_time();
+        let status = self.cluster_status(deadline).await;
+        if is_shared {
+            *shared = Some((Instant::now(), status.clone()));
+        }
+        status
+    }
+
     async fn status_now(&self, deadline: Instant) -> v1::GetClusterStatusResponse {
         let answered = deadline.min(Instant::now() + NODE_TIMEOUT);
         let is_current = self.catch_up(answered).await;
@@ -66,7 +94,7 @@ impl Node {
         let is_current = is_current || self.catch_up(answered).await;
         let stuck = self.stuck(&reports, deadline).await;
         let directory = self.host.directory().borrow().clone();
-        status::judge(&Seen {
+        let judged = status::judge(&Seen {
             directory: &directory,
             is_current,
             replication_factor: replication_factor(&directory),
@@ -76,7 +104,8 @@ impl Node {
             conditions: &conditions,
             overdue_backups: &self.overdue_backups(),
             now_ms: self.now_ms(),
-        })
+        });
+        v1::GetClusterStatusResponse { backups: self.backups(), ..judged }
     }
 
     /// The replicas that lack entries and don't get them. At any moment some lack a few, and have them a moment later.

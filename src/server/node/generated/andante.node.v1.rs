@@ -32,7 +32,7 @@ pub struct BackupSchedule {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadConditionRequest {}
 /// The condition of a node.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadConditionResponse {
     /// The node's port for clients, or 0 if it is not known.
     #[prost(uint32, tag = "1")]
@@ -64,6 +64,31 @@ pub struct ReadConditionResponse {
     /// True if the node has a new address and does not vote yet, because it may be a copy.
     #[prost(bool, tag = "10")]
     pub tentative: bool,
+    /// The node's recent calls, by method. Empty before level 4.
+    #[prost(message, repeated, tag = "11")]
+    pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
+}
+/// The calls of one method that a node has answered recently. `andante.v1.RecentCalls` describes the fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecentCalls {
+    /// The method's name.
+    #[prost(string, tag = "1")]
+    pub method: ::prost::alloc::string::String,
+    /// The time that the figures cover.
+    #[prost(uint64, tag = "2")]
+    pub window_ms: u64,
+    /// The calls that ended in this time.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+    /// Those of them that did not succeed.
+    #[prost(uint64, tag = "4")]
+    pub failed: u64,
+    /// An upper bound of the median duration.
+    #[prost(uint64, tag = "5")]
+    pub p50_micros: u64,
+    /// An upper bound of the 99th percentile of the durations.
+    #[prost(uint64, tag = "6")]
+    pub p99_micros: u64,
 }
 /// Generated client implementations.
 pub mod condition_service_client {

@@ -1,0 +1,65 @@
+//! What the cluster's status tells about calls and backups, and how callers share it.
+
+use andante_api::v1::{
+    self, backup_service_client::BackupServiceClient, cluster_service_client::ClusterServiceClient,
+    score_service_client::ScoreServiceClient,
+};
+use andante_testkit::{
+    served::{Served, score_request},
+    trio::Trio,
+};
+use tonic::transport::Channel;
+
+async fn status(channel: &Channel, max_age_ms: u32) -> v1::GetClusterStatusResponse {
+    let mut request = tonic::Request::new(v1::GetClusterStatusRequest { max_age_ms });
+    request.set_timeout(std::time::Duration::from_secs(60));
+    ClusterServiceClient::new(channel.clone()).get_cluster_status(request).await.expect("answers").into_inner()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_node_that_answers_reports_its_own_recent_calls() {
+    let mut trio = Trio::start(1).await;
+    let (asked, scoring) = (trio.serve(0).await, trio.serve(1).await);
+    let mut scores = ScoreServiceClient::new(scoring.channel.clone());
+    for _ in 0..3 {
+        scores.score(score_request("track", 0)).await.expect("scores");
+    }
+    scores.score(score_request("", 0)).await.expect_err("has no track");
+    let ids = [0, 1, 2].map(|i| trio.node(i).info().node_id);
+    trio.stop(2).await;
+
+    let nodes = status(&asked.channel, 0).await.nodes;
+    let [idle, busy, stopped] = ids.map(|id| &nodes.iter().find(|node| node.node_id == id).expect("is listed").calls);
+    let counts = |calls: &[v1::RecentCalls]| -> Vec<String> {
+        calls.iter().map(|calls| format!("{} {} {}", calls.method, calls.count, calls.failed)).collect()
+    };
+    assert_eq!(counts(idle), ["Score 0 0", "Claim 0 0", "Report 0 0"]);
+    assert_eq!(counts(busy), ["Score 4 1", "Claim 0 0", "Report 0 0"]);
+    assert!(stopped.is_empty(), "{stopped:?}");
+    assert!(busy[0].window_ms > 0 && (1..=busy[0].p99_micros).contains(&busy[0].p50_micros), "{busy:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one_share_it() {
+    let served = Served::start().await;
+    let (first, second) = tokio::join!(status(&served.channel, u32::MAX), status(&served.channel, u32::MAX));
+    assert_eq!(first, second);
+    assert!(first.backups.is_empty() && first.collected_ms > 0, "{first:?}");
+
+    let (every_ms, mut expected) = (3_600_000, Vec::new());
+    for (target, age_ms, overdue) in [("/new", 0, false), ("/old", 2 * every_ms, true)] {
+        let (target, keeper, latest_ms) = (target.to_owned(), "host".to_owned(), first.collected_ms - age_ms);
+        expected.push(v1::BackupStatus {
+            target: target.clone(),
+            keeper: keeper.clone(),
+            every_ms,
+            latest_ms,
+            overdue,
+        });
+        let report = v1::ReportBackupsRequest { target, keeper, every_ms, latest_ms, leaving: false };
+        BackupServiceClient::new(served.channel.clone()).report_backups(report).await.expect("is noted");
+    }
+    assert_eq!(status(&served.channel, u32::MAX).await, first);
+    assert_eq!(status(&served.channel, 0).await.backups, expected);
+    served.stop().await;
+}
