@@ -3,8 +3,8 @@
 
 mod change;
 mod follow;
-mod plan;
-mod view;
+pub(super) mod plan;
+pub(super) mod view;
 
 use std::{
     path::{Path, PathBuf},
@@ -267,7 +267,7 @@ pub(super) fn shard_or_directory(text: &str) -> Result<u32, String> {
 }
 
 /// The inverse of [`shard_or_directory`].
-fn shard_name(shard: u32) -> String {
+pub(super) fn shard_name(shard: u32) -> String {
     if shard == OperationStep::DIRECTORY { DIRECTORY.to_owned() } else { shard.to_string() }
 }
 
@@ -282,7 +282,7 @@ impl Ops {
     }
 }
 
-fn spec(kind: OperationKind, node_id: u64) -> v1::OperationSpec {
+pub(super) fn spec(kind: OperationKind, node_id: u64) -> v1::OperationSpec {
     v1::OperationSpec { kind: kind.into(), node_id, ..Default::default() }
 }
 
@@ -343,7 +343,7 @@ pub(super) async fn plan(args: Plan) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn make_plan(
+pub(super) async fn make_plan(
     client: &Client,
     spec: v1::OperationSpec,
     plan: Option<v1::OperationPlan>,
@@ -446,12 +446,12 @@ pub(super) async fn ops(args: Ops) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn get(client: &Client, operation_id: u64) -> anyhow::Result<OperationView> {
+pub(super) async fn get(client: &Client, operation_id: u64) -> anyhow::Result<OperationView> {
     let answer = client.get_operation(v1::GetOperationRequest { operation_id }).await?;
     Ok(answer.operation.unwrap_or_default().into())
 }
 
-async fn list(client: &Client, open_only: bool) -> anyhow::Result<Vec<OperationView>> {
+pub(super) async fn list(client: &Client, open_only: bool) -> anyhow::Result<Vec<OperationView>> {
     let answer = client.list_operations(v1::ListOperationsRequest { open_only }).await?;
     Ok(answer.operations.into_iter().map(OperationView::from).collect())
 }

@@ -13,7 +13,9 @@ use super::{
     output::Output,
     time, typed,
 };
-use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark, ReplicaStatus, ShardStatus};
+use andante_api::v1::{
+    ClusterHealth, Cordon, GetClusterStatusResponse, Load, NodeStatus, Remark, ReplicaStatus, ShardStatus,
+};
 use andante_client::{CallError, Client};
 use andante_server::{
     operation::because,
@@ -137,18 +139,40 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     })
 }
 
+/// How one node reaches another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    Itself,
+    Unknown,
+    Broken,
+    Through(u64),
+    Direct,
+}
+
+impl Reach {
+    pub(super) fn of(from: &NodeStatus, to: &NodeStatus) -> Self {
+        match from.links.iter().find(|link| link.node_id == to.node_id) {
+            _ if from.node_id == to.node_id => Self::Itself,
+            None => Self::Unknown,
+            Some(link) if !link.up => Self::Broken,
+            Some(link) if link.via_node_id != 0 => Self::Through(link.via_node_id),
+            Some(_) => Self::Direct,
+        }
+    }
+}
+
 /// Shows who reaches whom. Returns `None` if all links that the nodes report are direct.
 fn link_table(nodes: &[NodeStatus]) -> Option<Table> {
     nodes.iter().flat_map(|node| &node.links).find(|link| !link.up || link.via_node_id != 0)?;
     let header = nodes.iter().map(|node| format!("reaches {}", node.node_id));
     let mut table = table(std::iter::once("node".to_owned()).chain(header).collect::<Vec<_>>());
     for from in nodes {
-        let cell = |to: &NodeStatus| match from.links.iter().find(|link| link.node_id == to.node_id) {
-            _ if from.node_id == to.node_id => "-".to_owned(),
-            None => "unknown".to_owned(),
-            Some(link) if !link.up => "NO".to_owned(),
-            Some(link) if link.via_node_id != 0 => format!("through {}", link.via_node_id),
-            Some(_) => "yes".to_owned(),
+        let cell = |to: &NodeStatus| match Reach::of(from, to) {
+            Reach::Itself => "-".to_owned(),
+            Reach::Unknown => "unknown".to_owned(),
+            Reach::Broken => "NO".to_owned(),
+            Reach::Through(node) => format!("through {node}"),
+            Reach::Direct => "yes".to_owned(),
         };
         table.add_row(std::iter::once(from.node_id.to_string()).chain(nodes.iter().map(cell)));
     }
@@ -181,30 +205,36 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
     let header = ["node", "address", "leads", "replicas", "catalog", "status"].map(str::to_owned);
     let mut table = table(row(header, "zone", LOAD.to_owned()));
     for node in nodes {
-        let catalog = match node.catalog_shards_behind {
-            _ if !node.error.is_empty() => "unknown".to_owned(),
-            0 => "in sync".to_owned(),
-            shards => {
-                let shards = counted(u64::from(shards), "shard");
-                format!("behind on {shards}, by up to {} log entries", node.catalog_lag_entries)
-            }
-        };
         let mut status = if node.error.is_empty() { "up".to_owned() } else { format!("DOWN: {}", node.error) };
         for flaw in &node.flaws {
             status = format!("{status}, {flaw}");
         }
         if let Some(cordon) = &node.cordon {
-            let why = because(&cordon.reason);
-            let until =
-                if cordon.until_ms == 0 { String::new() } else { format!(" until {}", time::show(cordon.until_ms)) };
-            let state = if cordon.maintenance { "put into maintenance" } else { "cordoned" };
-            status = format!("{status}, {state} by {}{until}{why}", by(&cordon.owner));
+            status = format!("{status}, {}", cordoned(cordon));
         }
         let [leads, replicas] = [node.leads.to_string(), node.replicas.to_string()];
-        let cells = [node.node_id.to_string(), node.address.clone(), leads, replicas, catalog, status];
+        let cells = [node.node_id.to_string(), node.address.clone(), leads, replicas, catalog(node), status];
         table.add_row(row(cells, &node.zone, load(node.load)));
     }
     table
+}
+
+pub(super) fn catalog(node: &NodeStatus) -> String {
+    match node.catalog_shards_behind {
+        _ if !node.error.is_empty() => "unknown".to_owned(),
+        0 => "in sync".to_owned(),
+        shards => {
+            let shards = counted(u64::from(shards), "shard");
+            format!("behind on {shards}, by up to {} log entries", node.catalog_lag_entries)
+        }
+    }
+}
+
+/// Who has cordoned a node, until when and why.
+pub(super) fn cordoned(cordon: &Cordon) -> String {
+    let until = if cordon.until_ms == 0 { String::new() } else { format!(" until {}", time::show(cordon.until_ms)) };
+    let state = if cordon.maintenance { "put into maintenance" } else { "cordoned" };
+    format!("{state} by {}{until}{}", by(&cordon.owner), because(&cordon.reason))
 }
 
 fn shard_table(status: &GetClusterStatusResponse, has_loads: bool) -> Table {
@@ -225,11 +255,11 @@ fn shard_table(status: &GetClusterStatusResponse, has_loads: bool) -> Table {
     table
 }
 
-fn leader(shard: &ShardStatus) -> String {
+pub(super) fn leader(shard: &ShardStatus) -> String {
     if shard.leader == 0 { "none".to_owned() } else { format!("{} (term {})", shard.leader, shard.term) }
 }
 
-fn replicas(shard: &ShardStatus) -> String {
+pub(super) fn replicas(shard: &ShardStatus) -> String {
     let replica = |replica: &ReplicaStatus| {
         let lag = match replica {
             ReplicaStatus { stuck: true, lag_entries, .. } => format!("{lag_entries}, stuck"),
@@ -242,7 +272,7 @@ fn replicas(shard: &ShardStatus) -> String {
     shard.replicas.iter().map(replica).collect::<Vec<_>>().join(" ")
 }
 
-fn probe(shard: &ShardStatus) -> String {
+pub(super) fn probe(shard: &ShardStatus) -> String {
     if shard.probe_error.is_empty() {
         format!("{:.1} ms", shard.probe_micros as f64 / 1_000.0)
     } else {
@@ -250,7 +280,7 @@ fn probe(shard: &ShardStatus) -> String {
     }
 }
 
-fn remarks(shard: &ShardStatus) -> String {
+pub(super) fn remarks(shard: &ShardStatus) -> String {
     let mut remarks = Vec::new();
     if shard.under_replicated {
         remarks.push("under-replicated".to_owned());
@@ -274,7 +304,6 @@ fn remarks(shard: &ShardStatus) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use andante_api::v1::Cordon;
 
     fn status() -> GetClusterStatusResponse {
         let replica = |node_id, lag_entries, follows| ReplicaStatus {

@@ -1,6 +1,6 @@
 //! Times as people write them.
 
-use std::sync::LazyLock;
+use std::{cell::Cell, sync::LazyLock};
 
 use andante_cluster::env::{Clock as _, SystemClock};
 use jiff::{Span, SpanRelativeTo, Timestamp, fmt::temporal::DateTimeParser, tz::Disambiguation};
@@ -11,6 +11,11 @@ static TIMES: DateTimeParser = DateTimeParser::new().disambiguation(Disambiguati
 /// Where offsets begin, once for all times of a command: `+30d` is the same in each row of a file.
 static BEGUN_MS: LazyLock<u64> = LazyLock::new(now_ms);
 
+thread_local! {
+    /// Replaces [`BEGUN_MS`] during [`counting_from`].
+    static ORIGIN_MS: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
 /// The end of the year 9999.
 const LATEST_MS: u64 = 253_402_300_799_999;
 /// Numbers below it are seconds, not milliseconds: as those they would lie in 1973 at the latest.
@@ -19,7 +24,15 @@ const SECONDS_BELOW: u64 = 100_000_000_000;
 /// Reads a time: UTC milliseconds, RFC 3339, a local time with its zone, `now`, or an offset from now like `+2h`,
 /// `+1d 30m` or `-1h`.
 pub(super) fn parse(text: &str) -> Result<u64, String> {
-    parse_at(text, *BEGUN_MS)
+    parse_at(text, ORIGIN_MS.get().unwrap_or_else(|| *BEGUN_MS))
+}
+
+/// Runs `read` with `now` and offsets counted from this time. The console needs it, because a node runs for months.
+pub(super) fn counting_from<T>(now_ms: u64, read: impl FnOnce() -> T) -> T {
+    let outer = ORIGIN_MS.replace(Some(now_ms));
+    let result = read();
+    ORIGIN_MS.set(outer);
+    result
 }
 
 /// This machine's time.
@@ -140,6 +153,15 @@ pub(super) fn length(ms: u64) -> String {
     }
 }
 
+/// A length of time for people, rounded down to seconds, minutes or hours.
+pub(super) fn roughly(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
+}
+
 /// A late window for people. [`late_window`](super::typed::late_window) reads it back.
 pub(super) fn window(ms: u64) -> String {
     if ms == 0 { "none".to_owned() } else { length(ms) }
@@ -235,6 +257,13 @@ mod tests {
             std::hint::spin_loop();
         }
         assert_eq!(parse("+30d"), first);
+    }
+
+    #[test]
+    fn offsets_of_a_form_begin_at_its_own_moment() {
+        let of_command = parse("now");
+        assert_eq!(counting_from(5_000, || parse("+1s")), Ok(6_000));
+        assert_eq!(parse("now"), of_command);
     }
 
     #[test]

@@ -72,21 +72,13 @@ fn describe(status: &GetFeedStatusResponse) -> String {
             reader.name.clone(),
             if reader.all_outcomes { "all" } else { "billable" }.to_owned(),
             reader.lag_rows.to_string(),
-            if reader.lag_rows == 0 { String::new() } else { age(reader.lag_ms) },
+            if reader.lag_rows == 0 { String::new() } else { time::roughly(reader.lag_ms) },
             reader.dropped_rows.to_string(),
             time::show(reader.created_ms / 1_000 * 1_000),
         ]);
     }
     align_right(&mut table, 2..5);
     format!("{table}\nThe largest backlog of a shard is {}, and the limit is {limit}.", size(status.backlog_bytes))
-}
-
-fn age(ms: u64) -> String {
-    match ms / 1_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3_600),
-    }
 }
 
 pub(super) async fn delete(Delete { reader: name, yes, common }: Delete) -> anyhow::Result<()> {

@@ -10,29 +10,38 @@ use andante_api::v1;
 /// fields than one under way.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct PlanView {
+pub(crate) struct PlanView {
     generation: u64,
-    steps: Vec<PlannedStep>,
+    pub(crate) steps: Vec<PlannedStep>,
     /// The outcome for the operation's node, in words.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    result: String,
+    pub(crate) result: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct PlannedStep {
-    shard: u32,
-    from: Vec<u64>,
-    to: Vec<u64>,
-    why: String,
+pub(crate) struct PlannedStep {
+    pub(crate) shard: u32,
+    pub(crate) from: Vec<u64>,
+    pub(crate) to: Vec<u64>,
+    pub(crate) why: String,
     /// 0: none, or not known yet.
     #[serde(default)]
-    copy_bytes: u64,
+    pub(crate) copy_bytes: u64,
 }
 
 impl PlannedStep {
     fn copies(&self) -> usize {
         self.to.iter().filter(|node| !self.from.contains(node)).count()
+    }
+
+    /// The number and the size of the replicas that the step copies. It is empty if there are none.
+    pub(crate) fn copied(&self) -> String {
+        match (self.copies(), self.copy_bytes) {
+            (0, _) => String::new(),
+            (copies, 0) => copies.to_string(),
+            (copies, bytes) => format!("{copies} ({} MB)", mb(bytes)),
+        }
     }
 }
 
@@ -71,13 +80,15 @@ impl PlanView {
         }
         let mut table = table(["shard", "from nodes", "to nodes", "copies", "reason"]);
         for step in &self.steps {
-            let copies = match (step.copies(), step.copy_bytes) {
-                (0, _) => String::new(),
-                (copies, 0) => copies.to_string(),
-                (copies, bytes) => format!("{copies} ({} MB)", mb(bytes)),
-            };
+            let copies = step.copied();
             table.add_row([shard_name(step.shard), nodes(&step.from), nodes(&step.to), copies, step.why.clone()]);
         }
+        let result = if self.result.is_empty() { String::new() } else { format!("\n{}", self.result) };
+        format!("{table}\n{}{result}", self.summary())
+    }
+
+    /// What all steps cost together.
+    pub(crate) fn summary(&self) -> String {
         let copied: usize = self.steps.iter().map(PlannedStep::copies).sum();
         let bytes: u64 = self.steps.iter().map(|step| step.copy_bytes).sum();
         let bytes = if bytes == 0 { String::new() } else { format!(" ({} MB)", mb(bytes)) };
@@ -87,9 +98,8 @@ impl PlanView {
             // tests/program/failover/transfer.rs measures it.
             led => format!(", {} (each pauses its shard for less than 0.1 s)", counted(led as u64, "leader change")),
         };
-        let result = if self.result.is_empty() { String::new() } else { format!("\n{}", self.result) };
         let (steps, copied) = (counted(self.steps.len() as u64, "step"), counted(copied as u64, "replica"));
-        format!("{table}\n{steps}, {copied} to copy{bytes}{led}{result}")
+        format!("{steps}, {copied} to copy{bytes}{led}")
     }
 }
 

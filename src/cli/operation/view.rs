@@ -21,35 +21,35 @@ pub(super) struct Event {
 
 /// An operation as it is printed. Unlike the API's message, it describes the request and later changes in words.
 #[derive(Debug, Serialize)]
-pub(super) struct OperationView {
-    pub(super) operation: u64,
-    title: String,
-    pub(super) state: OperationState,
-    owner: String,
-    reason: String,
-    begun_ms: u64,
-    ended_ms: u64,
-    pub(super) steps_ended: u32,
-    left_ms: u64,
-    result: String,
-    bytes_done: u64,
-    bytes_total: u64,
+pub(crate) struct OperationView {
+    pub(crate) operation: u64,
+    pub(crate) title: String,
+    pub(crate) state: OperationState,
+    pub(crate) owner: String,
+    pub(crate) reason: String,
+    pub(crate) begun_ms: u64,
+    pub(crate) ended_ms: u64,
+    pub(crate) steps_ended: u32,
+    pub(crate) left_ms: u64,
+    pub(crate) result: String,
+    pub(crate) bytes_done: u64,
+    pub(crate) bytes_total: u64,
     pub(super) moves_at_once: u32,
     /// Limit for each node; 0: the default rate.
     pub(super) bytes_per_second: u64,
-    copied_per_second: u64,
+    pub(crate) copied_per_second: u64,
     etag: String,
-    changes: Vec<ChangeView>,
-    pub(super) steps: Vec<OperationStep>,
+    pub(crate) changes: Vec<ChangeView>,
+    pub(crate) steps: Vec<OperationStep>,
 }
 
 /// A change of an operation under way.
 #[derive(Debug, Serialize)]
-struct ChangeView {
-    changed_ms: u64,
+pub(crate) struct ChangeView {
+    pub(crate) changed_ms: u64,
     owner: String,
     reason: String,
-    what: String,
+    pub(crate) what: String,
 }
 
 impl From<v1::Operation> for OperationView {
@@ -111,12 +111,12 @@ fn by(owner: &str, reason: &str) -> String {
     format!("by {owner}{}", because(reason))
 }
 
-fn is_under_way(step: &OperationStep) -> bool {
+pub(crate) fn is_under_way(step: &OperationStep) -> bool {
     matches!(step.state(), StepState::Moving | StepState::Cancelling | StepState::Failing)
 }
 
 /// What a step waits for, or why it was reverted.
-fn remark(step: &OperationStep) -> String {
+pub(crate) fn remark(step: &OperationStep) -> String {
     if step.waits_for.is_empty() {
         return step.note.clone();
     }
@@ -131,7 +131,7 @@ fn remark(step: &OperationStep) -> String {
 }
 
 impl OperationView {
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.ended_ms == 0
     }
 
@@ -169,10 +169,14 @@ impl OperationView {
     /// What happens now, and how long it will take.
     pub(super) fn now(&self) -> String {
         let left = self.left().map_or_else(String::new, |left| format!("{left}; "));
+        format!("{left}{}", self.current_step())
+    }
+
+    /// What the first step that is under way or held up waits for. It is empty if there is no such step.
+    pub(crate) fn current_step(&self) -> String {
         let waits = |step: &&OperationStep| !step.waits_for.is_empty();
         let step = self.steps.iter().find(|step| is_under_way(step)).or_else(|| self.steps.iter().find(waits));
-        let step = step.map_or_else(String::new, |step| format!("{}: {}", name_of(step.shard), remark(step)));
-        format!("{left}{step}")
+        step.map_or_else(String::new, |step| format!("{}: {}", name_of(step.shard), remark(step)))
     }
 
     pub(super) fn describe(&self) -> String {
@@ -221,7 +225,7 @@ impl OperationView {
 }
 
 impl ChangeView {
-    fn by(&self) -> String {
+    pub(crate) fn by(&self) -> String {
         by(&self.owner, &self.reason)
     }
 }
