@@ -19,7 +19,7 @@ use andante_files::{json::Document, value};
 /// Largest request file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Where tracks appear if neither an option nor the file says it.
-const SURFACE: &str = "radio";
+pub(super) const SURFACE: &str = "radio";
 
 /// Options of `andante score`.
 #[derive(Debug, clap::Args)]
@@ -54,6 +54,10 @@ pub(super) struct Args {
     /// Show what each campaign decided about its tracks, and why.
     #[arg(long)]
     explain: bool,
+    /// Mark a preview whose relevances are made up. The node learns nothing from the request, and leaves it out of
+    /// the decision log.
+    #[arg(long, conflicts_with = "offers")]
+    dry_run: bool,
     /// The listener's group in your experiment, from 0 to 65535. Default: 0, which means no experiment.
     #[arg(long)]
     arm: Option<u16>,
@@ -81,9 +85,9 @@ pub(super) struct Args {
 
 /// The candidates of one option.
 #[derive(Debug, Clone, PartialEq)]
-struct Candidates(Vec<Candidate>);
+pub(super) struct Candidates(pub(super) Vec<Candidate>);
 
-fn candidates(text: &str) -> Result<Candidates, String> {
+pub(super) fn candidates(text: &str) -> Result<Candidates, String> {
     let candidates: Vec<Candidate> =
         value::list(text).iter().map(|entry| candidate(entry)).collect::<Result<_, _>>()?;
     if candidates.is_empty() { Err("expected TRACK:RELEVANCE, like t1:0.8".into()) } else { Ok(Candidates(candidates)) }
@@ -108,7 +112,7 @@ pub(super) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
 }
 
 impl Args {
-    fn request(&self) -> anyhow::Result<ScoreRequest> {
+    pub(super) fn request(&self) -> anyhow::Result<ScoreRequest> {
         let mut request = match &self.file {
             Some(path) => read_request(&read_bounded(path, FILE_BYTES_MAX)?)
                 .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?,
@@ -130,6 +134,7 @@ impl Args {
         }
         request.offers |= self.offers;
         request.explain |= self.explain;
+        request.dry_run |= self.dry_run;
         request.arm = self.arm.map_or(request.arm, u32::from);
         // A node that is too old for offers refuses packed lists. It would answer `candidates` with a preview, which
         // can look like a reply without offers.
@@ -140,17 +145,21 @@ impl Args {
         request.slots = self.slots.unwrap_or(request.slots);
         request.slate_size = self.slate_size.unwrap_or(request.slate_size);
         request.hold_ms = self.hold_ms.unwrap_or(request.hold_ms);
-        if request.surface.is_empty() {
-            request.surface = SURFACE.to_owned();
-        }
-        if request.request_id.is_empty() {
-            request.request_id = new_request_id();
-        }
-        // Surfaces are written small, markets in capitals, whoever types them.
-        request.surface = request.surface.to_lowercase();
-        request.market = request.market.to_uppercase();
-        Ok(request)
+        Ok(completed(request))
     }
+}
+
+/// Fills in the default surface and a request id, and writes the surface in lowercase and the market in capitals.
+pub(super) fn completed(mut request: ScoreRequest) -> ScoreRequest {
+    if request.surface.is_empty() {
+        request.surface = SURFACE.to_owned();
+    }
+    if request.request_id.is_empty() {
+        request.request_id = new_request_id();
+    }
+    request.surface = request.surface.to_lowercase();
+    request.market = request.market.to_uppercase();
+    request
 }
 
 fn read_request(text: &str) -> Result<ScoreRequest, String> {

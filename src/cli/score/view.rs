@@ -91,7 +91,7 @@ fn decisions(decisions: &[CampaignDecision]) -> String {
     table.to_string()
 }
 
-fn why_missing(reason: MissingReason) -> &'static str {
+pub(crate) fn why_missing(reason: MissingReason) -> &'static str {
     match reason {
         MissingReason::Deadline => "no answer before the deadline",
         MissingReason::NoLeader => "no leader is known",

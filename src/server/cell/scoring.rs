@@ -98,13 +98,24 @@ impl Cell {
     /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
     /// because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
     pub fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Bid, DecisionReason> {
+        self.bid_as(query, track, relevance, false)
+    }
+
+    /// Like [`Cell::bid`]. A preview that is a dry run is not counted and does not wake the campaign's actor.
+    pub(crate) fn bid_as(
+        &self,
+        query: &ScoreQuery,
+        track: u64,
+        relevance: f64,
+        is_dry_run: bool,
+    ) -> Result<Bid, DecisionReason> {
         let view = self.view.load();
         let settings = &*view.settings;
         self.check_targeting(query, track, settings)?;
         let is_leader = self.shard.hosts_actors();
         let quarantined = self.state() == HolderState::Quarantined;
         // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
-        if !(quarantined && is_leader) {
+        if !(is_dry_run || (quarantined && is_leader)) {
             self.schedule().wake();
         }
         if quarantined {
@@ -131,7 +142,9 @@ impl Cell {
             return lost(LostReason::RelevanceFloor, reason);
         }
         if is_preview {
-            self.traffic().preview(if is_held_back { 0.0 } else { value }, price_micros);
+            if !is_dry_run {
+                self.traffic().preview(if is_held_back { 0.0 } else { value }, price_micros);
+            }
         } else if self.traffic().opportunity(value, is_held_back, price_micros) == self.schedule().step_threshold() {
             self.schedule().wake_now();
         }

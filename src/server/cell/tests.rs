@@ -244,6 +244,14 @@ fn candidates_off_target_are_told_for_a_while() {
 }
 
 #[test]
+fn a_dry_run_bids_like_a_preview_and_is_not_counted() {
+    let (cell, preview) = (served(0), ScoreQuery { intent: Intent::Preview, ..query(0) });
+    let tried = cell.bid_as(&preview, track_key("track"), 1.0, true);
+    assert_eq!(cell.traffic().drain(), StepInput::default());
+    assert!(tried.is_ok() && tried == cell.bid(&preview, track_key("track"), 1.0));
+}
+
+#[test]
 fn previews_are_counted_apart_from_opportunities() {
     let cell = served(0);
     let track = track_key("track");

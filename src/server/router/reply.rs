@@ -41,7 +41,7 @@ impl Router {
             offers,
             decisions,
         };
-        if scoring.explains && self.topology.decisions.samples(scoring.query.listener) {
+        if scoring.explains && !scoring.request.dry_run && self.topology.decisions.samples(scoring.query.listener) {
             self.log_score(scoring, &decided, &response);
         }
         response

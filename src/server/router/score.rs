@@ -83,7 +83,8 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         for (i, list) in self.lists.iter().enumerate() {
             let Some(list) = list else { continue };
             for entry in list.as_ref().iter().filter(|entry| is_local(&mut self.coverage, entry.shard())) {
-                match entry.cell.bid(&self.query, self.candidates.tracks[i], self.candidates.relevances[i]) {
+                let (track, relevance) = (self.candidates.tracks[i], self.candidates.relevances[i]);
+                match entry.cell.bid_as(&self.query, track, relevance, self.request.dry_run) {
                     Ok(bid) => offers.push(offer(&self.query, i, entry.key(), bid)),
                     Err(reason) if self.explains => self.refusals.push((i as u32, entry.key(), reason)),
                     Err(_) => {}
@@ -111,12 +112,13 @@ impl Router {
         let request = &call.fields;
         let in_time = Instant::now() < deadline;
         let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(call));
+        let relevances = candidates.relevances.iter().copied();
         let query = ScoreQuery {
-            typical_relevance: self.sources.typical(
-                surface.hash,
-                &request.model,
-                candidates.relevances.iter().copied(),
-            ),
+            typical_relevance: if request.dry_run {
+                self.sources.peek(surface.hash, &request.model, relevances)
+            } else {
+                self.sources.typical(surface.hash, &request.model, relevances)
+            },
             skip_margin: self.settings.get().skip_margin,
             seed: self.sources.seed(listener),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))

@@ -23,16 +23,27 @@ pub(super) struct Sources {
     requests: AtomicU64,
 }
 
+fn source(surface: u64, model: &str) -> u64 {
+    (xxh3_64(model.as_bytes()) ^ surface.rotate_left(32)).max(OTHERS + 1)
+}
+
 impl Sources {
     /// Learns from a request, and returns the typical relevance of its source.
     pub(super) fn typical(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
-        let source = (xxh3_64(model.as_bytes()) ^ surface.rotate_left(32)).max(OTHERS + 1);
-        let scales = self.scales.pin();
+        let (source, scales) = (source(surface, model), self.scales.pin());
         let scale = scales.get(&source).cloned().unwrap_or_else(|| {
             let key = if scales.len() < SOURCES_MAX { source } else { OTHERS };
             scales.get_or_insert_with(key, Arc::default).clone()
         });
         scale.lock().learn(relevances)
+    }
+
+    /// Returns what [`Sources::typical`] would return, without learning anything.
+    pub(super) fn peek(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
+        let scales = self.scales.pin();
+        let others = || scales.get(&OTHERS).filter(|_| scales.len() >= SOURCES_MAX);
+        let scale = scales.get(&source(surface, model)).or_else(others);
+        scale.map(|scale| scale.lock().clone()).unwrap_or_default().learn(relevances)
     }
 
     /// A number that differs from request to request.
@@ -54,6 +65,20 @@ mod tests {
                 assert!((typical / scale - 1.0).abs() < 1e-9, "{surface} {model}: {typical}");
             }
         }
+    }
+
+    #[test]
+    fn a_peek_answers_like_a_request_and_teaches_nothing() {
+        let (peeked, plain) = (Sources::default(), Sources::default());
+        for round in 0..40 {
+            let relevances = || [0.5 + f64::from(round % 3) / 10.0].into_iter();
+            peeked.peek(1, "", [1_000.0].into_iter());
+            peeked.peek(2, "", [1_000.0].into_iter());
+            let expected = plain.typical(1, "", relevances());
+            assert_eq!(peeked.peek(1, "", relevances()), expected);
+            assert_eq!(peeked.typical(1, "", relevances()), expected);
+        }
+        assert_eq!(peeked.scales.len(), 1);
     }
 
     #[test]
