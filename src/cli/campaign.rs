@@ -1,12 +1,12 @@
 //! `andante campaign`.
 
-mod bulk;
-mod changes;
-mod explain;
+pub(super) mod bulk;
+pub(super) mod changes;
+pub(super) mod explain;
 mod export;
 pub(super) mod file;
-mod import;
-mod list;
+pub(super) mod import;
+pub(super) mod list;
 mod older;
 pub(super) mod sheet;
 mod state;

@@ -76,6 +76,11 @@ impl Wording {
         wording
     }
 
+    /// The labels of a form, in which lengths of time have units.
+    pub(super) fn of_form(labels: &FileNames) -> Self {
+        Self { has_time_units: true, ..Self::default() }.with_file(labels)
+    }
+
     /// Uses a file's names for all fields that no typed option sets.
     pub(super) fn with_file(mut self, names: &FileNames) -> Self {
         for (field, text) in names {
@@ -147,7 +152,7 @@ impl Wording {
 }
 
 /// The field of a request that a path begins with, without the message around it.
-fn field_of(path: &str) -> &str {
+pub(super) fn field_of(path: &str) -> &str {
     let path = path.strip_prefix("spec.").or_else(|| path.strip_prefix("settings.")).unwrap_or(path);
     path.split(['[', '.']).next().unwrap_or(path)
 }

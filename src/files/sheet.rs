@@ -10,6 +10,7 @@ use std::{
 
 use encoding_rs::WINDOWS_1252;
 
+use self::workbook::UNPACKED_BYTES_MAX;
 use crate::text::{self, FileError, Input, LINE_BYTES_MAX, ZIP};
 
 /// The first bytes of an `.xls` file, and of a workbook with a password.
@@ -34,10 +35,29 @@ pub struct Sheet {
 /// # Errors
 /// See [`FileError`].
 pub fn read(path: &Path, bytes_max: u64, name: Option<&str>) -> Result<Sheet, FileError> {
+    of_input(path, text::open(path, bytes_max)?, bytes_max, UNPACKED_BYTES_MAX, name)
+}
+
+/// Like [`read`], for a file that is in memory. `title` only names it in errors. A workbook may unpack to at most eight
+/// times `bytes_max`.
+///
+/// # Errors
+/// See [`FileError`].
+pub fn decode(title: &Path, bytes: &[u8], bytes_max: u64, name: Option<&str>) -> Result<Sheet, FileError> {
+    let head = bytes[..bytes.len().min(ZIP.len())].to_vec();
+    of_input(title, (head, Box::new(bytes)), bytes_max, bytes_max.saturating_mul(8), name)
+}
+
+fn of_input(
+    path: &Path,
+    (head, input): (Vec<u8>, Input<'_>),
+    bytes_max: u64,
+    unpacked_bytes_max: u64,
+    name: Option<&str>,
+) -> Result<Sheet, FileError> {
     let no_text = |detail: String| FileError::NoText { path: path.to_owned(), detail };
-    let (head, input) = text::open(path, bytes_max)?;
     if head == ZIP {
-        return workbook::read(input, bytes_max, name).map_err(no_text);
+        return workbook::read(input, bytes_max, unpacked_bytes_max, name).map_err(no_text);
     }
     if head == COMPOUND_FILE {
         let why = "this is an old Excel file or a workbook with a password. Save it as .xlsx without a password";

@@ -166,7 +166,7 @@ where
 
 /// Calls something for each campaign, some at once. Results are in the order of the names. When the cluster does not
 /// answer, the others are not tried: each would wait as long.
-pub(super) async fn each<T, Fut>(
+pub(crate) async fn each<T, Fut>(
     names: &[String],
     output: Output,
     call: impl Fn(String) -> Fut,

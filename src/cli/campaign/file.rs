@@ -24,7 +24,17 @@ pub(crate) fn each(
     reading: &Reading,
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
-    let Sheet { text, note } = andante_files::sheet::read(path, bytes_max, reading.sheet.as_deref()).map_err(unread)?;
+    let sheet = andante_files::sheet::read(path, bytes_max, reading.sheet.as_deref()).map_err(unread)?;
+    each_of(sheet, path, reading, take)
+}
+
+/// Like [`each`], for a file that has been read. `path` only names it in errors.
+pub(crate) fn each_of(
+    Sheet { text, note }: Sheet,
+    path: &Path,
+    reading: &Reading,
+    take: impl FnMut(Given),
+) -> anyhow::Result<Findings> {
     let mut findings = Findings::default();
     note.iter().for_each(|note| findings.note("file", 0, || note.clone()));
     let tidied = |campaign: Result<Given, String>| {
@@ -70,10 +80,15 @@ pub(super) async fn notes(client: &Client, findings: &Findings) -> anyhow::Resul
 
 /// Says that a file has only so many campaigns of a list: whoever copies a cluster with it would lose the others.
 pub(super) fn warn_of_cut(campaigns: usize, output: Output) {
-    output.note(format_args!(
-        "warning: the file is incomplete, because `campaign list` stopped at its limit of {campaigns}. Use `campaign \
-         export` to get all campaigns"
-    ));
+    output.note(format_args!("warning: {}", why_cut(campaigns)));
+}
+
+/// The warning of [`warn_of_cut`].
+pub(crate) fn why_cut(campaigns: usize) -> String {
+    format!(
+        "the file is incomplete, because `campaign list` stopped at its limit of {campaigns}. Use `campaign export` \
+         to get all campaigns"
+    )
 }
 
 /// The names of campaigns in a file: one a line, or those of a file with campaigns. Each once, at least one.

@@ -24,7 +24,8 @@ use andante_api::{
     v1::{self, CampaignState, ImportCampaignsRequest, ImportCampaignsResponse, ImportFailure},
 };
 use andante_client::{CallError, Client};
-use checked::{Checked, Past};
+pub(crate) use checked::Checked;
+use checked::Past;
 use kept::Kept;
 use spool::{Limits, Part, Parts};
 
@@ -44,16 +45,8 @@ const WARNINGS_MAX: usize = 10;
 pub(super) struct Args {
     /// The Excel, CSV or JSON file, or `-` for standard input. `campaign export` shows the format.
     file: PathBuf,
-    /// Apply the file's settings to campaigns that already exist. Without this option, a campaign that exists with
-    /// different settings is reported as failed.
-    #[arg(long)]
-    update: bool,
-    /// Apply every value of an exported file, even if the setting has changed in the cluster since the export. Without
-    /// this option, only the cells that you edited are applied.
-    #[arg(long, requires = "update")]
-    overwrite: bool,
     #[command(flatten)]
-    reading: Reading,
+    options: Options,
     /// Show what would happen without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -61,49 +54,104 @@ pub(super) struct Args {
     pub(super) common: Common,
 }
 
+/// How to read a file, and what to do with campaigns that exist.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct Options {
+    /// Apply the file's settings to campaigns that already exist. Without this option, a campaign that exists with
+    /// different settings is reported as failed.
+    #[arg(long)]
+    pub(crate) update: bool,
+    /// Apply every value of an exported file, even if the setting has changed in the cluster since the export. Without
+    /// this option, only the cells that you edited are applied.
+    #[arg(long, requires = "update")]
+    pub(crate) overwrite: bool,
+    #[command(flatten)]
+    pub(crate) reading: Reading,
+}
+
 /// What an import did.
 #[derive(Debug, Default, Serialize)]
-struct Imported {
+pub(crate) struct Imported {
     #[serde(flatten)]
-    result: ImportCampaignsResponse,
+    pub(crate) result: ImportCampaignsResponse,
     /// Campaigns that the file shows as paused, used up or over, and that are left alone.
-    skipped: Vec<Skipped>,
+    pub(crate) skipped: Vec<Skipped>,
     /// The first campaigns that kept settings which are newer than the file.
     kept: Vec<Kept>,
     dry_run: bool,
     /// What is probably meant otherwise in the file; the first of it.
-    warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
     /// What was skipped or interpreted while the file was read.
-    notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-struct Skipped {
+pub(crate) struct Skipped {
     /// Position in the file, from 0.
     index: u64,
     name: String,
     reason: String,
 }
 
+/// What an import says about one campaign.
+pub(crate) struct Remark<'a> {
+    /// The position in the file, from 0.
+    pub(crate) index: u64,
+    pub(crate) name: &'a str,
+    pub(crate) text: String,
+}
+
+impl Imported {
+    /// The listed campaigns that failed, were updated, were skipped, and kept newer settings.
+    pub(crate) fn remarks<'a>(&'a self, wording: &Wording) -> [Vec<Remark<'a>>; 4] {
+        let remark = |index: u64, name: &'a str, text: String| Remark { index, name, text };
+        let ImportCampaignsResponse { failures, changes, .. } = &self.result;
+        [
+            failures.iter().map(|one| remark(one.index, &one.name, wording.text(&one.reason))).collect(),
+            changes.iter().map(|one| remark(one.index, &one.name, changes::lines(&one.changes).join("; "))).collect(),
+            self.skipped.iter().map(|one| remark(one.index, &one.name, one.reason.clone())).collect(),
+            self.kept.iter().map(|one| remark(one.index, &one.name, one.sentence())).collect(),
+        ]
+    }
+}
+
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
     let (given, read) = (args.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns read"));
-    let checked = tokio::task::spawn_blocking(move || Checked::read(&given, &read)).await??;
-    let Checked { mut imported, spool, lines, pasts, doubts, is_cut, findings, .. } = checked;
-    let wording = wording.with_file(&findings.file_names);
-    if is_cut {
+    let checked = tokio::task::spawn_blocking(move || Checked::read(&given.file, &given.options, &read)).await??;
+    let (wording, lines) = (wording.with_file(&checked.findings.file_names), checked.lines.clone());
+    if checked.is_cut {
         file::warn_of_cut(lines.len(), output);
     }
-    let client = args.common.client()?;
-    imported.dry_run = args.dry_run;
-    imported.notes = file::notes(&client, &findings).await?;
+    let imported = carry_out(&args.common.client()?, checked, args.dry_run, output).await?;
+    warn(output, &wording, &imported.warnings);
+    output.result(&imported, |imported| describe(imported, &lines, &wording))?;
+    let changed = if args.dry_run { 0 } else { imported.result.created + imported.result.updated };
+    Ok(match (imported.result.failed, changed) {
+        (0, _) => ExitCode::SUCCESS,
+        (_, 0) => ExitCode::from(REFUSED),
+        _ => ExitCode::from(PARTLY_DONE),
+    })
+}
+
+/// Imports the campaigns of a file, or with `dry_run` finds out what that would do. It prints notes and progress unless
+/// the output is JSON.
+pub(crate) async fn carry_out(
+    client: &Client,
+    checked: Checked,
+    dry_run: bool,
+    output: Output,
+) -> anyhow::Result<Imported> {
+    let Checked { mut imported, spool, lines, pasts, doubts, findings, .. } = checked;
+    imported.dry_run = dry_run;
+    imported.notes = file::notes(client, &findings).await?;
     imported.notes.iter().for_each(|note| output.note(format_args!("note: {}", in_line(note))));
-    let missing = look_up_pasts(&client, output, pasts, &lines, &mut imported).await?;
+    let missing = look_up_pasts(client, output, pasts, &lines, &mut imported).await?;
 
     let count = spool.count() - missing.len() as u64;
-    let bar = bar(args.common.json, Some(count), "{bar:40} {pos}/{len} campaigns {per_sec} {eta}");
-    let sent = send(&client, spool.read(missing)?, &bar, &mut imported).await;
+    let bar = bar(output.is_json(), Some(count), "{bar:40} {pos}/{len} campaigns {per_sec} {eta}");
+    let sent = send(client, spool.read(missing)?, &bar, &mut imported).await;
     bar.finish_and_clear();
-    let changed = if args.dry_run { 0 } else { imported.result.created + imported.result.updated };
+    let changed = if dry_run { 0 } else { imported.result.created + imported.result.updated };
     sent.map_err(|error| match Failure::from(error) {
         failure if changed == 0 => failure,
         failure => Failure::new(
@@ -116,13 +164,7 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     if imported.result.created + imported.result.updated > 0 {
         imported.warnings.extend(doubts);
     }
-    warn(output, &wording, &imported.warnings);
-    output.result(&imported, |imported| describe(imported, &lines, &wording))?;
-    Ok(match (imported.result.failed, changed) {
-        (0, _) => ExitCode::SUCCESS,
-        (_, 0) => ExitCode::from(REFUSED),
-        _ => ExitCode::from(PARTLY_DONE),
-    })
+    Ok(imported)
 }
 
 /// Looks up the campaigns whose state or spend the file shows. Returns the positions of those that must be left out,
@@ -262,11 +304,8 @@ fn fail(result: &mut ImportCampaignsResponse, failure: ImportFailure) {
     }
 }
 
-fn describe(
-    Imported { result, skipped, kept, dry_run, .. }: &Imported,
-    file_lines: &[u64],
-    wording: &Wording,
-) -> String {
+fn describe(imported: &Imported, file_lines: &[u64], wording: &Wording) -> String {
+    let Imported { result, skipped, kept, dry_run, .. } = imported;
     let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer } = result;
     let updated = if *updated > 0 { format!(", {updated} updated") } else { String::new() };
     let skipped_count = if skipped.is_empty() { String::new() } else { format!(", {} skipped", skipped.len()) };
@@ -274,15 +313,12 @@ fn describe(
     if *dry_run {
         lines[0] = format!("dry run: {}; nothing was changed", lines[0]);
     }
-    let line = |index: u64, name: &str, what: &str| {
-        let line = file_lines.get(index as usize).copied().unwrap_or_default();
-        format!("  line {line}, {}: {}", in_line(&shortened(name)), in_line(what))
+    let line = |Remark { index, name, text }: &Remark| {
+        let line = file_lines.get(*index as usize).copied().unwrap_or_default();
+        format!("  line {line}, {}: {}", in_line(&shortened(name)), in_line(text))
     };
-    lines.extend(failures.iter().map(|failure| line(failure.index, &failure.name, &wording.text(&failure.reason))));
-    for change in changes {
-        lines.push(line(change.index, &change.name, &changes::lines(&change.changes).join("; ")));
-    }
-    lines.extend(skipped.iter().map(|skipped| line(skipped.index, &skipped.name, &skipped.reason)));
+    let [first @ .., of_kept] = imported.remarks(wording);
+    lines.extend(first.iter().flatten().map(line));
     for (count, told, what) in [(*failed, failures.len(), "failed"), (result.updated, changes.len(), "updated")] {
         if count > told as u64 {
             lines.push(format!("  and {} more {what}", count - told as u64));
@@ -290,7 +326,7 @@ fn describe(
     }
     if *kept_newer > 0 {
         lines.push(format!("{} kept settings that were changed after the export", counted(*kept_newer, "campaign")));
-        lines.extend(kept.iter().map(|kept| line(kept.index, &kept.name, &kept.sentence())));
+        lines.extend(of_kept.iter().map(line));
         if let more @ 1.. = kept_newer.saturating_sub(kept.len() as u64)
             && !kept.is_empty()
         {

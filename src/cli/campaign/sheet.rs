@@ -18,10 +18,10 @@ mod write;
 
 use std::collections::BTreeMap;
 
-pub(super) use self::{
+pub(crate) use self::{
     amount::may_be_same,
-    read::{campaigns, is_header_of_names, names},
-    write::{header, row},
+    read::{campaigns, id_of, is_header_of_names, names, read_setting},
+    write::{header, row, setting_text},
 };
 use crate::{typed, wording::FileNames};
 

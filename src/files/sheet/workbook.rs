@@ -10,7 +10,7 @@ use crate::text::Input;
 
 /// The largest workbook, and the largest size of its unpacked parts. That is enough for some 300,000 campaigns.
 const PACKED_BYTES_MAX: u64 = 64 << 20;
-const UNPACKED_BYTES_MAX: u64 = 256 << 20;
+pub(super) const UNPACKED_BYTES_MAX: u64 = 256 << 20;
 /// The rows that a sheet can have, and the columns that are read of it.
 const ROWS_MAX: u32 = 1 << 20;
 const COLUMNS_MAX: u32 = 256;
@@ -19,12 +19,17 @@ const DIGITS: usize = 15;
 
 type Workbook = Xlsx<Cursor<Vec<u8>>>;
 
-pub(super) fn read(input: Input<'_>, bytes_max: u64, wanted: Option<&str>) -> Result<Sheet, String> {
+pub(super) fn read(
+    input: Input<'_>,
+    bytes_max: u64,
+    unpacked_bytes_max: u64,
+    wanted: Option<&str>,
+) -> Result<Sheet, String> {
     let mut bytes = Vec::new();
     input.take(PACKED_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    if bytes.len() as u64 > PACKED_BYTES_MAX || !unpacks_within_limit(&bytes).map_err(unreadable)? {
+    if bytes.len() as u64 > PACKED_BYTES_MAX || !unpacks_within(&bytes, unpacked_bytes_max).map_err(unreadable)? {
         return Err(format!(
-            "the workbook is larger than {PACKED_BYTES_MAX} bytes, or than {UNPACKED_BYTES_MAX} bytes when it is unpacked. \
+            "the workbook is larger than {PACKED_BYTES_MAX} bytes, or than {unpacked_bytes_max} bytes when it is unpacked. \
              Save the sheet as \"CSV UTF-8\""
         ));
     }
@@ -81,12 +86,12 @@ fn unreadable(error: impl ToString) -> String {
 }
 
 /// Unpacks all parts without keeping them, because the sizes that an archive states may be wrong.
-fn unpacks_within_limit(bytes: &[u8]) -> io::Result<bool> {
+fn unpacks_within(bytes: &[u8], bytes_max: u64) -> io::Result<bool> {
     let mut archive = ZipArchive::new(Cursor::new(bytes))?;
-    if archive.decompressed_size().is_some_and(|stated| stated > UNPACKED_BYTES_MAX.into()) {
+    if archive.decompressed_size().is_some_and(|stated| stated > bytes_max.into()) {
         return Ok(false);
     }
-    let mut left = UNPACKED_BYTES_MAX + 1;
+    let mut left = bytes_max.saturating_add(1);
     for position in 0..archive.len() {
         left -= io::copy(&mut archive.by_index(position)?.take(left), &mut io::sink())?;
     }
@@ -243,6 +248,16 @@ mod tests {
         assert_eq!(read(&[("Plan", &row("false"))]), "");
         assert!(read(&[("Plan", &row("1"))]).contains("hidden or filtered rows"));
         assert_eq!(read(&[("Hidden", ""), ("Plan", &row("0"))]), r#"the hidden sheets ["Hidden"] were not read"#);
+    }
+
+    #[test]
+    fn a_workbook_in_memory_has_a_lower_limit() {
+        let rows = format!(r#"<row r="1"><c r="A1"><v>7</v></c></row>{}"#, " ".repeat(10_000));
+        let bytes = workbook(&[("Plan", &rows)]);
+        let decode = |bytes_max| super::super::decode("plan.xlsx".as_ref(), &bytes, bytes_max, None);
+        assert_eq!(decode(2_000).expect("it is small enough").text, "\"7\"\n");
+        let error = decode(1_000).expect_err("it unpacks to more").to_string();
+        assert!(error.starts_with("plan.xlsx, ") && error.contains("8000 bytes when it is unpacked"), "{error}");
     }
 
     #[test]

@@ -3,12 +3,13 @@
 use std::{
     collections::{HashMap, hash_map::Entry},
     hash::{BuildHasher as _, RandomState},
+    path::Path,
 };
 
 use indicatif::ProgressBar;
 use prost::Message as _;
 
-use super::{Args, Imported, Skipped, WARNINGS_MAX, fail, spool::Spool};
+use super::{Imported, Options, Skipped, WARNINGS_MAX, fail, spool::Spool};
 use crate::{
     campaign::{file, sheet::Findings},
     json::{self, Given},
@@ -31,32 +32,32 @@ pub(super) enum Past {
 
 /// The campaigns of a file. Memory keeps a few numbers of each.
 #[derive(Default)]
-pub(super) struct Checked {
+pub(crate) struct Checked {
     /// Those about which nothing need be asked.
     pub(super) imported: Imported,
     /// The others.
     pub(super) spool: Spool,
     /// The line of each.
-    pub(super) lines: Vec<u64>,
+    pub(crate) lines: Vec<u64>,
     /// Position and name of those to send whose past matters if they do not exist.
     pub(super) pasts: Vec<(u64, String, Past)>,
     /// What is probably meant otherwise; the first of it.
     pub(super) doubts: Vec<String>,
     /// The file is a list that was cut.
-    pub(super) is_cut: bool,
-    pub(super) findings: Findings,
+    pub(crate) is_cut: bool,
+    pub(crate) findings: Findings,
     /// By the hash of a name: the line of its first campaign, and the hash of its settings.
     firsts: HashMap<u64, (u64, u64)>,
     hasher: RandomState,
 }
 
 impl Checked {
-    pub(super) fn read(args: &Args, progress: &ProgressBar) -> anyhow::Result<Self> {
+    pub(super) fn read(path: &Path, options: &Options, progress: &ProgressBar) -> anyhow::Result<Self> {
         let (mut checked, mut kept, now_ms) = (Self::default(), Ok(()), time::now_ms());
-        let read = file::each(&args.file, FILE_BYTES_MAX, &args.reading, |campaign| {
+        let read = file::each(path, FILE_BYTES_MAX, &options.reading, |campaign| {
             progress.inc(1);
             if kept.is_ok() {
-                kept = checked.add(campaign, args, now_ms);
+                kept = checked.add(campaign, options, now_ms, |_| ());
             }
         });
         progress.finish_and_clear();
@@ -65,7 +66,14 @@ impl Checked {
     }
 
     /// What a list tells as over is never revived, and of two campaigns with one name only the first counts.
-    fn add(&mut self, campaign: Given, args: &Args, now_ms: u64) -> anyhow::Result<()> {
+    /// `amend` may change the request that is sent for the campaign.
+    pub(crate) fn add(
+        &mut self,
+        campaign: Given,
+        options: &Options,
+        now_ms: u64,
+        amend: impl FnOnce(&mut ImportCampaignsRequest),
+    ) -> anyhow::Result<()> {
         let (index, line) = (self.lines.len() as u64, campaign.line);
         self.lines.push(line);
         self.is_cut |= campaign.is_cut;
@@ -100,7 +108,9 @@ impl Checked {
             let doubts = handlers::doubts(&campaign.spec, now_ms).into_iter().take(room);
             self.doubts.extend(doubts.map(|why| format!("line {line}, {name}: {why}")));
         }
-        self.spool.push(index, &request(campaign, args))
+        let mut request = request(campaign, options);
+        amend(&mut request);
+        self.spool.push(index, &request)
     }
 }
 
@@ -115,14 +125,14 @@ fn why_over(campaign: &Given, now_ms: u64) -> Option<String> {
     }
 }
 
-fn request(campaign: Given, args: &Args) -> ImportCampaignsRequest {
+fn request(campaign: Given, options: &Options) -> ImportCampaignsRequest {
     let mut paths: Vec<String> = campaign.fields.into_iter().filter(|field| field != "name").collect();
     // An empty mask would mean that all settings are given.
     if paths.is_empty() {
         paths.push("name".to_owned());
     }
-    let (given, base) = (Some(prost_types::FieldMask { paths }), campaign.base.filter(|_| !args.overwrite));
-    ImportCampaignsRequest { spec: Some(campaign.spec), given, update: args.update, base }
+    let (given, base) = (Some(prost_types::FieldMask { paths }), campaign.base.filter(|_| !options.overwrite));
+    ImportCampaignsRequest { spec: Some(campaign.spec), given, update: options.update, base }
 }
 
 #[cfg(test)]
@@ -138,15 +148,11 @@ mod tests {
         Given { spec, fields, line, state, ..Given::default() }
     }
 
-    fn args() -> Args {
-        use clap::{Args as _, FromArgMatches as _};
-        let matches = Args::augment_args(clap::Command::new("import")).get_matches_from(["import", "plan.csv"]);
-        Args::from_arg_matches(&matches).expect("the arguments are valid")
-    }
-
     fn checked(campaigns: impl IntoIterator<Item = Given>, now_ms: u64) -> Checked {
         let mut checked = Checked::default();
-        campaigns.into_iter().for_each(|campaign| checked.add(campaign, &args(), now_ms).expect("is kept"));
+        for campaign in campaigns {
+            checked.add(campaign, &Options::default(), now_ms, |_| ()).expect("is kept");
+        }
         checked
     }
 
@@ -192,9 +198,9 @@ mod tests {
 
     #[test]
     fn the_name_is_only_given_where_nothing_else_is() {
-        let sent = request(given(1, "a", 5, None), &args());
+        let sent = request(given(1, "a", 5, None), &Options::default());
         assert_eq!(sent.given.expect("a mask").paths, ["budget_micros"]);
-        let sent = request(Given { fields: vec!["name".to_owned()], ..given(1, "a", 0, None) }, &args());
+        let sent = request(Given { fields: vec!["name".to_owned()], ..given(1, "a", 0, None) }, &Options::default());
         assert_eq!(sent.given.expect("a mask").paths, ["name"], "none would stand for all settings");
     }
 }

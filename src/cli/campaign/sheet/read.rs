@@ -5,7 +5,7 @@
 
 use std::{cell::OnceCell, io::Cursor, sync::Arc};
 
-use andante_api::v1::{BaseVersion, BillableKind, CampaignState};
+use andante_api::v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState};
 use andante_campaign::{
     limits::{DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX, TRACKS_MAX},
     spec::is_name,
@@ -96,6 +96,24 @@ pub(crate) fn campaigns<'a>(
     Ok(table.filter_map(move |row| row.map_err(|error| error.to_string()).and_then(|row| reader.row(&row)).transpose()))
 }
 
+/// Reads one setting like a cell that has no neighbours. Dates are in the time zone of `spec`. Returns the sign or code
+/// of the currency, if the text has one.
+pub(crate) fn read_setting(field: &'static str, text: &str, spec: &mut CampaignSpec) -> Result<Option<String>, String> {
+    let mut findings = Findings::default();
+    let mut reader = Reader {
+        text: Shared(Arc::default()),
+        reading: &Reading::default(),
+        columns: vec![Column::Setting(field)],
+        names: vec![field.to_owned()],
+        notation: OnceCell::from(Notation { decimal_marks: vec![None], is_day_first: None }),
+        findings: &mut findings,
+    };
+    let mut given = Given { spec: std::mem::take(spec), ..Given::default() };
+    let taken = reader.take(0, text, &mut given);
+    *spec = given.spec;
+    taken.map(|()| findings.currency)
+}
+
 /// The names in a table; what else it holds is not looked at.
 pub(crate) fn names(text: String) -> Result<Vec<String>, String> {
     let table = Shared(Arc::new(without_title(text, &mut Findings::default()))).table()?;
@@ -150,7 +168,7 @@ fn is_total(row: &Row, columns: &[Column]) -> bool {
 }
 
 /// The name of a campaign that a table calls by this name or title. A hash keeps titles apart that a name cannot spell.
-fn id_of(title: &str) -> String {
+pub(crate) fn id_of(title: &str) -> String {
     if is_name(title) {
         return title.to_owned();
     }

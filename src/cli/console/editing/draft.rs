@@ -1,0 +1,234 @@
+//! What a visitor has typed into the form of a campaign, and what it would do. Nothing here makes a call.
+//!
+//! The form of an existing campaign carries the campaign as it was when the form was opened. An input counts only if
+//! its text differs from what the form showed then, so the other settings never pass through a parser.
+
+use andante_api::{
+    json::{token_from_text, token_to_text},
+    v1::{Campaign, CampaignSpec},
+};
+use andante_server::handlers::{Review, review_new, review_update, setting_changes};
+use prost::Message as _;
+use tonic_types::FieldViolation;
+
+use super::{
+    command::Command,
+    control::Errors,
+    settings::{self, Group, Setting},
+};
+use crate::{
+    campaign::sheet::{id_of, may_be_same, read_setting},
+    console::fields::Fields,
+    failure::Failure,
+    spec_args::tidy,
+    time,
+};
+
+/// The name of the hidden input with the campaign as it was.
+const BASE: &str = "base";
+
+#[derive(Debug, Clone)]
+pub(super) struct Draft {
+    /// The text of every input.
+    pub(super) typed: Fields,
+    /// The campaign that is edited, as it was when the form was opened.
+    pub(super) base: Option<Campaign>,
+}
+
+/// A valid draft.
+#[derive(Debug)]
+pub(super) struct Plan {
+    /// The values of `touched`, and the name.
+    pub(super) given: CampaignSpec,
+    pub(super) touched: Vec<&'static Setting>,
+    pub(super) review: Review,
+}
+
+/// What reading a draft depends on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) currency: &'a str,
+    pub(super) now_ms: u64,
+    /// The time from which `now` and `+30d` count. It stays the same from the review to the call.
+    pub(super) origin_ms: u64,
+}
+
+impl Draft {
+    pub(super) fn new(owner: &str) -> Self {
+        Self { typed: Fields::default().with("owner", owner).with("time-zone", "UTC"), base: None }
+    }
+
+    pub(super) fn of_campaign(campaign: &Campaign) -> Self {
+        let spec = campaign.spec.clone().unwrap_or_default();
+        let typed = settings::offered(Some(&spec)).map(|setting| (setting.name.to_owned(), setting.typed(&spec)));
+        let typed = Fields(typed.collect());
+        Self {
+            typed,
+            base: Some(Campaign { spec: Some(spec), created_ms: campaign.created_ms, ..Campaign::default() }),
+        }
+    }
+
+    /// Reads a form. An input that the form lacks keeps the campaign's value.
+    pub(super) fn of_form(form: &Fields, is_new: bool) -> Result<Self, Failure> {
+        let mut draft = if is_new {
+            Self::new("")
+        } else {
+            let base = token_from_text(form.get(BASE)).ok().and_then(|bytes| Campaign::decode(&*bytes).ok());
+            let damaged = || Failure::usage("the form is incomplete. Open the campaign's form again");
+            Self::of_campaign(&base.filter(|base| base.spec.is_some()).ok_or_else(damaged)?)
+        };
+        for setting in draft.offered().filter(|setting| form.0.iter().any(|(name, _)| name == setting.name)) {
+            draft.typed = draft.typed.with(setting.name, &form.get(setting.name).replace("\r\n", "\n"));
+        }
+        Ok(draft)
+    }
+
+    /// The hidden input that [`Draft::of_form`] needs beside the typed ones.
+    pub(super) fn hidden(&self) -> Vec<(String, String)> {
+        self.base.iter().map(|base| (BASE.to_owned(), token_to_text(&base.encode_to_vec()))).collect()
+    }
+
+    pub(super) fn base_spec(&self) -> Option<&CampaignSpec> {
+        self.base.as_ref()?.spec.as_ref()
+    }
+
+    pub(super) fn offered(&self) -> impl Iterator<Item = &'static Setting> + use<> {
+        settings::offered(self.base_spec())
+    }
+
+    /// The settings whose inputs differ from those of the untouched form.
+    fn touched(&self) -> Vec<&'static Setting> {
+        let is_touched = |setting: &&Setting| match (self.base_spec(), self.typed.get(setting.name)) {
+            (Some(base), typed) => typed != setting.typed(base).trim(),
+            (None, typed) => !matches!((setting.field, typed), (_, "") | ("time_zone", "UTC") | ("billable", "stream")),
+        };
+        self.offered().filter(is_touched).collect()
+    }
+
+    /// The same edits on top of a newer version of the campaign.
+    pub(super) fn rebased(&self, current: &Campaign) -> Self {
+        let mut draft = Self::of_campaign(current);
+        for setting in self.touched() {
+            draft.typed = draft.typed.with(setting.name, self.typed.get(setting.name));
+        }
+        draft
+    }
+
+    /// Parses and validates the draft. `current` is the edited campaign as it is now.
+    pub(super) fn plan(&self, current: Option<&Campaign>, context: Context<'_>) -> Result<Plan, Errors> {
+        let touched = self.touched();
+        let (given, mut errors) = time::counting_from(context.origin_ms, || self.parse(&touched, context.currency));
+        let paths: Vec<String> = touched.iter().map(|setting| setting.field.to_owned()).collect();
+        let review = match current {
+            Some(current) => review_update(current, &given, &paths, context.now_ms),
+            None => review_new(&given, context.now_ms),
+        };
+        match review {
+            Ok(review) if errors.is_empty() => return Ok(Plan { given, touched, review }),
+            Ok(_) => {}
+            Err(violations) => add_violations(&mut errors, &violations),
+        }
+        errors.entries.sort_by_key(|(name, _)| settings::SETTINGS.iter().position(|setting| setting.name == *name));
+        Err(errors)
+    }
+
+    fn parse(&self, touched: &[&'static Setting], currency: &str) -> (CampaignSpec, Errors) {
+        let (mut spec, mut errors) =
+            (CampaignSpec { time_zone: "UTC".into(), ..Default::default() }, Errors::default());
+        // The dates need the time zone, even if it was not touched.
+        let zone = self.offered().filter(|setting| setting.field == "time_zone");
+        for setting in zone.chain(touched.iter().copied()) {
+            let typed = self.typed.get(setting.name);
+            if let Err(why) = parse_one(setting, typed, currency, &mut spec) {
+                errors.add(setting.name, &format!("{}: {why}", setting.label));
+            }
+        }
+        let is_new = self.base.is_none();
+        let needs_money = is_new && self.typed.get("goal-plays").is_empty();
+        for setting in self.offered().filter(|setting| self.typed.get(setting.name).is_empty()) {
+            if setting.is_required(is_new) {
+                errors.add(setting.name, &format!("{}: this is required", setting.label));
+            } else if needs_money && matches!(setting.field, "budget_micros" | "price_micros") {
+                errors.add(setting.name, &format!("{}: this is required without a goal in plays", setting.label));
+            }
+        }
+        match self.base_spec() {
+            Some(base) => spec.name.clone_from(&base.name),
+            None if !spec.name.is_empty() => {}
+            None if spec.display_name.is_empty() => errors.add("name", "Name: enter a name or a display name"),
+            None => spec.name = id_of(&spec.display_name),
+        }
+        (spec, errors)
+    }
+
+    /// The settings that the plan changes and that somebody else has changed since the form was opened.
+    pub(super) fn conflicts(&self, plan: &Plan, current: &CampaignSpec, currency: &str) -> Errors {
+        let mut errors = Errors::default();
+        let Some(base) = self.base_spec() else { return errors };
+        let theirs = setting_changes(base, current);
+        for setting in plan.changed().filter(|setting| theirs.iter().any(|change| change.field == setting.field)) {
+            let [was, is, yours] = [base, current, &plan.review.spec].map(|spec| setting.shown(spec, currency));
+            let error = format!(
+                "{}: somebody else changed this from “{was}” to “{is}” while you were editing. You entered \
+                 “{yours}”",
+                setting.label
+            );
+            errors.add(setting.name, &error);
+        }
+        errors
+    }
+}
+
+impl Plan {
+    /// The touched settings that an update really changes.
+    fn changed(&self) -> impl Iterator<Item = &'static Setting> {
+        let is_changed = |setting: &&Setting| self.review.changes.iter().any(|change| change.field == setting.field);
+        self.touched.iter().copied().filter(is_changed)
+    }
+
+    pub(super) fn paths(&self) -> Vec<String> {
+        self.touched.iter().map(|setting| setting.field.to_owned()).collect()
+    }
+
+    pub(super) fn command(&self, is_new: bool) -> Command {
+        if is_new {
+            return Command::new("create", &self.review.spec, &self.touched);
+        }
+        Command::new("update", &self.review.spec, &self.changed().collect::<Vec<_>>())
+    }
+}
+
+/// An empty input leaves the setting at 0, which means its default.
+fn parse_one(setting: &Setting, typed: &str, currency: &str, spec: &mut CampaignSpec) -> Result<(), String> {
+    if typed.is_empty() {
+        return Ok(());
+    }
+    // A number alone would mean milliseconds, which nobody expects beside values such as `45 minutes`.
+    if setting.length_ms(spec).is_some() && time::duration(typed).is_err() {
+        return Err(format!("{typed:?} is not a length of time such as 30 seconds, 45 minutes or 1 day"));
+    }
+    let sign = read_setting(setting.field, typed, spec)?;
+    if let Some(sign) = sign.filter(|sign| !currency.is_empty() && !may_be_same(sign, currency)) {
+        return Err(format!("the amount is in {sign}, but the cluster's currency is {currency}"));
+    }
+    let prefix = format!("{}: ", setting.field);
+    tidy(spec).map_err(|why| {
+        // The next setting must not fail for the same reason.
+        (spec.markets, spec.surfaces) = (Vec::new(), Vec::new());
+        why.trim_start_matches(&prefix).replace('`', "\"")
+    })
+}
+
+/// Adds the violations. Beside an input that could not be read, only those count that depend on no other input.
+fn add_violations(errors: &mut Errors, violations: &[FieldViolation]) {
+    let (wording, is_complete) = (settings::wording(), errors.is_empty());
+    for FieldViolation { field, description, .. } in violations {
+        let setting = settings::of_path(field);
+        if is_complete || setting.is_some_and(|setting| matches!(setting.group, Group::Campaign | Group::Audience)) {
+            errors.add(setting.map_or("", |setting| setting.name), &wording.violation(field, description));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
