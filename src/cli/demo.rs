@@ -1,7 +1,10 @@
-//! `andante demo` plays a simulated day on a cluster in this process, with crashes, and gives a verdict.
+//! `andante demo` plays a simulated day on a cluster in this process, with crashes, and gives a verdict. With
+//! `--keep` it runs a cluster to look at instead.
 
 use std::{
-    path::PathBuf,
+    future::pending,
+    path::{Path, PathBuf},
+    pin::pin,
     process::ExitCode,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -9,16 +12,24 @@ use std::{
 
 use andante_cluster::env::Env;
 use anyhow::Context;
+use futures::FutureExt as _;
 use indicatif::ProgressBar;
 
-use super::{look::bar, output::Output, progress::write_lines};
-use andante_tools::demo::{self, Options, Progress};
+use super::{
+    console::{self, Protection},
+    look::bar,
+    node::stop_signal,
+    output::Output,
+    progress::write_lines,
+};
+use andante_tools::demo::{self, Options, Progress, Showcase, ShowcaseOptions};
 
 /// Time between two updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(100);
 
 const EXAMPLES: &str = "Examples:
   andante demo
+  andante demo --keep
   andante demo --seconds 60 --requests-per-s 1000 --report day.html";
 
 /// Options of `andante demo`.
@@ -41,7 +52,14 @@ pub(super) struct Args {
     /// Write the HTML report to this file.
     #[arg(long, default_value = "andante-demo.html", value_name = "FILE")]
     report: PathBuf,
-    /// Print the verdict as JSON.
+    /// Instead of the simulated day, run a cluster with invented campaigns and light traffic until Ctrl-C, and print
+    /// the address of its web console.
+    #[arg(long, conflicts_with_all = ["seconds", "requests_per_s", "report"])]
+    keep: bool,
+    /// With --keep, the days of history that are played first, from 0 to 14. Each takes several seconds.
+    #[arg(long, default_value_t = 3, requires = "keep", value_parser = clap::value_parser!(u64).range(0..=14))]
+    days: u64,
+    /// Print the verdict, or the addresses of --keep, as JSON.
     #[arg(long)]
     pub(super) json: bool,
 }
@@ -49,6 +67,9 @@ pub(super) struct Args {
 /// Runs the demo. Fails with exit code 1 if a promise was broken.
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let dir = tempfile::tempdir().context("cannot create a temporary directory for the nodes' data")?;
+    if args.keep {
+        return keep(&args, dir.path()).await.map(|()| ExitCode::SUCCESS);
+    }
     let progress = Arc::new(Progress::default());
     let bar = bar(args.json, Some(1), "{bar:40} {pos}/{len} requests  {msg}");
     let drawing = tokio::spawn(draw(bar.clone(), progress.clone(), args.json));
@@ -67,6 +88,46 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Output::line(&format!("{verdict}\nreport      {}", args.report.display()))?;
     }
     Ok(if verdict.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Runs the showcase until a signal stops it.
+async fn keep(args: &Args, dir: &Path) -> anyhow::Result<()> {
+    let pages = |env: &Env| {
+        console::pages(Protection { needs_token: false, has_tls: false, host_names: vec!["localhost".into()] }, env)
+    };
+    let options = ShowcaseOptions { days: args.days, nodes: args.nodes.into(), seed: args.seed, pages };
+    let mut stop = pin!(stop_signal());
+    let mut showcase = tokio::select! {
+        biased;
+        _ = &mut stop => return Ok(()),
+        showcase = Showcase::start(options, &Env::production, dir) => showcase?,
+    };
+    let shown = tokio::select! {
+        _ = stop => Ok(()),
+        failed = show(&mut showcase, args.json) => failed,
+    };
+    showcase.end().await?;
+    shown
+}
+
+/// Returns only if it fails.
+async fn show(showcase: &mut Showcase, json: bool) -> anyhow::Result<()> {
+    let progress = Progress::default();
+    tokio::select! {
+        filled = showcase.fill(&progress) => filled?,
+        () = write_lines(&progress).then(|()| pending()), if !json => {}
+    }
+    let addresses = showcase.addresses();
+    let (console, server) = (format!("http://{}/", addresses[0]), addresses.join(","));
+    if json {
+        Output::line(&serde_json::json!({"console": console, "addresses": addresses}).to_string())?;
+    } else {
+        Output::line(&format!(
+            "The console is at {console}\nCommands reach the cluster with --addr {server}\n\
+             Press Ctrl-C to stop the cluster and delete its data."
+        ))?;
+    }
+    match showcase.play().await {}
 }
 
 async fn draw(bar: ProgressBar, progress: Arc<Progress>, json: bool) {

@@ -21,12 +21,12 @@ use tokio_util::sync::CancellationToken;
 
 use andante_api::v1::{NodeStatus, ShardStatus};
 use andante_server::{
-    handlers::{self, Listeners, ServeConfig},
+    handlers::{self, Listeners, Pages, ServeConfig},
     node::{Node, NodeConfig, PeerConfig},
 };
 
-/// Maximum number of client connections to a node.
-const MAX_CONNECTIONS: u32 = 16;
+/// Maximum number of client connections to a node, including those of browsers.
+const MAX_CONNECTIONS: u32 = 128;
 /// How long a stopping node waits for requests in flight.
 const DRAIN: Duration = Duration::from_secs(5);
 /// How long the cluster may take to become healthy. It needs a few seconds, but far longer on an overloaded machine.
@@ -38,9 +38,20 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two checks of a starting node's readiness.
 const READY_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Builds the web pages of a node with this environment.
+pub type MakePages = fn(&Env) -> Pages;
+
+/// What differs from a plain node.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Extras {
+    pub(super) shards: Option<u32>,
+    pub(super) pages: Option<MakePages>,
+}
+
 /// Nodes with their gRPC APIs.
 pub(super) struct LocalCluster {
     members: Vec<Member>,
+    extras: Extras,
 }
 
 struct Member {
@@ -60,13 +71,18 @@ struct Running {
 impl LocalCluster {
     /// Starts `nodes` nodes with their data in `dir`, on free ports of this machine, and waits until the cluster is
     /// healthy. The nodes use no TLS among themselves, as they are one process.
-    pub(super) async fn start(env: &(dyn Fn() -> Env + Sync), dir: &Path, nodes: usize) -> anyhow::Result<Self> {
+    pub(super) async fn start(
+        env: &(dyn Fn() -> Env + Sync),
+        dir: &Path,
+        nodes: usize,
+        extras: Extras,
+    ) -> anyhow::Result<Self> {
         let free = (Ipv4Addr::LOCALHOST, 0).into();
         let member = |i: usize| {
             let data_dir = dir.join(format!("node-{}", i + 1));
             Member { env: env(), data_dir, grpc: free, peer: free, running: None }
         };
-        let mut cluster = Self { members: (0..nodes).map(member).collect() };
+        let mut cluster = Self { members: (0..nodes).map(member).collect(), extras };
         for i in 0..nodes {
             cluster.run(i).await.with_context(|| format!("node {} did not start", i + 1))?;
         }
@@ -84,7 +100,7 @@ impl LocalCluster {
         let join = seed.map(|seed| Join { addresses: vec![seed.to_string()], token: String::new() });
         let member = &mut self.members[i];
         let peers = PeerConfig { addr: member.peer, join, plaintext: true, ..PeerConfig::default() };
-        let config = NodeConfig { peers, ..NodeConfig::new(member.data_dir.clone()) };
+        let config = NodeConfig { peers, shards: self.extras.shards, ..NodeConfig::new(member.data_dir.clone()) };
         let node = Arc::new(Node::start(member.env.clone(), config).await?);
         member.peer = node.peer_addr();
         // A node that has not caught up answers scores without the shards that its catalog lacks. In production a
@@ -101,7 +117,8 @@ impl LocalCluster {
         let stop = CancellationToken::new();
         let serving = tokio::spawn({
             let (node, env, stop) = (node.clone(), member.env.clone(), stop.clone());
-            let config = ServeConfig::plain(MAX_CONNECTIONS, DRAIN);
+            let pages = self.extras.pages.map(|make| make(&env));
+            let config = ServeConfig { pages, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
             async move { handlers::serve(node, &env, listeners, config, Box::pin(stop.cancelled_owned())).await }
         });
         member.running = Some(Running { node, stop, serving });

@@ -8,6 +8,8 @@
 //! The flights last only as long as the day, so unused money must become free quickly. Each placement is settled or
 //! released after about a second, and an allowance closes with its last token. A crashed actor and a stopping node
 //! return their unissued tokens at once. Only the unissued tokens of a crashed node stay reserved until after the day.
+//!
+//! `showcase` runs the same kind of cluster without faults, for as long as somebody wants to look at it.
 
 mod capacity;
 mod cluster;
@@ -18,6 +20,7 @@ mod outcomes;
 mod plot;
 mod profile;
 mod report;
+mod showcase;
 mod traffic;
 mod verdict;
 
@@ -36,10 +39,17 @@ use andante_cluster::env::Env;
 use anyhow::ensure;
 use tokio::time::{Instant, sleep_until};
 
+pub use cluster::MakePages;
+pub use showcase::{Showcase, ShowcaseOptions};
 pub use verdict::{Delivery, ON_PLAN_SHARE, Verdict};
 
 use crate::{
-    demo::{capacity::RATES_PER_S, cluster::LocalCluster, load::Load, traffic::Day},
+    demo::{
+        capacity::RATES_PER_S,
+        cluster::{Extras, LocalCluster},
+        load::Load,
+        traffic::Day,
+    },
     verify::{MeteredClient, Timeouts},
 };
 use andante_api::v1::CampaignSpec;
@@ -134,7 +144,7 @@ pub async fn run(
 ) -> anyhow::Result<Outcome> {
     let nodes = options.nodes;
     progress.enter(if nodes == 1 { "starting the node" } else { "forming the cluster" });
-    let mut cluster = LocalCluster::start(env, dir, nodes).await?;
+    let mut cluster = LocalCluster::start(env, dir, nodes, Extras::default()).await?;
     let mut client = MeteredClient::new(ClientConfig::new(cluster.addresses()), Timeouts::default())?;
     let plan = plan(&options, &mut client, &progress).await?;
 

@@ -183,18 +183,23 @@ struct Session {
 
 impl Session {
     fn begin(rng: &mut StdRng, listener: u32) -> Self {
-        let mut left: f64 = rng.random();
-        let surface = SURFACES.iter().find(|(_, share)| {
-            left -= share;
-            left <= 0.0
-        });
         Session {
             listener,
+            surface: surface(rng),
             market: profile::market(rng),
-            surface: surface.map_or(SURFACES[0].0, |(surface, _)| surface),
             plays_left: profile::session_plays(rng),
         }
     }
+}
+
+/// A random surface.
+pub(super) fn surface(rng: &mut impl Rng) -> &'static str {
+    let mut left: f64 = rng.random();
+    let surface = SURFACES.iter().find(|(_, share)| {
+        left -= share;
+        left <= 0.0
+    });
+    surface.map_or(SURFACES[0].0, |(surface, _)| surface)
 }
 
 fn make_requests(rng: &mut StdRng, count: usize, catalogue: usize) -> Vec<Request> {

@@ -1,0 +1,74 @@
+//! The ranker and the listeners of the showcase.
+
+use std::time::Duration;
+
+use andante_api::v1::{OutcomeEvent, Placement};
+use andante_client::{CallError, Client, HoldOut, RankRequest, event};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+use super::roster::{RELEASES, Release};
+use crate::{
+    demo::{profile, traffic},
+    verify::Event,
+};
+
+const LISTENERS: u32 = 20_000;
+/// The tracks of a request that no campaign promotes.
+const OTHER_CANDIDATES: usize = 12;
+/// The chance that a promoted track is among the candidates of a request.
+const CANDIDATE_CHANCE: f64 = 0.35;
+const SLATE: usize = 10;
+/// It is larger than a service would choose, so that a few days of light traffic give an estimate of the lift.
+const HOLD_OUT_SHARE: f64 = 0.2;
+/// The chance that a track is played, with its promotion and without it.
+const PLAY_CHANCE: (f64, f64) = (0.95, 0.45);
+const SAVE_CHANCE: f64 = 0.04;
+
+pub(super) struct Audience {
+    client: Client,
+    seed: u64,
+    hold_out: HoldOut,
+    tracks: Vec<String>,
+}
+
+impl Audience {
+    pub(super) fn new(client: Client, seed: u64) -> anyhow::Result<Self> {
+        let tracks = RELEASES.iter().flat_map(Release::tracks).collect();
+        Ok(Self { client, seed, hold_out: HoldOut::new(HOLD_OUT_SHARE, "")?, tracks })
+    }
+
+    /// Ranks one slate and claims its offers. Returns the outcomes that have to be reported.
+    pub(super) async fn listen(&self, number: u64) -> Result<Vec<OutcomeEvent>, CallError> {
+        let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let request = self.request(&mut rng);
+        let offers = self.client.rank(&request).await?.offers_in(SLATE);
+        let results = self.client.claim_offers(&offers, self.hold_out.claim_options(&request.listener_id)).await?;
+        let placements = results.into_iter().filter_map(|result| result.placement);
+        Ok(placements.flat_map(|placement| outcomes(&placement, &mut rng)).collect())
+    }
+
+    fn request(&self, rng: &mut StdRng) -> RankRequest {
+        let mut tracks: Vec<String> =
+            self.tracks.iter().filter(|_| rng.random_bool(CANDIDATE_CHANCE)).cloned().collect();
+        tracks.extend((0..OTHER_CANDIDATES).map(|i| format!("catalogue-{i}")));
+        let listener = format!("listener-{}", rng.random_range(0..LISTENERS));
+        let (surface, market) = (traffic::surface(rng), profile::market(rng));
+        RankRequest::new(listener, surface, market, tracks.into_iter().map(|track| (track, rng.random::<f64>())))
+    }
+}
+
+fn outcomes(placement: &Placement, rng: &mut StdRng) -> Vec<OutcomeEvent> {
+    let token = &placement.token;
+    if !rng.random_bool(if placement.hold_out { PLAY_CHANCE.1 } else { PLAY_CHANCE.0 }) {
+        return vec![event::not_used(token)];
+    }
+    let played_ms = profile::played_ms(rng);
+    let mut events = vec![event::impression(token)];
+    if Event::end_of_play(played_ms).ends_unbilled() {
+        events.push(event::skipped(token, Duration::from_millis(played_ms)));
+    } else {
+        events.extend(rng.random_bool(SAVE_CHANCE).then(|| event::saved(token)));
+        events.push(event::played(token, Duration::from_millis(played_ms)));
+    }
+    events
+}

@@ -1,0 +1,161 @@
+//! A cluster to look at, with invented campaigns, a few days of history and steady light traffic.
+//!
+//! The history is real traffic. The nodes start with a `clock` that lags by some days. The `audience` listens for a
+//! moment, the clock jumps ahead, and this repeats until the clock has reached the present.
+
+mod audience;
+mod clock;
+mod roster;
+
+use std::{convert::Infallible, ops::Range, path::Path, sync::Arc, time::Duration};
+
+use andante_api::v1;
+use andante_client::{CallError, Client, ClientConfig, Deadlines};
+use andante_cluster::env::{Clock as _, Env};
+use anyhow::ensure;
+use async_recursion::async_recursion as boxed;
+use futures::future::join_all;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use self::{
+    audience::Audience,
+    clock::LaggingClock,
+    roster::{RELEASES, Twist},
+};
+use super::{
+    Progress,
+    cluster::{Extras, LocalCluster, MakePages},
+};
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+/// Every shard adds writes to each round of traffic, so fewer shards make the history quicker to play.
+const SHARDS: u32 = 6;
+/// The rounds of traffic in one hour of the history. A small campaign gets only a few tokens at a time, so it needs
+/// several rounds to keep up with its plan.
+const ROUNDS_PER_HOUR: u32 = 6;
+/// A round of the history sends this many requests after this pause.
+const PAST: (u64, Duration) = (7, Duration::from_millis(15));
+/// In the present, this many requests are sent at this interval.
+const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
+/// Nothing here is urgent, so a slow machine gets time.
+const CALL_MAX: Duration = Duration::from_secs(30);
+/// How long before the present a campaign is paused.
+const PAUSED_FOR_MS: u64 = 9 * HOUR_MS;
+
+/// What to show.
+#[derive(Debug, Clone, Copy)]
+pub struct ShowcaseOptions {
+    /// The days of history.
+    pub days: u64,
+    /// Number of nodes.
+    pub nodes: usize,
+    /// The seed from which the requests and outcomes are made.
+    pub seed: u64,
+    /// Builds the web pages of a node.
+    pub pages: MakePages,
+}
+
+/// A running cluster with its traffic.
+pub struct Showcase {
+    cluster: LocalCluster,
+    client: Client,
+    clock: Arc<LaggingClock>,
+    audience: Audience,
+    requests: u64,
+}
+
+impl Showcase {
+    /// Starts the nodes with their data in `dir`. Their clock is in the past until [`Showcase::fill`] has finished.
+    ///
+    /// # Errors
+    /// The cluster does not start.
+    #[boxed]
+    pub async fn start(options: ShowcaseOptions, env: &(dyn Fn() -> Env + Sync), dir: &Path) -> anyhow::Result<Self> {
+        let clock = Arc::new(LaggingClock::new(env().clock, options.days * DAY_MS));
+        let env = || Env { clock: clock.clone(), ..env() };
+        let extras = Extras { shards: Some(SHARDS), pages: Some(options.pages) };
+        let cluster = LocalCluster::start(&env, dir, options.nodes, extras).await?;
+        let client =
+            Client::production(ClientConfig::new(cluster.addresses()))?.with_deadlines(Deadlines::each(CALL_MAX));
+        let audience = Audience::new(client.clone(), options.seed)?;
+        Ok(Self { cluster, client, clock, audience, requests: 0 })
+    }
+
+    /// The nodes' addresses for clients and browsers.
+    pub fn addresses(&self) -> Vec<String> {
+        self.cluster.addresses()
+    }
+
+    /// Creates the campaigns and plays their history.
+    ///
+    /// # Errors
+    /// The cluster refuses a campaign or a setting.
+    #[boxed]
+    pub async fn fill(&mut self, progress: &Progress) -> anyhow::Result<()> {
+        let mut currency = v1::UpdateClusterSettingsRequest::default();
+        currency.settings.get_or_insert_default().currency = "EUR".into();
+        currency.update_mask.get_or_insert_default().paths.push("currency".into());
+        self.client.update_cluster_settings(currency).await?;
+        let (first_ms, lag_ms) = (self.clock.now_ms(), self.clock.lag_ms());
+        let specs = RELEASES.iter().map(|release| release.spec(first_ms, first_ms + lag_ms)).collect();
+        let import = self.client.import_campaigns(specs, |_| ()).await?;
+        ensure!(import.failed == 0, "the cluster refused campaigns of the demo: {:?}", import.failures.first());
+
+        self.play_until(PAUSED_FOR_MS, progress).await;
+        for release in RELEASES.iter().filter(|release| release.twist == Twist::Paused) {
+            self.client.pause_campaign(v1::PauseCampaignRequest { name: release.name(), ..Default::default() }).await?;
+        }
+        self.play_until(0, progress).await;
+        Ok(())
+    }
+
+    /// Plays the history until the clock lags by at most `lag_ms`.
+    async fn play_until(&mut self, lag_ms: u64, progress: &Progress) {
+        while self.clock.lag_ms() > lag_ms {
+            progress.enter(format!("playing the history, {} hours remain", self.clock.lag_ms() / HOUR_MS));
+            self.clock.jump(HOUR_MS);
+            for _ in 0..ROUNDS_PER_HOUR {
+                sleep(PAST.1).await;
+                self.send(PAST.0).await;
+            }
+        }
+    }
+
+    /// Sends light traffic until the future is dropped.
+    #[boxed]
+    pub async fn play(&mut self) -> Infallible {
+        let mut ticks = interval(LIVE.1);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.send(LIVE.0).await;
+        }
+    }
+
+    /// Sends requests at once and reports their outcomes. Like a real ranker, it goes on if a call fails, because a
+    /// visitor may be draining a node.
+    async fn send(&mut self, count: u64) {
+        let numbers = self.requests..self.requests + count;
+        self.requests = numbers.end;
+        let _ = self.try_to_send(numbers).await;
+    }
+
+    async fn try_to_send(&self, numbers: Range<u64>) -> Result<(), CallError> {
+        let outcomes = join_all(numbers.map(|number| self.audience.listen(number))).await;
+        let events: Vec<v1::OutcomeEvent> = outcomes.into_iter().flatten().flatten().collect();
+        for batch in events.chunks(andante_api::EVENTS_MAX) {
+            self.client.report(batch.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends all nodes.
+    ///
+    /// # Errors
+    /// A node does not stop.
+    #[boxed]
+    pub async fn end(mut self) -> anyhow::Result<()> {
+        self.cluster.end().await
+    }
+}

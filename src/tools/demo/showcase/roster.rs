@@ -1,0 +1,129 @@
+//! The labels, acts, tracks and campaigns of the showcase. All of them are invented.
+
+use andante_api::v1::CampaignSpec;
+
+use super::{DAY_MS, HOUR_MS};
+
+/// What makes a campaign differ from the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Twist {
+    None,
+    /// It falls behind, because its daily cap allows only half of its plan.
+    LowDailyCap,
+    /// It falls behind, because hardly any candidate passes its relevance floor.
+    HighFloor,
+    /// It runs on one surface and in a few markets.
+    Narrow,
+    /// It has a goal in plays and pays nothing.
+    Goal,
+    /// It is paused shortly before the present.
+    Paused,
+    /// It starts in two days.
+    Upcoming,
+    /// It starts at the present, with a short flight and a large budget.
+    ReleaseDay,
+}
+
+/// One campaign.
+pub(super) struct Release {
+    owner: &'static str,
+    act: &'static str,
+    /// The first title is also that of the release.
+    titles: &'static [&'static str],
+    price_cents: u64,
+    plays_per_day: u64,
+    /// The days of the flight that remain at the present.
+    days_left: u64,
+    pub(super) twist: Twist,
+}
+
+const fn release(
+    (owner, act): (&'static str, &'static str),
+    titles: &'static [&'static str],
+    (price_cents, plays_per_day, days_left): (u64, u64, u64),
+    twist: Twist,
+) -> Release {
+    Release { owner, act, titles, price_cents, plays_per_day, days_left, twist }
+}
+
+const KETTLE: &str = "copper-kettle-records";
+const TRAM: &str = "last-tram-music";
+const MOSS: &str = "moss-and-magnet";
+const EDITORS: &str = "editorial";
+
+pub(super) const RELEASES: [Release; 14] = [
+    release(
+        (KETTLE, "The Tidal Librarians"),
+        &["Overdue", "Salt in the Index", "Quiet Please", "Low Water Mark"],
+        (12, 230, 4),
+        Twist::None,
+    ),
+    release(
+        (KETTLE, "Marmalade Observatory"),
+        &["Small Comets", "Toast at Dawn", "Parallax"],
+        (10, 160, 7),
+        Twist::None,
+    ),
+    release((KETTLE, "Velvet Forklift"), &["Heavy Lifting", "Aisle Nine"], (8, 180, 5), Twist::LowDailyCap),
+    release((KETTLE, "Ferry to Tuesday"), &["Return Ticket", "Upper Deck"], (10, 90, 11), Twist::Paused),
+    release((TRAM, "Neon Allotment"), &["Night Harvest", "Glasshouse", "Seed Money"], (14, 200, 3), Twist::None),
+    release((TRAM, "Polite Avalanche"), &["After You", "Soft Landing", "Snow Line"], (8, 140, 6), Twist::HighFloor),
+    release((TRAM, "Umbrella Parliament"), &["Motion Carried", "Drizzle"], (12, 30, 9), Twist::Narrow),
+    release((TRAM, "The Spare Lighthouses"), &["Second Beam", "Fog Signal"], (10, 130, 14), Twist::Upcoming),
+    release((TRAM, "Cassette Orchard"), &["Side B Blossom", "Windfall", "Rewind"], (3, 9_000, 1), Twist::ReleaseDay),
+    release((MOSS, "Porcelain Tractor"), &["Handle with Care", "Furrow"], (10, 120, 4), Twist::None),
+    release((MOSS, "Accordion Weather"), &["Squeeze of Sun", "Isobars", "Cold Front"], (8, 150, 8), Twist::None),
+    release((MOSS, "Moth Radio Choir"), &["Porch Light", "Long Wave"], (12, 80, 2), Twist::None),
+    release((MOSS, "Submarine Picnic"), &["Wet Sandwiches", "Periscope"], (6, 100, 12), Twist::None),
+    release((EDITORS, "Gravel Ballet"), &["First Position", "Driveway Waltz"], (0, 110, 5), Twist::Goal),
+];
+
+fn slug(text: &str) -> String {
+    text.trim_start_matches("The ").to_lowercase().replace(' ', "-")
+}
+
+impl Release {
+    pub(super) fn name(&self) -> String {
+        slug(self.act)
+    }
+
+    pub(super) fn tracks(&self) -> impl Iterator<Item = String> {
+        self.titles.iter().map(|title| slug(title))
+    }
+
+    /// The campaign, for a showcase whose history lasts from `first_ms` to `present_ms`.
+    pub(super) fn spec(&self, first_ms: u64, present_ms: u64) -> CampaignSpec {
+        let start_ms = match self.twist {
+            Twist::Upcoming => present_ms + 2 * DAY_MS,
+            Twist::ReleaseDay => present_ms,
+            _ => first_ms,
+        };
+        let end_ms = (present_ms + self.days_left * DAY_MS).next_multiple_of(HOUR_MS);
+        let plays = (self.plays_per_day * (end_ms - start_ms) / DAY_MS).next_multiple_of(100);
+        let price_micros = self.price_cents * 10_000;
+        let mut spec = CampaignSpec {
+            name: self.name(),
+            display_name: format!("{}: {}", self.act, self.titles[0]),
+            owner: self.owner.into(),
+            labels: [("format".into(), if self.titles.len() > 2 { "ep" } else { "single" }.into())].into(),
+            track_ids: self.tracks().collect(),
+            start_ms,
+            end_ms,
+            budget_micros: plays * price_micros,
+            price_micros,
+            expected_billable_share: 0.7,
+            ..CampaignSpec::default()
+        };
+        match self.twist {
+            Twist::LowDailyCap => spec.daily_cap_micros = self.plays_per_day / 2 * price_micros,
+            Twist::HighFloor => spec.relevance_floor = 0.95,
+            Twist::Narrow => {
+                spec.surfaces = vec!["radio".into()];
+                spec.markets = ["GB", "DE", "NO", "FI", "SE", "NL", "PL"].map(String::from).into();
+            }
+            Twist::Goal => spec.goal_plays = plays,
+            Twist::None | Twist::Paused | Twist::Upcoming | Twist::ReleaseDay => {}
+        }
+        spec
+    }
+}
