@@ -38,7 +38,7 @@ pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
     let snapshots = format!("settings.snapshot_every_entries={}", (size / RESTORED_AT_ONCE * 2 / 3).max(10));
     let mut cluster =
         Cluster::start(Setup::new(andante_testkit::optimised_program(), 1, 16).with_args(&["--set", &snapshots]));
-    let templates: Vec<CampaignBackup> = (0..OWNERS).map(|owner| template(owner, days)).collect();
+    let templates = templates(days);
     let records = templates[0].campaign.iter().flat_map(|campaign| &campaign.archive);
     let each_bytes: usize = records.map(|record| record.value.len()).sum();
     let mut column = vec![("history of each", format!("{each_bytes} B")), ("archive", mb((each_bytes * size) as u64))];
@@ -72,6 +72,10 @@ pub(crate) async fn measure(size: usize, days: u64) -> anyhow::Result<Column> {
     column.push(("snapshots installed", installed.unwrap_or(f64::NAN).to_string()));
     column.push(("most memory of the first node", mb(memory_bytes(&cluster, "VmHWM")?)));
     Ok(column)
+}
+
+pub(crate) fn templates(days: u64) -> Vec<CampaignBackup> {
+    (0..OWNERS).map(|owner| template(owner, days)).collect()
 }
 
 /// A campaign with five tracks that has delivered in every hour of its last days. A quarter of its plays were skipped.
@@ -127,7 +131,7 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
 }
 
 /// Restores copies of the templates with names and tracks of their own.
-async fn restore(cluster: &Cluster, templates: &[CampaignBackup], size: usize) -> anyhow::Result<()> {
+pub(crate) async fn restore(cluster: &Cluster, templates: &[CampaignBackup], size: usize) -> anyhow::Result<()> {
     let (client, backup_id) = (Client::production(ClientConfig::new(cluster.addresses()))?, vec![1; 16]);
     let (settings, campaigns) = (client.cluster_settings().await?.settings, size as u64);
     let begin =

@@ -7,6 +7,7 @@
 mod archive;
 mod away;
 mod block;
+mod console;
 #[path = "../compare/figures.rs"]
 #[allow(dead_code, reason = "shared with another benchmark, which uses more of it")]
 mod figures;
@@ -49,6 +50,8 @@ enum Part {
     Block,
     /// The memory in which a book remembers tokens for a late window of 35 days.
     Late,
+    /// The console's pages, with campaigns that have a history of `--days` days.
+    Console,
 }
 
 /// Measures nodes with so many campaigns.
@@ -66,7 +69,7 @@ struct Args {
     /// Length of each measurement of scores, and of the load before them, in seconds.
     #[arg(long, default_value_t = 40)]
     seconds: u64,
-    /// The days on which each campaign of the parts `archive` and `late` has delivered.
+    /// The days on which each campaign of the parts `archive`, `console` and `late` has delivered.
     #[arg(long, default_value_t = 30)]
     days: u64,
     /// Cargo says this to benchmarks.
@@ -88,6 +91,7 @@ fn main() -> anyhow::Result<()> {
                 Part::Archive => runtime.block_on(archive::measure(size, args.days))?,
                 Part::Midnight => runtime.block_on(midnight::measure(size, &args))?,
                 Part::Block => runtime.block_on(block::measure(size))?,
+                Part::Console => runtime.block_on(console::measure(size, &args))?,
                 Part::Late => late::measure(size, args.days)?,
             };
             println!("{size}: {figures:?}");
