@@ -67,7 +67,7 @@ struct Console {
     protection: Protection,
     /// Its network leads to this node's API.
     env: CallerEnv,
-    places: Semaphore,
+    places: Arc<Semaphore>,
 }
 
 /// The routes of some pages.
@@ -77,7 +77,7 @@ pub(crate) fn pages(protection: Protection, env: &Env) -> Pages {
     let (clock, rng) = (Arc::clone(&env.clock), Arc::clone(&env.rng));
     Box::new(move |network| {
         let env = CallerEnv { clock, network, rng };
-        let console = Arc::new(Console { protection, env, places: Semaphore::new(PAGES_AT_ONCE) });
+        let console = Arc::new(Console { protection, env, places: Arc::new(Semaphore::new(PAGES_AT_ONCE)) });
         let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {
             routes.route(path, get(async move || ([(CONTENT_TYPE, kind)], content)))
         });

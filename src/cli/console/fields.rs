@@ -20,6 +20,13 @@ impl Fields {
         Self(form_urlencoded::parse(encoded).into_owned().collect())
     }
 
+    /// Reads the form in a request's body.
+    pub(super) async fn read(request: Request, bytes_max: usize) -> Result<Self, Problem> {
+        let too_large = format!("The form was cut off or is larger than {} KiB.", bytes_max >> 10);
+        let body = to_bytes(request.into_body(), bytes_max).await;
+        Ok(Self::parse(&body.map_err(|_| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_large))?))
+    }
+
     pub(super) fn of_query(uri: &Uri) -> Self {
         Self::parse(uri.query().unwrap_or_default().as_bytes())
     }
@@ -53,9 +60,7 @@ impl<S: Sync> FromRequest<S> for Fields {
     type Rejection = Problem;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let too_large = format!("The form was cut off or is larger than {} MiB.", FORM_BYTES_MAX >> 20);
-        let body = to_bytes(request.into_body(), FORM_BYTES_MAX).await;
-        Ok(Self::parse(&body.map_err(|_| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_large))?))
+        Self::read(request, FORM_BYTES_MAX).await
     }
 }
 

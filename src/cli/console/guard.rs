@@ -1,4 +1,4 @@
-//! What every request passes: the checks against other sites, the limits and the security headers.
+//! What every request passes: the checks against other sites, the time limit and the security headers.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -35,8 +35,6 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request,
     let return_to = uri.path_and_query().filter(|_| request.method().is_safe()).map_or("/", |target| target.as_str());
     let answer = async {
         check(&console.protection, &request)?;
-        let is_asset = uri.path().starts_with("/assets/");
-        let _place = if is_asset { None } else { console.places.acquire().await.ok() };
         Ok(next.run(request).await)
     };
     let too_slow = format!("The node did not finish this page within {} seconds.", REQUEST_MAX.as_secs());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{
-    extract::State,
+    extract::{Request, State},
     http::{
         HeaderMap, StatusCode, Uri,
         header::{AUTHORIZATION, COOKIE, SET_COOKIE},
@@ -19,6 +19,9 @@ use super::{
     fields::Fields,
     visit::{Answer, Layout, Visit, connect},
 };
+
+/// Anybody can send the login form, so it must be small. It has a token and the address of a page.
+const FORM_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Template)]
 #[template(path = "login.html")]
@@ -71,7 +74,8 @@ async fn ask(State(console): State<Arc<Console>>, uri: Uri) -> Response {
     Layout::bare("Log in", &Page { next: next(&query), was_refused: false }).into_response()
 }
 
-async fn log_in(State(console): State<Arc<Console>>, form: Fields) -> Answer {
+async fn log_in(State(console): State<Arc<Console>>, request: Request) -> Answer {
+    let form = Fields::read(request, FORM_BYTES_MAX).await?;
     if !console.protection.needs_token {
         return Ok(Redirect::to(next(&form)).into_response());
     }

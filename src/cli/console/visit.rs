@@ -11,6 +11,7 @@ use axum::{
     response::{Html, IntoResponse, Response},
 };
 use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Console, fields::Fields, login, problem::Problem};
 
@@ -48,16 +49,18 @@ pub(super) struct Visit {
     path: String,
     /// Whether the same request can be repeated by following a link.
     is_repeatable: bool,
+    _place: OwnedSemaphorePermit,
 }
 
 impl FromRequestParts<Arc<Console>> for Visit {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Self, Problem> {
+        let _place = Arc::clone(&console.places).acquire_owned().await.expect("the semaphore is never closed");
         let token = login::token(&console.protection, &request.headers);
         let (client, info) = connect(console, token).await?;
         let (query, path) = (Fields::of_query(&request.uri), request.uri.path().to_owned());
-        Ok(Self { client, info, query, path, is_repeatable: request.method.is_safe() })
+        Ok(Self { client, info, query, path, is_repeatable: request.method.is_safe(), _place })
     }
 }
 
