@@ -2,6 +2,8 @@
 
 use jiff::{Timestamp, tz::TimeZone};
 
+use super::visit::OWN_URL;
+
 /// A count with thousands separators, such as `12,345`.
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
@@ -31,6 +33,7 @@ pub(super) fn time(ms: u64, time_zone: &str) -> String {
 
 /// A message of the API as a sentence, with a capital letter and a full stop.
 pub(super) fn sentence(message: &str) -> String {
+    let message = message.replace(OWN_URL, "the node");
     let mut letters = message.trim().chars();
     let first: String = letters.next().into_iter().flat_map(char::to_uppercase).collect();
     let end = if first.is_empty() || message.trim().ends_with(['.', '?', '!']) { "" } else { "." };

@@ -16,7 +16,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{Console, fields::Fields, login, problem::Problem};
 
 /// The usual wait for a call. A page then shows what it has, and names what is missing.
-const CALL_MAX: Duration = Duration::from_secs(5);
+const CALL_MAX: Duration = Duration::from_secs(10);
+/// The client needs an address, although every address leads to this node.
+pub(super) const OWN_URL: &str = "http://localhost:1";
 
 /// What a handler returns.
 pub(super) type Answer = Result<Response, Problem>;
@@ -70,7 +72,7 @@ pub(super) async fn connect(
     token: Option<&str>,
 ) -> Result<(Client, GetServerInfoResponse), Problem> {
     let (token, deadlines) = (token.map(str::to_owned), Deadlines::each(CALL_MAX));
-    let config = ClientConfig { token, deadlines, fail_fast: true, ..ClientConfig::new(["localhost:7400"]) };
+    let config = ClientConfig { token, deadlines, fail_fast: true, ..ClientConfig::new([OWN_URL]) };
     let client = Client::connect(console.env.clone(), config)
         .map_err(|_| Problem::new(StatusCode::UNAUTHORIZED, "the access token is invalid"))?;
     let info = client.server_info().await?;
