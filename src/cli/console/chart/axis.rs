@@ -108,7 +108,8 @@ mod tests {
         let zone = calendar::zone("Asia/Kolkata").unwrap();
         let midnight_ms = calendar::start_ms(&zone, 20_454);
         for (from_ms, until_ms, is_daily, expected) in [
-            (MINUTE_MS / 2, 3 * MINUTE_MS + 40_000, false, "00:01 | 00:02 | 00:03"),
+            (20_000, 100_000, false, "00:00:30 | 00:01:00 | 00:01:30"),
+            (MINUTE_MS / 2, 4 * MINUTE_MS + 40_000, false, "00:01 | 00:02 | 00:03 | 00:04"),
             (HOUR_MS, 49 * HOUR_MS, false, "12:00 | 2 Jan | 12:00 | 3 Jan"),
             (HOUR_MS, 10 * DAY_MS, false, "2 Jan | 4 Jan | 6 Jan | 8 Jan | 10 Jan"),
             (0, 2 * DAY_MS, true, "1 Jan | 2 Jan"),
