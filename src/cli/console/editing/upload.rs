@@ -5,9 +5,10 @@
 
 mod sent;
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use andante_api::v1::{BaseVersion, CampaignSpec, ImportCampaignsRequest, Role};
+use andante_client::Deadlines;
 use askama::Template;
 use axum::http::StatusCode;
 use serde_json::json;
@@ -44,6 +45,8 @@ const TEXT_BYTES_MAX: u64 = 4 << 20;
 const CAMPAIGNS_MAX: usize = 5_000;
 /// The campaigns that are listed for each kind of result. The API lists as many.
 const LISTED_MAX: usize = 100;
+/// The wait for one call. A dry run checks hundreds of campaigns in each, so it gets longer than a page does.
+const CALL_MAX: Duration = Duration::from_secs(60);
 const USE_THE_COMMAND: &str = "Split the file, or import it with the command `andante campaign import`";
 
 /// What the command's messages call the options, and what the form calls them.
@@ -114,8 +117,9 @@ pub(super) async fn ask(visit: Visit) -> Answer {
     show(&visit, &Sent::default(), Errors::default(), None, &limits)
 }
 
-pub(super) async fn send(visit: Visit, sent: Sent) -> Answer {
+pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     require(&visit, Role::Campaign)?;
+    visit.client = visit.client.with_deadlines(Deadlines::each(CALL_MAX));
     let mut errors = Errors::default();
     match (&sent.file, sent.options()) {
         _ if sent.is_too_large => {
