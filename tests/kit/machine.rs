@@ -15,11 +15,11 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 struct Users {
     /// The thread of each cluster that shares the machine.
     sharing: Vec<ThreadId>,
-    /// Whether a cluster has the machine to itself, or is waiting for the others to end.
-    is_claimed: bool,
+    /// The thread of the cluster that has the machine to itself, or is waiting for the others to end.
+    claimant: Option<ThreadId>,
 }
 
-static USERS: Mutex<Users> = Mutex::new(Users { sharing: Vec::new(), is_claimed: false });
+static USERS: Mutex<Users> = Mutex::new(Users { sharing: Vec::new(), claimant: None });
 static CHANGED: Condvar = Condvar::new();
 
 /// A cluster's right to run. Dropping it lets waiting clusters start.
@@ -34,15 +34,16 @@ impl Permit {
     pub(crate) fn acquire(alone: bool) -> Self {
         let this = thread::current().id();
         let users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
-        // A test that already runs a cluster may start a second one, because the claimant is waiting for that test to end.
-        let must_wait = |users: &mut Users| users.is_claimed && !users.sharing.contains(&this);
+        // A test that already runs a cluster may start a second one, because it is the claimant or the claimant waits for it.
+        let must_wait =
+            |users: &mut Users| users.claimant.is_some_and(|other| other != this) && !users.sharing.contains(&this);
         let (mut users, _) =
             CHANGED.wait_timeout_while(users, WAIT_MAX, must_wait).unwrap_or_else(PoisonError::into_inner);
         if !alone {
             users.sharing.push(this);
             return Self::Shared(this);
         }
-        users.is_claimed = true;
+        users.claimant = Some(this);
         drop(CHANGED.wait_timeout_while(users, WAIT_MAX, |users| !users.sharing.is_empty()));
         Self::Exclusive
     }
@@ -56,7 +57,7 @@ impl Drop for Permit {
                 let at = users.sharing.iter().position(|other| other == thread).expect("a permit is registered");
                 users.sharing.swap_remove(at);
             }
-            Self::Exclusive => users.is_claimed = false,
+            Self::Exclusive => users.claimant = None,
         }
         CHANGED.notify_all();
     }
