@@ -10,6 +10,7 @@ mod traffic;
 use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::GetClusterStatusResponse;
+use andante_client::Deadlines;
 use axum::{http::StatusCode, routing::get};
 use tokio::time::timeout;
 
@@ -18,6 +19,9 @@ use super::{Routes, problem::Problem, text::sentence, visit::Visit};
 /// Each new status writes a probe to every shard, so all open pages of a node share one for this long. It is a little
 /// shorter than the time between two refreshes of a page.
 const STATUS_AGE_MAX_MS: u32 = 4_500;
+/// The node shares a status only with callers that can wait three seconds for a silent node, and a client's first
+/// attempt gets half of its deadline.
+const STATUS_DEADLINE: Duration = Duration::from_secs(10);
 /// The wait for a call that takes milliseconds, unless it needs a majority that is not there.
 const PROMPT: Duration = Duration::from_secs(2);
 
@@ -31,7 +35,8 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn recent_status(visit: &Visit) -> Result<GetClusterStatusResponse, Problem> {
-    Ok(visit.client.recent_cluster_status(STATUS_AGE_MAX_MS).await?)
+    let client = visit.client.with_deadlines(Deadlines::each(STATUS_DEADLINE));
+    Ok(client.recent_cluster_status(STATUS_AGE_MAX_MS).await?)
 }
 
 /// Gives up on a call early, so that the rest of the page appears during an outage.
