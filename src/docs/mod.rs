@@ -12,6 +12,9 @@ pub mod ranker {}
 #[doc = include_str!("campaigns.md")]
 pub mod campaigns {}
 
+#[doc = include_str!("console.md")]
+pub mod console {}
+
 #[doc = include_str!("spreadsheets.md")]
 pub mod spreadsheets {}
 

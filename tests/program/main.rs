@@ -11,6 +11,8 @@ mod cli;
 mod clients;
 mod cluster_settings;
 #[cfg(target_os = "linux")]
+mod console;
+#[cfg(target_os = "linux")]
 mod copies;
 #[cfg(target_os = "linux")]
 mod dangers;

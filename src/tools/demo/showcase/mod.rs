@@ -20,7 +20,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use self::{
     audience::Audience,
     clock::LaggingClock,
-    roster::{RELEASES, Twist},
+    roster::{RELEASES, Release, Twist},
 };
 use super::{
     Progress,
@@ -40,8 +40,8 @@ const PAST: (u64, Duration) = (7, Duration::from_millis(15));
 const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
 /// Nothing here is urgent, so a slow machine gets time.
 const CALL_MAX: Duration = Duration::from_secs(30);
-/// How long before the present a campaign is paused.
-const PAUSED_FOR_MS: u64 = 9 * HOUR_MS;
+/// How long before the present some campaigns are paused, edited or blocked.
+const CHANGED_AGO_MS: u64 = 20 * HOUR_MS;
 
 /// What to show.
 #[derive(Debug, Clone, Copy)]
@@ -102,11 +102,35 @@ impl Showcase {
         let import = self.client.import_campaigns(specs, |_| ()).await?;
         ensure!(import.failed == 0, "the cluster refused campaigns of the demo: {:?}", import.failures.first());
 
-        self.play_until(PAUSED_FOR_MS, progress).await;
-        for release in RELEASES.iter().filter(|release| release.twist == Twist::Paused) {
-            self.client.pause_campaign(v1::PauseCampaignRequest { name: release.name(), ..Default::default() }).await?;
+        self.play_until(CHANGED_AGO_MS, progress).await;
+        for release in &RELEASES {
+            self.change(release).await?;
         }
         self.play_until(0, progress).await;
+        Ok(())
+    }
+
+    /// Makes the change that a campaign's twist needs.
+    async fn change(&self, release: &Release) -> Result<(), CallError> {
+        let name = release.name();
+        match release.twist {
+            Twist::Paused => {
+                self.client.pause_campaign(v1::PauseCampaignRequest { name, ..Default::default() }).await?;
+            }
+            Twist::HighFloor => {
+                let spec = v1::CampaignSpec { name, relevance_floor: 5.0, ..Default::default() };
+                let mut update = v1::UpdateCampaignRequest { spec: Some(spec), ..Default::default() };
+                update.update_mask.get_or_insert_default().paths.push("relevance_floor".into());
+                self.client.update_campaign(update).await?;
+            }
+            Twist::Blocked => {
+                for track_id in release.tracks() {
+                    let reason = "the rights are disputed".into();
+                    self.client.block_track(v1::BlockTrackRequest { track_id, reason }).await?;
+                }
+            }
+            _ => {}
+        }
         Ok(())
     }
 

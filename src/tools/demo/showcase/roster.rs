@@ -8,15 +8,17 @@ use super::{DAY_MS, HOUR_MS};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Twist {
     None,
-    /// It falls behind, because its daily cap allows only half of its plan.
+    /// Its daily cap is too low for its budget.
     LowDailyCap,
-    /// It falls behind, because hardly any candidate passes its relevance floor.
+    /// It falls behind, because an edit raises its relevance floor above every candidate.
     HighFloor,
+    /// It falls behind, because its tracks get blocked.
+    Blocked,
     /// It runs on one surface and in a few markets.
     Narrow,
     /// It has a goal in plays and pays nothing.
     Goal,
-    /// It is paused shortly before the present.
+    /// It gets paused.
     Paused,
     /// It starts in two days.
     Upcoming,
@@ -74,7 +76,7 @@ pub(super) const RELEASES: [Release; 14] = [
     release((MOSS, "Porcelain Tractor"), &["Handle with Care", "Furrow"], (10, 120, 4), Twist::None),
     release((MOSS, "Accordion Weather"), &["Squeeze of Sun", "Isobars", "Cold Front"], (8, 150, 8), Twist::None),
     release((MOSS, "Moth Radio Choir"), &["Porch Light", "Long Wave"], (12, 80, 2), Twist::None),
-    release((MOSS, "Submarine Picnic"), &["Wet Sandwiches", "Periscope"], (6, 100, 12), Twist::None),
+    release((MOSS, "Submarine Picnic"), &["Wet Sandwiches", "Periscope"], (6, 100, 12), Twist::Blocked),
     release((EDITORS, "Gravel Ballet"), &["First Position", "Driveway Waltz"], (0, 110, 5), Twist::Goal),
 ];
 
@@ -116,13 +118,12 @@ impl Release {
         };
         match self.twist {
             Twist::LowDailyCap => spec.daily_cap_micros = self.plays_per_day / 2 * price_micros,
-            Twist::HighFloor => spec.relevance_floor = 0.95,
             Twist::Narrow => {
                 spec.surfaces = vec!["radio".into()];
                 spec.markets = ["GB", "DE", "NO", "FI", "SE", "NL", "PL"].map(String::from).into();
             }
             Twist::Goal => spec.goal_plays = plays,
-            Twist::None | Twist::Paused | Twist::Upcoming | Twist::ReleaseDay => {}
+            Twist::None | Twist::HighFloor | Twist::Blocked | Twist::Paused | Twist::Upcoming | Twist::ReleaseDay => {}
         }
         spec
     }

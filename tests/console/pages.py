@@ -1,0 +1,223 @@
+"""Drives every page and action of the console in Chromium, with the keyboard.
+
+`tests/program/console.rs` starts the nodes and names them in the environment. The tests share these nodes and one
+browser to save time, so they run in the order of their numbers.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import tempfile
+import unittest
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from checks import MARKUP, Tab, used_routes
+from harness import PATIENCE_S, Demo, chromium, crawl
+from playwright.sync_api import Browser
+
+PROGRAM = os.environ["CONSOLE_PROGRAM"]
+NODES = os.environ["CONSOLE_NODES"].split(",")
+CAMPAIGNS = 200
+SETTINGS = {"owner": MARKUP, "track": "nl-01\nnl-02", "end": "+30d", "budget": "500.00", "price": "0.02"}
+
+
+def andante(*words: str) -> Any:
+    """Runs a command on the cluster of three nodes, and returns its JSON."""
+    options = ["--addr", NODES[0], "--json", f"--timeout-ms={PATIENCE_S}s"]
+    done = subprocess.run([PROGRAM, *words, *options], capture_output=True, text=True)
+    assert done.returncode == 0, f"{words}: {done.stdout} {done.stderr}"
+    return json.loads(done.stdout.splitlines()[-1])
+
+
+def spec(name: str) -> Any:
+    return andante("campaign", "get", name)["campaign"]["spec"]
+
+
+class Console(unittest.TestCase):
+    browser: Browser
+    demo: Demo
+    demo_folder: Path
+    folder: Path
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        stack = ExitStack()
+        cls.addClassCleanup(stack.close)
+        cls.folder, cls.demo_folder = (Path(stack.enter_context(tempfile.TemporaryDirectory())) for _ in range(2))
+        # The demo plays its history while the other tests run.
+        cls.demo = Demo(PROGRAM, str(cls.demo_folder), "--nodes=1", "--days=1")
+        stack.callback(cls.demo.stop)
+        cls.browser = stack.enter_context(chromium())
+
+    def open(self, origin: str = f"http://{NODES[0]}", *, scripts: bool = True) -> Tab:
+        tab = Tab(self.browser, origin, scripts=scripts)
+        self.addCleanup(tab.context.close)
+        self.addCleanup(lambda: self.assertFalse(tab.faults, "\n" + "\n".join(tab.faults)))
+        return tab
+
+    def check_all_pages(self, tab: Tab) -> dict[str, str]:
+        """Returns the text of each page by its path."""
+        texts = {}
+        for path in crawl(tab.page, f"{tab.origin}/campaigns"):
+            tab.check()
+            tab.check_links()
+            texts[path] = tab.text()
+        return texts
+
+    def test_1_an_empty_cluster_behind_a_login(self) -> None:
+        tab = self.open(f"https://{os.environ['CONSOLE_EMPTY_NODE']}")
+        tab.page.goto("/owners")
+        tab.enter({"token": "wrong"})
+        tab.press("Log in")
+        self.assertIn("This token is wrong", tab.text())
+        tab.check()
+        tab.enter({"token": os.environ["CONSOLE_EMPTY_TOKEN"]})
+        tab.press("Log in")
+        self.assertEqual(tab.page.url, f"{tab.origin}/owners")
+        self.assertEqual(tab.page.evaluate("document.cookie"), "")
+
+        self.assertIn("There are no campaigns yet", self.check_all_pages(tab)["/campaigns"])
+        tab.expected_statuses.add(404)
+        tab.page.goto("/campaign?name=none")
+        self.assertIn("Not found", tab.text())
+        tab.check()
+
+        tab.page.goto("/")
+        for key in ("Tab", "Enter"):
+            tab.page.keyboard.press(key)
+        self.assertEqual(tab.page.evaluate("document.activeElement.tagName"), "MAIN", "the first link skips the menu")
+        tab.press("Log out")
+        tab.page.goto("/campaigns")
+        self.assertIn("/login", tab.page.url)
+
+    def test_2_a_sheet_is_imported_after_its_dry_run(self) -> None:
+        quoted = '"' + MARKUP.replace('"', '""') + '"'
+        rows = [f"ep-{i:03},{quoted},{quoted},track-{i % 40},+30d,{100 + i}.00,0.02" for i in range(CAMPAIGNS)]
+        sheet = self.folder / "plan.csv"
+        sheet.write_text("\n".join(["name,display name,owner,tracks,end,budget,price", *rows]))
+        tab = self.open()
+        tab.page.goto("/campaigns/upload")
+        tab.page.set_input_files("[type=file]", sheet)
+        tab.press("Check the file")
+        self.assertIn("andante campaign import", tab.text())
+        self.assertEqual(andante("campaign", "list")["campaigns"], [])
+        tab.check()
+        tab.press(f"Import {CAMPAIGNS} campaigns")
+        tab.check()
+        self.assertEqual(spec("ep-199")["display_name"], MARKUP)
+
+    def test_3_a_campaign_is_created_edited_paused_and_resumed(self) -> None:
+        for name, scripts in (("with-scripts", True), ("without-scripts", False)):
+            tab = self.open(scripts=scripts)
+            check = tab.check if scripts else lambda: None
+            tab.page.goto("/campaigns/new")
+            tab.enter({**SETTINGS, "name": name, "display-name": MARKUP, "budget": MARKUP})
+            tab.press("Review")
+            self.assertEqual(tab.page.locator("[aria-invalid]").input_value(), MARKUP)
+            check()
+            tab.enter({"budget": "500.00"})
+            tab.press("Review")
+            self.assertIn("andante campaign create", tab.text())
+            check()
+            tab.press("Create the campaign")
+            self.assertEqual(tab.page.locator("h1").inner_text(), MARKUP)
+
+            tab.press("Edit")
+            tab.enter({"budget": "600.00"})
+            tab.press("Review")
+            self.assertRegex(tab.text(), r"500\.00.*\s600\.00")
+            check()
+            andante("campaign", "update", name, "--budget", "550.00")
+            tab.press("Apply the change")
+            self.assertEqual(spec(name)["budget_micros"], 550_000_000, "a conflict is refused")
+            check()
+            tab.press("Review")
+            tab.press("Apply the change")
+            self.assertEqual(spec(name)["budget_micros"], 600_000_000)
+
+            for button, state in (("Pause", "PAUSED"), ("Resume", "ACTIVE")):
+                tab.press(button)
+                self.assertEqual(andante("campaign", "get", name)["campaign"]["state"], state)
+
+    def test_4_a_request_is_tried_and_operations_are_previewed(self) -> None:
+        tab = self.open()
+        tab.page.goto("/try")
+        candidates = "track-7:0.9\n<u/id=injected>:1"
+        tab.enter({"listener": MARKUP, "market": "SE", "surface": "radio", "candidate": candidates})
+        tab.press("Try it")
+        self.assertIn("ep-047", tab.text())
+        tab.check()
+        tab.press("Get the answer as JSON")
+        self.assertIn('"ep-047"', json.dumps(json.loads(tab.page.locator("pre").inner_text())))
+        for kind in ("rebalance", "drain", "maintenance"):
+            tab.page.goto("/operations")
+            tab.press(f"Preview the {kind}")
+            tab.check()
+            tab.check_links()
+        self.assertIn("andante cluster maintain 1", tab.text())
+
+    def test_5_all_pages_with_many_campaigns(self) -> None:
+        andante("cluster", "maintain", "2", "--wait")
+        andante("cluster", "uncordon", "2")
+        tab, plain = self.open(), self.open(scripts=False)
+        texts = self.check_all_pages(tab)
+        for path in ("/campaigns", "/campaign", "/owners", "/owner"):
+            self.assertIn(MARKUP, texts[path])
+        read_without_scripts = {path: plain.text() for path in crawl(plain.page, f"{plain.origin}/campaigns")}
+        self.assertEqual(read_without_scripts.keys(), texts.keys())
+        for path, text in read_without_scripts.items():
+            self.assertGreater(len(text), len(texts[path]) / 2, path)
+
+        plain.page.goto("/campaigns?order=name")
+        names = plain.page.locator("tbody .name").all_inner_texts()
+        while plain.page.locator("[rel=next]").count():
+            plain.press("Next page")
+            names += plain.page.locator("tbody .name").all_inner_texts()
+        self.assertEqual(names[:CAMPAIGNS], [f"ep-{i:03}" for i in range(CAMPAIGNS)])
+        plain.enter({"search": "ep-123"})
+        plain.press("Show")
+        self.assertEqual(plain.page.locator("tbody .name").all_inner_texts(), ["ep-123"])
+
+    def test_6_a_live_page_refreshes_and_keeps_the_focus(self) -> None:
+        tab = self.open()
+        tab.page.clock.install()
+        tab.page.goto("/campaign?name=ep-001")
+        tab.page.get_by_role("link", name="Edit").focus()
+        andante("campaign", "pause", "ep-001")
+        tab.page.clock.fast_forward(5_000)
+        tab.page.get_by_role("button", name="Resume").wait_for()
+        self.assertEqual(tab.page.evaluate("document.activeElement.textContent"), "Edit")
+
+    def test_7_the_demo_has_history_and_cleans_up(self) -> None:
+        tab = self.open(self.demo.wait_for_console())
+        for target, expected in (
+            ("/campaign?name=polite-avalanche", "Behind plan"),
+            ("/campaigns", "Paused"),
+            ("/owner?name=copper-kettle-records&period=yesterday..today", "EUR"),
+        ):
+            tab.page.goto(target)
+            self.assertIn(expected, tab.text())
+            tab.check()
+        with tab.page.expect_download() as download:
+            tab.page.get_by_role("link", name="Download as CSV").press("Enter")
+        self.assertIn("tidal-librarians", download.value.path().read_text())
+        tab.page.close()
+        self.assertNotEqual(list(self.demo_folder.iterdir()), [])
+        self.assertEqual((self.demo.stop(), list(self.demo_folder.iterdir())), (0, []))
+
+    def test_8_all_pages_with_a_node_down(self) -> None:
+        os.kill(int(os.environ["CONSOLE_LAST_PID"]), signal.SIGKILL)
+        # These campaigns lie on all shards, so the command waits until each shard has a leader again.
+        andante("campaign", "pause", *(f"ep-{i}" for i in range(180, CAMPAIGNS)))
+        tab = self.open()
+        tab.page.goto("/cluster")
+        tab.page.locator(".verdict:not(.ok)").wait_for()
+        texts = self.check_all_pages(tab)
+        self.assertRegex(texts["/cluster"], r"(?i)node \d.* (not answer|down|unreachable)")
+        self.assertIn("ep-", texts["/campaigns"])
+
+    def test_9_the_browser_has_used_every_route(self) -> None:
+        self.assertEqual(set(os.environ["CONSOLE_ROUTES"].split(",")) - used_routes, set())
