@@ -196,7 +196,7 @@ fn with_accounting(plan: &Plan, dice: &Dice) -> Load {
         // An allowance moves to the archive after the retry window. Most windows outlast that and end within the run.
         late_window_ms: (plan.settings.retry_window_ms + 25_000).min(80_000),
         offline: *dice.pick(&[0.1, 0.2]),
-        reversed: *dice.pick(&[0.01, 0.04]),
+        reversed: *dice.pick(&[0.02, 0.05]),
         // A book without readers keeps no rows, so some plans have none.
         feed_limit_bytes: *dice.pick(&[0, 16 << 10, 16 << 10, 32 << 10]),
         ..plan.load.clone()

@@ -312,9 +312,10 @@ fn leading(world: &World) -> Vec<Arc<Shard>> {
 }
 
 /// Whether a campaign has money for a delivery and is not quarantined. A pause does not count: the client that paused
-/// the campaign resumes it within moments. A campaign with a daily cap may have to wait for the next day.
+/// the campaign resumes it within moments. A campaign with a daily cap may have to wait for the next day. The reserve
+/// for late plays is not available for deliveries.
 fn can_deliver(shard: &Shard, campaign: &CampaignState) -> bool {
-    campaign.ledger.free_micros() >= campaign.spec.price_micros
+    campaign.free_micros() >= campaign.spec.price_micros
         && campaign.spec.daily_cap_micros == 0
         && shard.cell(campaign.key).is_none_or(|cell| cell.state() != HolderState::Quarantined)
 }

@@ -287,3 +287,49 @@ impl Oracle for Feed {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn opening(position: u64, amount_micros: i64, settled_micros: u64) -> v1::FeedRow {
+        v1::FeedRow { position, kind: Kind::Opening.into(), amount_micros, settled_micros, ..Default::default() }
+    }
+
+    fn gap(position: u64, until_position: u64) -> v1::FeedRow {
+        v1::FeedRow { position, kind: Kind::Gap.into(), until_position, ..Default::default() }
+    }
+
+    /// A reader that has read 10 micros at position 0 gets this message. The backlog was full until position 3.
+    fn verdict(positions: Range<u64>, rows: &[v1::FeedRow]) -> Found {
+        let mut oracle = Feed::new(&Plan::draw(1), Arc::default());
+        oracle.shards.entry(ShardId(0)).or_default().full_until = 3;
+        let mut read = |positions: Range<u64>, rows: &[v1::FeedRow]| {
+            let cursor = Some(v1::FeedCursor { position: positions.end, ..Default::default() });
+            let (rows, from_position) = (rows.to_vec(), positions.start);
+            oracle.read(
+                (ShardId(0), "audit"),
+                None,
+                &v1::ReadFeedResponse { rows, cursor, from_position, caught_up: true },
+            )
+        };
+        read(0..1, &[opening(0, 10, 10)])?;
+        read(positions, rows)
+    }
+
+    #[test]
+    fn only_a_gap_in_a_full_backlog_explains_missing_positions_or_money() {
+        assert_eq!(verdict(1..2, &[opening(1, 5, 15)]), Ok(()));
+        assert_eq!(verdict(1..4, &[gap(1, 3), opening(3, 5, 40)]), Ok(()));
+        assert!(verdict(1..2, &[opening(1, 5, 40)]).is_err());
+        assert!(verdict(3..4, &[opening(3, 5, 15)]).is_err());
+        assert!(verdict(1..4, &[gap(1, 4)]).is_err());
+    }
+
+    #[test]
+    fn a_row_can_be_read_again_but_must_not_change_or_come_twice_in_a_message() {
+        assert_eq!(verdict(0..1, &[opening(0, 10, 10)]), Ok(()));
+        assert!(verdict(0..1, &[opening(0, 11, 11)]).is_err());
+        assert!(verdict(1..3, &[opening(1, 0, 10), opening(1, 0, 10)]).is_err());
+    }
+}

@@ -65,7 +65,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     async fn run(mut self) {
-        let (client, name) = (self.client, self.habits.name);
+        let client = self.client;
         self.rest(&self.habits.created_ms).await;
         while let Err(status) = self.create().await {
             self.failed(&status).await;
@@ -83,7 +83,6 @@ impl Reader<'_> {
                 Err(status) => self.failed(&status).await,
             }
         }
-        client.failures.lock().remove(name);
         client.count("feed");
     }
 
@@ -128,6 +127,7 @@ impl Reader<'_> {
         let mut stream = timeout(DEADLINE, self.service().read_feed(request)).await.map_err(silent)??.into_inner();
         let mut due_ms = client.true_ms() + ACKNOWLEDGE_EVERY_MS;
         while let Some(message) = timeout(SILENCE, stream.message()).await.map_err(silent)?? {
+            client.failures.lock().remove(reader);
             let cursor = message.cursor.clone().unwrap_or_default();
             let acknowledged = self.acknowledged.get(&cursor.shard).copied();
             let asked = self.cursors.insert(cursor.shard, cursor).map(|cursor| cursor.position).or(acknowledged);

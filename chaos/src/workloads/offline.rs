@@ -13,13 +13,12 @@ const REPEATED_MS: u64 = 30_000;
 /// The skew margin and the rounding of a window's end, and some time beyond them.
 const BEYOND_MS: u64 = 10_000;
 
-/// Reports a play late. Some devices have released or billed the token before they go offline.
-pub(super) async fn play(client: Arc<Client>, placement: v1::Placement) {
+/// Reports a play after this delay. Some devices have released or billed the token before they go offline.
+pub(super) async fn play(client: Arc<Client>, placement: v1::Placement, delay_ms: u64) {
     let (dice, token) = (&client.dice, &placement.token);
     let stream = v1::OutcomeEvent { last: dice.one_in(2), ..long_stream(token) };
     let ended_short = v1::OutcomeEvent { last: true, ..event(token, OutcomeKind::Skip, SHORT_MS) };
     let earlier = [event(token, OutcomeKind::NotUsed, 0), ended_short, stream.clone()];
-    let delay_ms = delay_ms(&client, &placement);
     let earlier_ms = if dice.one_in(3) { dice.within(0..=delay_ms) } else { 0 };
     if dice.one_in(4)
         && let Some(_under_way) = wake_after(&client, earlier_ms).await

@@ -51,7 +51,7 @@ pub(super) async fn follow_up(client: &Arc<Client>, placement: &v1::Placement) {
         tokio::spawn(reversals::reverse(client.clone(), placement.clone()));
     }
     if campaigns::late_window_ms(client, &placement.campaign) > 0 && dice.chance(load.offline) {
-        tokio::spawn(offline::play(client.clone(), placement.clone()));
+        tokio::spawn(offline::play(client.clone(), placement.clone(), offline::delay_ms(client, placement)));
         return;
     }
     if dice.chance(load.lost) {

@@ -20,12 +20,18 @@ use crate::{
 };
 
 /// Each campaign's name, and the plays that its budget and its daily cap pay for. 0 means no cap.
-const CAMPAIGNS: [(&str, u64, u64); 4] =
-    [("scarce-0", 8, 0), ("scarce-1", 20, 0), ("scarce-2", 1_000, 3), ("scarce-3", 1_000, 10)];
+const CAMPAIGNS: [(&str, u64, u64); 6] = [
+    ("scarce-0", 8, 0),
+    ("scarce-1", 16, 0),
+    ("scarce-2", 24, 0),
+    ("scarce-3", 1_000, 3),
+    ("scarce-4", 1_000, 8),
+    ("scarce-5", 1_000, 16),
+];
 /// This leaves time after midnight for tokens to expire and be replaced.
 const FLIGHT_MS: u64 = 85_000;
 /// Mean pause between two score requests.
-const PAUSE_MS: u64 = 400;
+const PAUSE_MS: u64 = 300;
 const OFFLINE_ONE_IN: u64 = 3;
 
 /// The task of the last client, in plans with late windows.
@@ -72,7 +78,9 @@ async fn listen(client: Arc<Client>, _under_way: Arc<()>) {
     let reply = listeners::score_once(&client, client.any_node(), &request, DEADLINE).await;
     for placement in reply.unwrap_or_default().placements {
         if client.dice.one_in(OFFLINE_ONE_IN) {
-            tokio::spawn(offline::play(client.clone(), placement));
+            // At the end of the window, other plays are most likely to have used the money.
+            let delay_ms = HOLD_MIN_MS + client.plan.load.late_window_ms;
+            tokio::spawn(offline::play(client.clone(), placement, delay_ms));
         } else {
             outcomes::report(&client, &outcomes::long_stream(&placement.token)).await;
         }
