@@ -1,11 +1,15 @@
 """Reversals and the feed, against mock nodes."""
 
+import threading
+
 import grpc
-from mocks import DEADLINE_S, DRAINING, LOST, Asyncio, Blocking
+from mocks import DEADLINE_S, DRAINING, LOST, Asyncio, Blocking, Prepared
 
 import andante
 from andante import status_name
-from andante.v1.feed_pb2 import AcknowledgeFeedResponse, FeedCursor, ReadFeedResponse
+from andante.errors import classify
+from andante.v1.feed_pb2 import AcknowledgeFeedResponse, FeedCursor, ReadFeedRequest, ReadFeedResponse
+from andante.v1.feed_pb2_grpc import FeedServiceStub
 from andante.v1.outcome_pb2 import ReverseRequest, ReverseResponse
 from andante.v1.score_pb2 import Placement
 
@@ -77,6 +81,17 @@ class Feed(Blocking):
         client.acknowledge_feed("warehouse", [cursor(0, 9), cursor(1, 2), cursor(0, 4)], deadline_s=DEADLINE_S)
         sent = [{(each.shard, each.position) for each in request.cursors} for request in requests]
         self.assertEqual(sent, [{(0, 9), (1, 2)}] * 2)
+
+
+class CancelledStream(Blocking):
+    def test_a_stream_that_the_client_has_cancelled_gives_a_transient_error(self):
+        finished = threading.Event()
+        address, _ = self.node(Prepared([lambda *_: finished.wait() and []]))
+        self.addCleanup(finished.set)
+        with grpc.insecure_channel(address) as channel:
+            stream = FeedServiceStub(channel).ReadFeed(ReadFeedRequest())
+            stream.cancel()
+            self.assertIsInstance(classify(stream), andante.TransientError)
 
 
 class AsyncFeed(Asyncio, Feed):

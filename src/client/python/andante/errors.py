@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 import grpc
@@ -177,7 +177,9 @@ def classify(failure: Any) -> AndanteError:
     """Converts the error of one attempt, from gRPC's blocking or asyncio API, to the exception that fits it."""
     code, details = failure.code(), failure.details() or ""
     metadata = (failure.initial_metadata() or (), failure.trailing_metadata() or ())
-    error = AndanteError(code, details, *metadata, failure.debug_error_string() or "")
+    # A blocking stream that gRPC has ended on this side never gets a debug string, and would wait for one for ever.
+    ended_here = isinstance(failure, Iterator) and code in (grpc.StatusCode.CANCELLED, grpc.StatusCode.INTERNAL)
+    error = AndanteError(code, details, *metadata, "" if ended_here else failure.debug_error_string() or "")
     kind: type[AndanteError]
     if error.reason in REFUSALS or code not in TRANSIENT_CODES:
         kind = REFUSALS.get(error.reason) or REFUSALS.get(code, RefusedError)
