@@ -1,5 +1,5 @@
-//! A play is credited at most once, at its price, and only if it was billed and a client has reversed it. A token can be
-//! reversed until its hold time and its late window have ended.
+//! A play is credited at most once, at its price, and only if it was billed and a client has reversed it. A token can
+//! be reversed until its hold time and its late window have ended.
 //!
 //! The oracle `promises` checks that a token never bills after its reversal was answered with NOT_BILLED.
 
