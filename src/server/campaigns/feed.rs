@@ -23,8 +23,8 @@ use crate::{
     surface_list,
 };
 
-/// The stored rows of one part. They take about twice as much in the API, and a few milliseconds to convert.
-const PART_BYTES: usize = 256 << 10;
+/// The stored rows of one part. Converted, they take eight times as much memory, which still fits a processor's cache.
+const PART_BYTES: usize = 48 << 10;
 /// Clients may retry after this time if a shard has no leader.
 const RETRY_AFTER_MS: u64 = 200;
 
@@ -38,6 +38,18 @@ pub(crate) struct FeedShard {
     pub(crate) next_position: u64,
 }
 
+impl FeedShard {
+    pub(super) fn to_wire(&self) -> FeedPart {
+        let rows = self.rows.as_ref().map(|rows| rows.encode_to_vec());
+        FeedPart { status: self.status.encode_to_vec(), rows, next_position: self.next_position }
+    }
+
+    fn from_wire(FeedPart { status, rows, next_position }: FeedPart) -> Option<Self> {
+        let rows = rows.map(|rows| v1::ReadFeedResponse::decode(&rows[..])).transpose().ok()?;
+        Some(Self { status: v1::GetFeedStatusResponse::decode(&status[..]).ok()?, rows, next_position })
+    }
+}
+
 /// A reader's id as the API shows it.
 pub(crate) fn reader_id(id: u64) -> String {
     format!("{id:016x}")
@@ -47,17 +59,13 @@ impl Campaigns {
     /// Reads a part of a shard's feed, as of a moment after the call began.
     pub(crate) async fn feed(&self, query: &ReadFeed, deadline: Instant) -> Result<FeedShard, ReadError> {
         let (shard, read) = (ShardId(query.shard), Read::Feed(query.clone()));
-        let (local, remote) = (|| self.feed_here(query), |response: ReadCampaignsResponse| response.feed);
-        let part = Box::pin(self.read_one(shard, &read, deadline, local, remote)).await?;
-        let decoded = part.and_then(|FeedPart { status, rows, next_position }| {
-            let rows = rows.map(|rows| v1::ReadFeedResponse::decode(&rows[..])).transpose().ok()?;
-            Some(FeedShard { status: v1::GetFeedStatusResponse::decode(&status[..]).ok()?, rows, next_position })
-        });
-        decoded.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
+        let remote = |response: ReadCampaignsResponse| FeedShard::from_wire(response.feed?);
+        let part = Box::pin(self.read_one(shard, &read, deadline, || self.feed_here(query), remote)).await?;
+        part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
     }
 
     /// A part of the feed from the local replica. It is `None` if that replica has just been removed.
-    pub(super) fn feed_here(&self, query: &ReadFeed) -> Option<FeedPart> {
+    pub(super) fn feed_here(&self, query: &ReadFeed) -> Option<FeedShard> {
         let (shard, now_ms) = (self.topology.shards.get(ShardId(query.shard))?, self.topology.clock.now_ms());
         let (backlog, page) = {
             let book = shard.book();
@@ -67,10 +75,10 @@ impl Campaigns {
         let rows = page.zip(<[u8; 32]>::try_from(&query.listener_key[..]).ok()).map(|(page, listener_key)| {
             let surfaces = surface_list::names(&self.topology.host.directory().borrow());
             let mut names = Names { shard, surfaces, listener_key, tracks: BTreeMap::new() };
-            names.response(&page, next_position, now_ms).encode_to_vec()
+            names.response(&page, next_position, now_ms)
         });
-        let status = status(query.shard, backlog, now_ms).encode_to_vec();
-        self.topology.host.has_replica(shard.id).then_some(FeedPart { status, rows, next_position })
+        let status = status(query.shard, backlog, now_ms);
+        self.topology.host.has_replica(shard.id).then_some(FeedShard { status, rows, next_position })
     }
 
     /// Applies a command to a shard's feed. Every such command can be repeated, so it is sent until its result is known.
@@ -165,9 +173,11 @@ impl Names<'_> {
             until_position: page.first,
             ..Default::default()
         });
-        let rows = page.rows().map(|(position, row)| v1::FeedRow { shard, position, ..self.row(row) });
+        let mut rows = Vec::with_capacity(page.until.saturating_sub(page.first) as usize + 1);
+        rows.extend(gap);
+        rows.extend(page.rows().map(|(position, row)| v1::FeedRow { shard, position, ..self.row(row) }));
         v1::ReadFeedResponse {
-            rows: gap.into_iter().chain(rows).collect(),
+            rows,
             cursor: Some(v1::FeedCursor { shard, position: page.until, reader_id: reader_id(page.reader.id) }),
             from_position: page.from,
             caught_up: page.until >= next_position,

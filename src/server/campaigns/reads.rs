@@ -381,7 +381,7 @@ impl Campaigns {
                 Vec::new()
             }
             Read::Feed(feed) => {
-                response.feed = self.feed_here(feed);
+                response.feed = self.feed_here(feed).map(|part| part.to_wire());
                 Vec::new()
             }
             Read::Decisions(_) => Vec::new(),
