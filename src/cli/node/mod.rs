@@ -31,7 +31,10 @@ use self::{
     membership::{forms, peer_config, start},
     signals::{tell_systemd, tell_when_ready},
 };
-pub(super) use self::{args::Args, signals::{signal, stop_signal}};
+pub(super) use self::{
+    args::Args,
+    signals::{signal, stop_signal},
+};
 use super::{
     console::{self, Protection},
     failure::Failure,
