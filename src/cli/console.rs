@@ -39,7 +39,7 @@ use self::problem::Problem;
 const PAGES_AT_ONCE: usize = 8;
 
 /// The files that pages refer to, each with its path and type.
-const ASSETS: [(&str, &str, &str); 3] = [
+const ASSETS: [(&str, &str, &str); 4] = [
     (
         "/assets/console.css",
         "text/css; charset=utf-8",
@@ -52,6 +52,8 @@ const ASSETS: [(&str, &str, &str); 3] = [
     ),
     ("/assets/console.js", "text/javascript; charset=utf-8", include_str!("console/assets/console.js")),
     ("/assets/icon.svg", "image/svg+xml", include_str!("console/assets/icon.svg")),
+    // A browser asks for this path when it shows JSON.
+    ("/favicon.ico", "image/svg+xml", include_str!("console/assets/icon.svg")),
 ];
 
 /// How the client port is protected.
