@@ -100,10 +100,11 @@ class Tab:
             elif kind not in self.tried_links:
                 self.tried_links.add(kind)
                 response = self.context.request.get(url)
-                if not response.ok:
+                if not response.ok and response.status not in self.expected_statuses:
                     self.fault(f"{url} answers {response.status}: {response.text()[-400:]}")
                     continue
-                used_routes.add(f"GET {target.path}")
+                if response.ok:
+                    used_routes.add(f"GET {target.path}")
                 if is_json and (response.headers["content-type"] != "application/json" or response.json() is None):
                     self.fault(f"{url} is not JSON")
 

@@ -152,12 +152,18 @@ class Console(unittest.TestCase):
         tab.check()
         tab.press("Get the answer as JSON")
         self.assertIn('"ep-047"', json.dumps(json.loads(tab.page.locator("pre").inner_text())))
-        for kind in ("rebalance", "drain", "maintenance"):
+        for kind, expected in (
+            ("rebalance", "Rebalance"),
+            ("drain", "Not possible"),
+            ("maintenance", "andante cluster maintain 1"),
+        ):
             tab.page.goto("/operations")
             tab.press(f"Preview the {kind}")
+            self.assertIn(expected.lower(), tab.text().lower())
+            # Three nodes cannot spare one, so the JSON of the drain is an error.
+            tab.expected_statuses = {400} if kind == "drain" else set()
             tab.check()
             tab.check_links()
-        self.assertIn("andante cluster maintain 1", tab.text())
 
     def test_5_all_pages_with_many_campaigns(self) -> None:
         andante("cluster", "maintain", "2", "--wait")
