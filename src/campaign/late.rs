@@ -1,11 +1,11 @@
 //! Learns how many plays come late, and how much of a budget must be kept for them.
 //!
-//! A late play bills from free money. During a flight there is plenty of that, so only the plays that come after its end
-//! need a reserve. The same holds for a day and its cap. One campaign ends before most of its late plays are known, so a
-//! shard learns from all its campaigns with a late window.
+//! A late play bills from free money. During a flight there is plenty of that, so only the plays that come after its
+//! end need a reserve. The same holds for a day and its cap. One campaign ends before most of its late plays are known,
+//! so a shard learns from all its campaigns with a late window.
 //!
-//! For each delay, the rate is the late plays with that delay, divided by the punctual plays whose tokens are old enough
-//! to have shown it. Young tokens therefore do not make late plays look rare.
+//! For each delay, the rate is the late plays with that delay, divided by the punctual plays whose tokens are old
+//! enough to have shown it. Young tokens therefore do not make late plays look rare.
 
 pub(crate) mod tail;
 

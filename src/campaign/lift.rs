@@ -102,7 +102,8 @@ impl Lift {
             return Self { left_out: 1.0, waiting: [promoted, held_out], ..Self::default() };
         };
         let scale = promoted.placements / held_out.placements;
-        // Two streams and two other plays are added, so that a group without streams has a variance (Agresti and Coull).
+        // Two streams and two other plays are added, so that a group without streams has a variance (Agresti and
+        // Coull).
         let rate = (held_out.streams + 2.0) / (held_out.placements + 4.0);
         Self {
             campaigns: 1.0,

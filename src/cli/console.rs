@@ -1,8 +1,8 @@
 //! The web console, which every node serves on its client port.
 //!
-//! The console is a client like the commands, and shares their parsers and wording. Each request gets a client of its own
-//! with the visitor's token, so the API decides what a visitor may see and do. Only the feed's status is shared between
-//! visitors, for a few seconds and after a check of their roles. Nothing runs between requests.
+//! The console is a client like the commands, and shares their parsers and wording. Each request gets a client of its
+//! own with the visitor's token, so the API decides what a visitor may see and do. Only the feed's status is shared
+//! between visitors, for a few seconds and after a check of their roles. Nothing runs between requests.
 //!
 //! - [`guard`] checks every request and sets the security headers.
 //! - [`visit`] gives a handler its client, and puts its page into the layout. [`problem`] shows failures.

@@ -70,10 +70,10 @@ const VERSION: &str = if andante_machine::mutants::BUILT_IN {
 enum Command {
     /// Run a node.
     ///
-    /// By default the node keeps its data in ./andante-data. It serves gRPC and the console on 127.0.0.1:7400, metrics and health
-    /// checks on 127.0.0.1:7401, and other nodes on 127.0.0.1:7402. Options override environment variables (such as
-    /// ANDANTE_GRPC or ANDANTE_SETTINGS__TICK_MS), and environment variables override the configuration file. SIGTERM
-    /// or Ctrl-C shuts the node down gracefully. A second signal stops it at once.
+    /// By default the node keeps its data in ./andante-data. It serves gRPC and the console on 127.0.0.1:7400, metrics
+    /// and health checks on 127.0.0.1:7401, and other nodes on 127.0.0.1:7402. Options override environment variables
+    /// (such as ANDANTE_GRPC or ANDANTE_SETTINGS__TICK_MS), and environment variables override the configuration file.
+    /// SIGTERM or Ctrl-C shuts the node down gracefully. A second signal stops it at once.
     Node(node::Args),
     /// Create, change and watch campaigns.
     Campaign(campaign::Args),

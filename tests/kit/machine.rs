@@ -34,7 +34,8 @@ impl Permit {
     pub(crate) fn acquire(alone: bool) -> Self {
         let this = thread::current().id();
         let users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
-        // A test that already runs a cluster may start a second one, because it is the claimant or the claimant waits for it.
+        // A test that already runs a cluster may start a second one, because it is the claimant or the claimant waits
+        // for it.
         let must_wait =
             |users: &mut Users| users.claimant.is_some_and(|other| other != this) && !users.sharing.contains(&this);
         let (mut users, _) =

@@ -1,8 +1,8 @@
 //! The shard's feed: rows with consecutive positions, kept until all readers have acknowledged them.
 //!
-//! The latest rows are part of the shard's meta record, and older ones are in the archive. Without readers no row is kept.
-//! Beyond the limit the oldest rows are dropped, so a reader never holds up billing. `rows` makes the rows, `readers`
-//! applies the commands of readers, and `page` reads.
+//! The latest rows are part of the shard's meta record, and older ones are in the archive. Without readers no row is
+//! kept. Beyond the limit the oldest rows are dropped, so a reader never holds up billing. `rows` makes the rows,
+//! `readers` applies the commands of readers, and `page` reads.
 
 mod page;
 mod readers;

@@ -1,7 +1,7 @@
 //! Remembers the tokens of forgotten allowances until their late windows end.
 //!
-//! A campaign's tail consists of small records in the archive. Each holds the allowances from the number in its key up to
-//! that of the next record, so an allowance is found with one search.
+//! A campaign's tail consists of small records in the archive. Each holds the allowances from the number in its key up
+//! to that of the next record, so an allowance is found with one search.
 
 use std::collections::BTreeSet;
 

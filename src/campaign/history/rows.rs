@@ -40,8 +40,8 @@ impl Dimension {
 
 macro_rules! tally {
     ($($(#[$doc:meta])+ $count:ident,)+) => {
-        /// Money and outcomes. A single row can have a negative count, because a skip is taken back when its play becomes
-        /// a stream.
+        /// Money and outcomes. A single row can have a negative count, because a skip is taken back when its play
+        /// becomes a stream.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct Tally {
             /// The money that was billed. In a campaign that counts plays, it equals `billed`.

@@ -1,4 +1,5 @@
-//! The reserve for late plays, with the real controller and book in a simulated market. `--nocapture` prints the figures.
+//! The reserve for late plays, with the real controller and book in a simulated market. `--nocapture` prints the
+//! figures.
 #![allow(clippy::print_stdout, reason = "the manual quotes the figures")]
 
 use std::{collections::BTreeMap, sync::Arc};

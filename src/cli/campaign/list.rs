@@ -146,8 +146,8 @@ impl<'a> Pages<'a> {
         Self { client, filter, order: CampaignOrder::Name, page_token: Some(String::new()) }
     }
 
-    /// The next campaigns, about as many as asked for. There may be none, because servers cut large pages and older ones
-    /// ignore some filters. `None`: there are no more.
+    /// The next campaigns, about as many as asked for. There may be none, because servers cut large pages and older
+    /// ones ignore some filters. `None`: there are no more.
     pub(super) async fn next(&mut self, count: usize) -> anyhow::Result<Option<Vec<Campaign>>> {
         let Some(page_token) = self.page_token.take() else { return Ok(None) };
         let may_be_short = self.filter.phases().next().is_some() || self.filter.search.is_some();

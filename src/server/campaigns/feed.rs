@@ -81,7 +81,8 @@ impl Campaigns {
         self.topology.host.has_replica(shard.id).then_some(FeedShard { status, rows, next_position })
     }
 
-    /// Applies a command to a shard's feed. Every such command can be repeated, so it is sent until its result is known.
+    /// Applies a command to a shard's feed. Every such command can be repeated, so it is sent until its result is
+    /// known.
     pub(crate) async fn change_feed(
         &self,
         shard: u32,

@@ -65,8 +65,8 @@ impl Report {
         }
     }
 
-    /// Notes until when a campaign's money of the period can change. `first_window_end_ms` is the end of the oldest late
-    /// window that its shard still has open.
+    /// Notes until when a campaign's money of the period can change. `first_window_end_ms` is the end of the oldest
+    /// late window that its shard still has open.
     pub(super) fn add_unsettled(
         &mut self,
         query: &ReadReport,
@@ -286,8 +286,8 @@ impl Rows<'_> {
     }
 }
 
-/// Until when the tokens of a date can bill within their hold time. The date ends 12 hours later in the westernmost time
-/// zone than in UTC, and an allowance may last beyond midnight.
+/// Until when the tokens of a date can bill within their hold time. The date ends 12 hours later in the westernmost
+/// time zone than in UTC, and an allowance may last beyond midnight.
 pub(crate) fn billable_until_ms(day: u32) -> u64 {
     (u64::from(day) + 1) * DAY_MS + DAY_MS / 2 + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS
 }

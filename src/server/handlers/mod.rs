@@ -9,8 +9,8 @@
 //! - `http`, `monitor`: HTTP. `pages`: the place of the console on the gRPC port.
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
-//! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`, `backup`: the handlers.
-//!   `operation`: validation and errors of operations, for `cluster`.
+//! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`,
+//!   `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
 //! - `codec`: the encoding of `score`'s messages.
 //! - `error`, `details`: errors as gRPC statuses.
 

@@ -5,8 +5,8 @@
 //! 2. **switch** after [`KEY_LEAD_MS`]: nodes mint with the new key; the old one still opens tokens.
 //! 3. **drop** the old key after [`ClusterSettings::token_key_overlap_ms`], when its last tokens have expired.
 //!
-//! Late windows keep tokens in use for longer. Each node enters the longest window of its shards in the setting, and old
-//! keys are kept that much longer. After a leak, [`drop_all`] replaces all keys in one step.
+//! Late windows keep tokens in use for longer. Each node enters the longest window of its shards in the setting, and
+//! old keys are kept that much longer. After a leak, [`drop_all`] replaces all keys in one step.
 //!
 //! Every node follows the directory. A node that is so far behind that it lacks a token's key answers
 //! `TokenError::KeyAhead`, and the caller retries.

@@ -1,4 +1,5 @@
-//! What the feed and the decision log cost, and how far a reader is behind. The reader shares the machine with the nodes.
+//! What the feed and the decision log cost, and how far a reader is behind. The reader shares the machine with the
+//! nodes.
 
 use std::time::Duration;
 
