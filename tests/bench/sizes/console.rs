@@ -50,8 +50,8 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
         with_pages(node, are_open, sleep(length)).await?;
         anyhow::Ok(format!("{:.1} %", meter.stop(1).cpu_micros / length.as_micros() as f64 * 100.0))
     };
-    // The node is still writing the restored campaigns to its disk.
-    column.push(("of a core, after the restore", core_share(false).await?));
+    // A shard writes the restored campaigns to sled at a later entry of its log, such as the probe of a status.
+    column.push(("of a core, after the restore", core_share(true).await?));
     column.push(("of a core, with ten pages", core_share(true).await?));
     column.push(("of a core, without pages", core_share(false).await?));
 
