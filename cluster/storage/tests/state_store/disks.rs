@@ -107,13 +107,22 @@ impl SledDisk {
 
     /// Calls sled directly while the store is closed.
     pub(crate) fn raw<T>(&self, call: impl FnOnce(&sled::Db) -> T) -> T {
+        self.wait_until_unlocked();
         let db = sled::Config::new().path(self.dir()).flush_every_ms(None).open().unwrap();
         let result = call(&db);
         db.flush().unwrap();
         drop(db);
-        // Waits until sled's threads have released their lock, else the next open would fail.
-        fs::File::open(self.dir().join("db")).unwrap().lock().unwrap();
+        self.wait_until_unlocked();
         result
+    }
+
+    /// sled's threads keep its lock for a moment, and so does a process that another test is just starting.
+    fn wait_until_unlocked(&self) {
+        if let Ok(file) = fs::File::open(self.dir().join("db")) {
+            file.lock().unwrap();
+            // Closing the file would not release the lock while such a process has a copy of the descriptor.
+            file.unlock().unwrap();
+        }
     }
 }
 
