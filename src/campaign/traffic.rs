@@ -239,8 +239,9 @@ impl Traffic {
         }
     }
 
-    /// The part of a silence that tells something about demand. One long silence is an outage. If another one follows
-    /// soon, they are the pauses of a ranker that works in batches.
+    /// Returns how much of a time without opportunities counts towards the rate of traffic. A single long gap is taken
+    /// for an outage, so most of it is ignored. Long gaps that follow each other closely are the pauses of a ranker
+    /// that works in batches, so they count.
     fn without_outage_ms(&mut self, from_ms: u64, until_ms: u64) -> f64 {
         let usual_ms = self.level.value().map_or(OUTAGE_MS, |level| OUTAGE_MS.max(OUTAGE_SPACINGS / level));
         let silence_ms = (until_ms - from_ms) as f64;

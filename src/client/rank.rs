@@ -87,8 +87,8 @@ impl Client {
     /// Requests offers, and claims those that move a track into a slate of this size. Serve [`Ranking::top`] of the
     /// result, in which every lift is paid for. At most the cluster's promoted share of the slate is promoted.
     ///
-    /// For a listener in `hold_out`, the same offers are claimed as hold-outs, and the ranking has no lifts. Their
-    /// tokens are in [`Ranking::held_out`]. Pass `&HoldOut::default()` to hold out nobody.
+    /// If `hold_out` selects the listener, no track is lifted. The offers that would have been placed are claimed as
+    /// hold-outs instead, and their tokens are in [`Ranking::held_out`]. Pass `&HoldOut::default()` to hold out nobody.
     ///
     /// # Errors
     /// See [`Client::rank`] and [`Client::claim`]. You can still serve [`RankRequest::without_offers`].

@@ -53,9 +53,10 @@ impl Section {
 pub(super) enum Key {
     /// A campaign, its incarnation and a part of its history.
     History(u64, u32, Section),
-    /// A campaign, its incarnation and the lowest number that an allowance in the record may have.
+    /// A part of a campaign's tail. The fields are the campaign's key, its incarnation, and the allowance number at which
+    /// this part begins.
     Tail(u64, u32, u32),
-    /// The position of the first row.
+    /// A part of the feed. The field is the position of its first row.
     Feed(u64),
 }
 

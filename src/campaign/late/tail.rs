@@ -76,7 +76,7 @@ impl Tail {
         tail
     }
 
-    /// The reverse of [`Tail::of`]. It is `None` if the record is damaged or empty.
+    /// Unpacks the allowances that [`Tail::of`] has packed. Returns `None` if the record is damaged or empty.
     pub(crate) fn allowances(&self) -> Option<Vec<Remembered>> {
         let (differences, []) = self.terms.as_chunks::<TERMS>() else { return None };
         let (mut allowances, mut terms, mut states) = (Vec::new(), [0_u64; TERMS], &self.states[..]);

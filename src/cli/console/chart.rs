@@ -20,7 +20,7 @@ const BAR_MARGIN: f64 = 0.12;
 /// What the amounts of a chart are.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Unit<'a> {
-    /// Micros of this currency, which may have no name.
+    /// Amounts in micros. The field is the currency's code, which is empty if the cluster has not set one.
     Money(&'a str),
     Plays,
 }

@@ -41,7 +41,7 @@ use crate::{
 
 /// The most text that a compressed file or a workbook may have.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
-/// The most campaigns in a file. Each of them is looked up in both steps.
+/// The most campaigns in a file. The limit is needed because the dry run and the import each read all of them.
 const CAMPAIGNS_MAX: usize = 5_000;
 /// The campaigns that are listed for each kind of result. The API lists as many.
 const LISTED_MAX: usize = 100;

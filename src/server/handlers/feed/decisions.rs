@@ -14,9 +14,9 @@ use crate::{
     peer::v1::TakeDecisions,
 };
 
-/// The time between two rounds. A round takes up to 1 MiB from each node.
+/// The time between two polls of all nodes. Each poll fetches up to 1 MiB of records from each node.
 const POLL: Duration = Duration::from_millis(200);
-/// A node that does not answer holds up a round for this long.
+/// How long a poll waits for a node's answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn start(

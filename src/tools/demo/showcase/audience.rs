@@ -13,7 +13,7 @@ use crate::{
 };
 
 const LISTENERS: u32 = 20_000;
-/// The tracks of a request that no campaign promotes.
+/// The number of candidates in each request that belong to no campaign.
 const OTHER_CANDIDATES: usize = 12;
 /// The chance that a promoted track is among the candidates of a request.
 const CANDIDATE_CHANCE: f64 = 0.35;
