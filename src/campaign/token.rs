@@ -27,6 +27,8 @@
 
 use std::{cmp::Ordering, fmt};
 
+use std::ops::Deref;
+
 use constant_time_eq::constant_time_eq;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -67,8 +69,10 @@ pub fn listener_hash(listener_id: &str) -> u64 {
 
 /// The name under which a listener appears in the feed and the decision log. Without the key, nobody can tell which
 /// listener it belongs to.
-pub fn pseudonym(key: &[u8; 32], listener: u64) -> String {
-    blake3::keyed_hash(key, &listener.to_be_bytes()).to_hex()[..16].to_owned()
+pub fn pseudonym(key: &[u8; 32], listener: u64) -> impl Deref<Target = str> + use<> {
+    let mut name = blake3::keyed_hash(key, &listener.to_be_bytes()).to_hex();
+    name.truncate(16);
+    name
 }
 
 /// The hash of a track's id. Fixed for ever.

@@ -85,11 +85,11 @@ impl DecisionLog {
         let Some(name) = sampling.first().map(|reader| pseudonym(&reader.listener_key, listener)) else { return };
         let bytes = match &mut record {
             Record::Decision(decision) => {
-                decision.listener = name;
+                decision.listener = name.to_owned();
                 decision.encoded_len()
             }
             Record::Claim(claim) => {
-                claim.listener = name;
+                claim.listener = name.to_owned();
                 claim.encoded_len()
             }
         };

@@ -34,8 +34,13 @@ pub struct StoredHistory {
 impl StoredHistory {
     /// Decodes the history. The second result is the campaign's complete state, unless it was removed.
     pub fn read(&self) -> (History, Option<Arc<CampaignState>>) {
-        let state = self.campaign.as_ref().map(StoredCampaign::state);
+        let state = self.state();
         (read(state.as_deref(), &self.records).expect(CHECKED), state)
+    }
+
+    /// The campaign's complete state, unless it was removed. This does not decode the history.
+    pub fn state(&self) -> Option<Arc<CampaignState>> {
+        self.campaign.as_ref().map(StoredCampaign::state)
     }
 }
 

@@ -150,7 +150,7 @@ impl Stage {
             if page.until == page.from {
                 return (rows, lost, page.until);
             }
-            rows.extend(page.rows().map(|(_, row)| row));
+            page.for_each_row(|_, row| rows.push(row.clone()));
             (lost, position) = (lost + page.first - page.from, page.until);
         }
     }

@@ -1,12 +1,11 @@
 //! Reads the feed of one shard in the form of the API, applies the commands of its readers, and collects decisions.
 
-use std::collections::BTreeMap;
+mod rows;
 
-use andante_api::v1::{self, FeedRowKind};
+use andante_api::v1;
 use andante_campaign::{
-    book::{Backlog, FeedPage},
-    proto::{self, FeedCommand, FeedEvent, Kind, Refusal},
-    token::pseudonym,
+    book::Backlog,
+    proto::{self, FeedCommand, Refusal},
 };
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
 use prost::Message as _;
@@ -17,13 +16,11 @@ use super::{
     reads::{RETRY, pause, unavailable},
 };
 use crate::{
-    calendar,
     peer::v1::{FeedPart, ReadCampaignsResponse, ReadFeed, TakeDecisions},
-    shard::Shard,
     surface_list,
 };
 
-/// The stored rows of one part. Converted, they take eight times as much memory, which still fits a processor's cache.
+/// The size of the stored rows of one part. In the form of the API, they are about twice as large.
 const PART_BYTES: usize = 48 << 10;
 /// Clients may retry after this time if a shard has no leader.
 const RETRY_AFTER_MS: u64 = 200;
@@ -32,21 +29,28 @@ const RETRY_AFTER_MS: u64 = 200;
 pub(crate) struct FeedShard {
     /// The readers and the backlog of this shard alone.
     pub(crate) status: v1::GetFeedStatusResponse,
-    /// The rows, if the reader exists.
-    pub(crate) rows: Option<v1::ReadFeedResponse>,
+    /// The response without its rows, if the reader exists.
+    pub(crate) place: Option<v1::ReadFeedResponse>,
+    /// An encoded response that has only the rows. They reach the reader without being decoded again.
+    pub(crate) rows: Vec<u8>,
     /// The position of the shard's next row.
     pub(crate) next_position: u64,
 }
 
 impl FeedShard {
-    pub(super) fn to_wire(&self) -> FeedPart {
-        let rows = self.rows.as_ref().map(|rows| rows.encode_to_vec());
-        FeedPart { status: self.status.encode_to_vec(), rows, next_position: self.next_position }
+    pub(super) fn into_wire(self) -> FeedPart {
+        let Self { status, place, rows, next_position } = self;
+        FeedPart {
+            status: status.encode_to_vec(),
+            place: place.map(|place| place.encode_to_vec()),
+            rows,
+            next_position,
+        }
     }
 
-    fn from_wire(FeedPart { status, rows, next_position }: FeedPart) -> Option<Self> {
-        let rows = rows.map(|rows| v1::ReadFeedResponse::decode(&rows[..])).transpose().ok()?;
-        Some(Self { status: v1::GetFeedStatusResponse::decode(&status[..]).ok()?, rows, next_position })
+    fn from_wire(FeedPart { status, place, rows, next_position }: FeedPart) -> Option<Self> {
+        let place = place.map(|place| v1::ReadFeedResponse::decode(&place[..])).transpose().ok()?;
+        Some(Self { status: v1::GetFeedStatusResponse::decode(&status[..]).ok()?, place, rows, next_position })
     }
 }
 
@@ -72,13 +76,21 @@ impl Campaigns {
             (book.backlog(), book.feed_page(&query.reader, query.position, PART_BYTES))
         };
         let next_position = backlog.next_position;
-        let rows = page.zip(<[u8; 32]>::try_from(&query.listener_key[..]).ok()).map(|(page, listener_key)| {
+        let read = page.zip(<[u8; 32]>::try_from(&query.listener_key[..]).ok()).map(|(page, listener_key)| {
+            let cursor =
+                v1::FeedCursor { shard: query.shard, position: page.until, reader_id: reader_id(page.reader.id) };
+            let place = v1::ReadFeedResponse {
+                rows: Vec::new(),
+                cursor: Some(cursor),
+                from_position: page.from,
+                caught_up: page.until >= next_position,
+            };
             let surfaces = surface_list::names(&self.topology.host.directory().borrow());
-            let mut names = Names { shard, surfaces, listener_key, tracks: BTreeMap::new() };
-            names.response(&page, next_position, now_ms)
+            (place, rows::encode(shard, &page, &surfaces, &listener_key, now_ms))
         });
-        let status = status(query.shard, backlog, now_ms);
-        self.topology.host.has_replica(shard.id).then_some(FeedShard { status, rows, next_position })
+        let ((place, rows), status) = (read.unzip(), status(query.shard, backlog, now_ms));
+        let part = FeedShard { status, place, rows: rows.unwrap_or_default(), next_position };
+        self.topology.host.has_replica(shard.id).then_some(part)
     }
 
     /// Applies a command to a shard's feed. Every such command can be repeated, so it is sent until its result is
@@ -151,119 +163,5 @@ fn status(shard: u32, backlog: Backlog, now_ms: u64) -> v1::GetFeedStatusRespons
         backlog_bytes: backlog.bytes,
         limit_bytes: backlog.limit_bytes,
         currency: String::new(),
-    }
-}
-
-/// Turns the hashes and numbers of stored rows into names.
-struct Names<'a> {
-    shard: &'a Shard,
-    surfaces: Vec<String>,
-    listener_key: [u8; 32],
-    /// The tracks by hash of each campaign so far, by its incarnation.
-    tracks: BTreeMap<u32, BTreeMap<u64, String>>,
-}
-
-impl Names<'_> {
-    fn response(&mut self, page: &FeedPage, next_position: u64, now_ms: u64) -> v1::ReadFeedResponse {
-        let shard = self.shard.id.0;
-        let gap = (page.first > page.from).then(|| v1::FeedRow {
-            shard,
-            position: page.from,
-            kind: FeedRowKind::Gap.into(),
-            at_ms: now_ms,
-            until_position: page.first,
-            ..Default::default()
-        });
-        let mut rows = Vec::with_capacity(page.until.saturating_sub(page.first) as usize + 1);
-        rows.extend(gap);
-        rows.extend(page.rows().map(|(position, row)| v1::FeedRow { shard, position, ..self.row(row) }));
-        v1::ReadFeedResponse {
-            rows,
-            cursor: Some(v1::FeedCursor { shard, position: page.until, reader_id: reader_id(page.reader.id) }),
-            from_position: page.from,
-            caught_up: page.until >= next_position,
-        }
-    }
-
-    fn row(&mut self, row: proto::FeedRow) -> v1::FeedRow {
-        let money = |amount: u64| if row.counts_plays { 0 } else { amount };
-        let (price, event) = (money(row.price_micros).cast_signed(), row.event());
-        let (kind, amount_micros, plays) = match event {
-            FeedEvent::Opening | FeedEvent::Restored => {
-                let due = money(row.settled_micros.saturating_sub(row.credited_micros));
-                (FeedRowKind::Opening, due.cast_signed(), row.plays.cast_signed())
-            }
-            FeedEvent::Billed | FeedEvent::BilledLate => (FeedRowKind::Billing, price, 1),
-            FeedEvent::Reversed => (FeedRowKind::Reversal, -price, -1),
-            FeedEvent::Unfunded => (FeedRowKind::Unfunded, 0, 0),
-            FeedEvent::Recorded => (FeedRowKind::Outcome, 0, 0),
-            FeedEvent::Created | FeedEvent::Updated | FeedEvent::Deleted => (FeedRowKind::Change, 0, 0),
-            FeedEvent::Unspecified => (FeedRowKind::Unspecified, 0, 0),
-        };
-        let token = row.outcome.map(|outcome| self.token(&row, &outcome)).unwrap_or_default();
-        let change = |proto::FieldChange { field, before, after, .. }| v1::FieldChange { field, before, after };
-        v1::FeedRow {
-            kind: kind.into(),
-            at_ms: row.at_ms,
-            incarnation: row.incarnation,
-            counts_plays: row.counts_plays,
-            amount_micros,
-            settled_micros: money(row.settled_micros),
-            credited_micros: money(row.credited_micros),
-            plays,
-            price_micros: money(row.price_micros),
-            event: event_name(event, row.outcome.map(|outcome| outcome.kind())).into(),
-            late: matches!(event, FeedEvent::BilledLate | FeedEvent::Unfunded),
-            campaign: row.campaign,
-            owner: row.owner,
-            reason: row.reason,
-            author: row.author,
-            changes: row.changes.into_iter().map(change).collect(),
-            ..token
-        }
-    }
-
-    /// The fields of a row that come from its token.
-    fn token(&mut self, row: &proto::FeedRow, outcome: &proto::Outcome) -> v1::FeedRow {
-        let tracks = self.tracks.entry(row.incarnation).or_insert_with(|| {
-            let stored = self.shard.book().history_of(&row.campaign, row.incarnation);
-            let history = stored.map(|stored| stored.read().0);
-            history.iter().flat_map(|history| history.tracks()).map(|(hash, id)| (hash, id.to_owned())).collect()
-        });
-        let surface = (outcome.surface as usize).checked_sub(1).and_then(|at| self.surfaces.get(at));
-        v1::FeedRow {
-            allowance: outcome.number,
-            sequence: outcome.sequence,
-            listener: pseudonym(&self.listener_key, outcome.listener),
-            track_id: tracks.get(&outcome.track).cloned().unwrap_or_default(),
-            surface: surface.cloned().unwrap_or_default(),
-            market: (outcome.market as u16)
-                .to_be_bytes()
-                .into_iter()
-                .filter(|letter| *letter != 0)
-                .map(char::from)
-                .collect(),
-            arm: outcome.arm,
-            issued_ms: u64::from(outcome.issued_s) * 1_000,
-            day: calendar::date(row.day).to_string(),
-            stream_ms: outcome.stream_ms,
-            hold_out: outcome.hold_out,
-            ..Default::default()
-        }
-    }
-}
-
-fn event_name(event: FeedEvent, kind: Option<Kind>) -> &'static str {
-    match (event, kind) {
-        (FeedEvent::Created, _) => "created",
-        (FeedEvent::Updated, _) => "updated",
-        (FeedEvent::Deleted, _) => "deleted",
-        (_, Some(Kind::Impression)) => "impression",
-        (_, Some(Kind::Stream)) => "stream",
-        (_, Some(Kind::ShortStream)) => "short_stream",
-        (_, Some(Kind::Skip)) => "skip",
-        (_, Some(Kind::Save)) => "save",
-        (_, Some(Kind::NotUsed)) => "released",
-        (_, Some(Kind::Claimed | Kind::Unspecified) | None) => "",
     }
 }

@@ -250,7 +250,7 @@ impl Campaigns {
                 Vec::new()
             }
             Read::Feed(feed) => {
-                response.feed = self.feed_here(feed).map(|part| part.to_wire());
+                response.feed = self.feed_here(feed).map(super::FeedShard::into_wire);
                 Vec::new()
             }
             Read::Decisions(_) => Vec::new(),

@@ -1,9 +1,11 @@
-//! `FeedService`: the readers of the feed. `rows` streams the feed, and `decisions` the decision log.
+//! `FeedService`: the readers of the feed. `rows` streams the feed, `decisions` streams the decision log, and
+//! `routes` passes each call to its method.
 //!
 //! Each shard keeps its own copy of a reader. Shard 0 decides a new reader's id and is the first to delete a reader, so
 //! repeating a call that failed halfway completes it.
 
 mod decisions;
+mod routes;
 mod rows;
 
 use std::{collections::BTreeMap, future::Future, sync::Arc};
@@ -22,7 +24,7 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{access::caller, auth::Credential, call::Api, error::ApiError};
+use super::{access::caller, auth::Credential, call::Api, codec::Encoded, error::ApiError};
 use crate::{campaigns::WriteError, feature, peer::v1::ReadFeed, rpc::Method};
 
 /// The shards that one call reads or changes at the same time.
@@ -32,14 +34,13 @@ const MESSAGES_AHEAD: usize = 2;
 
 /// Where the task of a stream puts its messages.
 type Sender<T> = mpsc::Sender<Result<T, Status>>;
+/// The messages of a stream, as its caller gets them.
+type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
+#[derive(Clone)]
 pub(super) struct FeedHandler(pub(super) Arc<Api>);
 
-#[tonic::async_trait]
-impl v1::feed_service_server::FeedService for FeedHandler {
-    type ReadFeedStream = BoxStream<'static, Result<v1::ReadFeedResponse, Status>>;
-    type WatchDecisionsStream = BoxStream<'static, Result<v1::WatchDecisionsResponse, Status>>;
-
+impl FeedHandler {
     async fn create_feed_reader(
         &self,
         request: Request<v1::CreateFeedReaderRequest>,
@@ -100,7 +101,7 @@ impl v1::feed_service_server::FeedService for FeedHandler {
         .await
     }
 
-    async fn read_feed(&self, request: Request<v1::ReadFeedRequest>) -> Result<Response<Self::ReadFeedStream>, Status> {
+    async fn read_feed(&self, request: Request<v1::ReadFeedRequest>) -> Result<Response<Messages<Encoded>>, Status> {
         let (api, (metadata, extensions, request)) = (&self.0, request.into_parts());
         let credential = Credential::of(&api.node, &metadata, &extensions);
         api.answer(Method::ReadFeed, &metadata, "", |deadline| async move {
@@ -138,7 +139,7 @@ impl v1::feed_service_server::FeedService for FeedHandler {
     async fn watch_decisions(
         &self,
         request: Request<v1::WatchDecisionsRequest>,
-    ) -> Result<Response<Self::WatchDecisionsStream>, Status> {
+    ) -> Result<Response<Messages<v1::WatchDecisionsResponse>>, Status> {
         let (api, (metadata, extensions, request)) = (&self.0, request.into_parts());
         let credential = Credential::of(&api.node, &metadata, &extensions);
         api.answer(Method::WatchDecisions, &metadata, "", |deadline| async move {

@@ -5,15 +5,18 @@ use std::{
     task::{Context, Poll},
 };
 
-use bytes::Bytes;
 use futures::future::{BoxFuture, Either};
-use prost::{DecodeError, Message};
-use tonic::{Request, Response, Status, body::Body, codec::CompressionEncoding::Gzip, server::Grpc};
+use tonic::{Request, Response, Status, body::Body};
 use tower::{Layer, Service, service_fn};
 
-use super::{call::Api, codec::SliceCodec, error::ApiError, validate};
+use super::{
+    call::Api,
+    codec::{decode, grpc},
+    error::ApiError,
+    validate,
+};
 use crate::{feature, router::ScoreCall, rpc::Method};
-use andante_api::{MESSAGE_BYTES_MAX, v1};
+use andante_api::v1;
 
 #[derive(Clone)]
 pub(super) struct ScoreLayer(pub(super) Arc<Api>);
@@ -54,23 +57,12 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
         } else if path == Method::Claim.path() {
             let api = self.api.clone();
             Either::Left(Box::pin(async move {
-                Ok(grpc(decode_claim).unary(service_fn(|call| claim(&api, call)), request).await)
+                Ok(grpc(decode).unary(service_fn(|call| claim(&api, call)), request).await)
             }))
         } else {
             Either::Right(self.others.call(request))
         }
     }
-}
-
-fn decode_claim(message: Bytes) -> Result<v1::ClaimRequest, DecodeError> {
-    v1::ClaimRequest::decode(&*message)
-}
-
-fn grpc<Call: Send + 'static, Reply: Message + 'static>(
-    decode: fn(Bytes) -> Result<Call, DecodeError>,
-) -> Grpc<SliceCodec<Call, Reply>> {
-    let grpc = Grpc::new(SliceCodec::new(decode));
-    grpc.max_decoding_message_size(MESSAGE_BYTES_MAX).accept_compressed(Gzip).send_compressed(Gzip)
 }
 
 async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::ScoreResponse>, Status> {

@@ -38,8 +38,7 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        feed_service_server::FeedServiceServer, outcome_service_server::OutcomeServiceServer,
-        server_service_server::ServerServiceServer,
+        outcome_service_server::OutcomeServiceServer, server_service_server::ServerServiceServer,
     },
 };
 
@@ -171,7 +170,7 @@ pub async fn serve<'a>(
         .layer(ScoreLayer(Arc::clone(&api)))
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
-        .add_service(service!(FeedServiceServer::new(FeedHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
+        .add_service(FeedHandler(Arc::clone(&api)))
         .add_service(service!(ClusterServiceServer::new(ClusterHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(AccessServiceServer::new(AccessHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(BackupServiceServer::new(BackupHandler(Arc::clone(&api))), BACKUP_MESSAGE_BYTES_MAX))

@@ -158,6 +158,48 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rows_name_present_and_former_tracks_and_keep_nothing_of_the_row_before() {
+    let served = Served::start().await;
+    let client = client(served.grpc);
+    let with_tracks = |tracks: &[&str]| v1::CampaignSpec {
+        track_ids: tracks.iter().map(|&track| track.into()).collect(),
+        ..spec("a")
+    };
+    served.create(with_tracks(&["former", "kept-1", "kept-2"])).await;
+    create_reader(&client, "r").await;
+    for track in ["kept-2", "former", "kept-1"] {
+        let token = served.place(track).await.token;
+        assert_eq!(report(&served, &token).await.0, OutcomeStatus::Billed);
+        if track == "former" {
+            assert_eq!(reverse(&served, &token).await.0, ReversalStatus::Reversed);
+        }
+    }
+    let update = v1::UpdateCampaignRequest {
+        spec: Some(with_tracks(&["kept-1", "kept-2"])),
+        update_mask: Some(prost_types::FieldMask { paths: vec!["track_ids".into()] }),
+        ..Default::default()
+    };
+    served.campaign().update_campaign(update).await.expect("updates");
+    assert_eq!(report(&served, &served.place("kept-1").await.token).await.0, OutcomeStatus::Billed);
+
+    let (rows, _) = read(&client, "r").await;
+    let texts: Vec<_> =
+        rows.iter().map(|row| (row.kind(), &*row.track_id, &*row.market, &*row.reason, row.changes.len())).collect();
+    assert_eq!(
+        texts,
+        [
+            (Kind::Billing, "kept-2", "SE", "", 0),
+            (Kind::Billing, "former", "SE", "", 0),
+            (Kind::Reversal, "former", "SE", "a farm of bots", 0),
+            (Kind::Billing, "kept-1", "SE", "", 0),
+            (Kind::Change, "", "", "", 1),
+            (Kind::Billing, "kept-1", "SE", "", 0),
+        ]
+    );
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn dropping_the_keys_makes_earlier_tokens_invalid_at_once() {
     let served = Served::start().await;
     served.create(spec("a")).await;

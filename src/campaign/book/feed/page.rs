@@ -42,15 +42,25 @@ pub struct FeedPage {
 }
 
 impl FeedPage {
-    /// The rows that are meant for the reader, each with its position.
-    pub fn rows(&self) -> impl Iterator<Item = (u64, FeedRow)> {
-        let rows = (self.rows_from..).zip(encoded_rows(&self.rows)).filter(|(position, _)| *position >= self.first);
-        let rows = rows.map(|(position, row)| (position, FeedRow::decode(row).expect(CHECKED)));
-        rows.filter(|(position, row)| match row.event() {
-            FeedEvent::Opening => *position < self.reader.opening_until,
-            FeedEvent::Recorded => self.reader.all_outcomes,
-            _ => true,
-        })
+    /// Visits the rows that are meant for the reader, each with its position. All rows are decoded into one value,
+    /// which saves allocating their texts.
+    pub fn for_each_row(&self, mut visit: impl FnMut(u64, &FeedRow)) {
+        let mut row = FeedRow::default();
+        for (position, encoded) in (self.rows_from..).zip(encoded_rows(&self.rows)) {
+            if position < self.first {
+                continue;
+            }
+            row.clear();
+            row.merge(encoded).expect(CHECKED);
+            let is_meant = match row.event() {
+                FeedEvent::Opening => position < self.reader.opening_until,
+                FeedEvent::Recorded => self.reader.all_outcomes,
+                _ => true,
+            };
+            if is_meant {
+                visit(position, &row);
+            }
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1;
 use futures::{Stream, future::try_join_all};
+use prost::Message as _;
 use tokio::{
     sync::Semaphore,
     time::{Duration, Instant, sleep},
@@ -13,7 +14,7 @@ use tonic::Status;
 use super::{SHARDS_AT_ONCE, Sender, by_shard, check_name, check_shard, no_reader, spawn_stream, wrong_cursor};
 use crate::{
     campaigns::{FeedShard, reader_id},
-    handlers::{call::Api, error::ApiError},
+    handlers::{call::Api, codec::Encoded, error::ApiError},
     peer::v1::ReadFeed,
 };
 
@@ -28,7 +29,7 @@ pub(super) async fn start(
     api: &Arc<Api>,
     request: v1::ReadFeedRequest,
     deadline: Instant,
-) -> Result<impl Stream<Item = Result<v1::ReadFeedResponse, Status>> + Send + use<>, ApiError> {
+) -> Result<impl Stream<Item = Result<Encoded, Status>> + Send + use<>, ApiError> {
     let v1::ReadFeedRequest { reader, cursors, follow, shards } = request;
     check_name(api, "reader", &reader)?;
     let cursors = by_shard(api, "cursors", &cursors)?;
@@ -50,7 +51,7 @@ pub(super) async fn start(
 
 struct Reading {
     api: Arc<Api>,
-    sender: Sender<v1::ReadFeedResponse>,
+    sender: Sender<Encoded>,
     follow: bool,
     reads: Semaphore,
 }
@@ -60,17 +61,19 @@ impl Reading {
     async fn shard(&self, mut query: ReadFeed, mut id: Option<String>) -> Result<(), ApiError> {
         let mut end = None;
         loop {
-            let FeedShard { rows, next_position, .. } = self.read(&query).await?;
-            let response = rows.ok_or_else(|| no_reader(&query.reader))?;
-            let cursor = response.cursor.clone().ok_or(ApiError::Internal)?;
+            let FeedShard { place, mut rows, next_position, .. } = self.read(&query).await?;
+            let place = place.ok_or_else(|| no_reader(&query.reader))?;
+            let cursor = place.cursor.clone().ok_or(ApiError::Internal)?;
             if *id.get_or_insert_with(|| cursor.reader_id.clone()) != cursor.reader_id {
                 return Err(wrong_cursor(query.shard, "the cursor belongs to another reader or cluster"));
             }
             if query.position > next_position {
                 return Err(wrong_cursor(query.shard, &format!("the shard's feed ends at position {next_position}")));
             }
-            let (is_news, caught_up) = (end.is_none() || cursor.position != query.position, response.caught_up);
-            if is_news && self.sender.send(Ok(response)).await.is_err() {
+            let (is_news, caught_up) = (end.is_none() || cursor.position != query.position, place.caught_up);
+            // Two encoded messages in a row are one message with the fields of both.
+            place.encode(&mut rows).expect("a vector grows");
+            if is_news && self.sender.send(Ok(Encoded(rows))).await.is_err() {
                 return Ok(());
             }
             query.position = cursor.position;

@@ -270,12 +270,15 @@ pub struct FeedPart {
     /// An encoded andante.v1.GetFeedStatusResponse for this shard alone.
     #[prost(bytes = "vec", tag = "1")]
     pub status: ::prost::alloc::vec::Vec<u8>,
-    /// An encoded andante.v1.ReadFeedResponse, if the reader exists.
+    /// An encoded andante.v1.ReadFeedResponse without its rows, if the reader exists.
     #[prost(bytes = "vec", optional, tag = "2")]
-    pub rows: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    pub place: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
     /// The position of the shard's next row.
     #[prost(uint64, tag = "3")]
     pub next_position: u64,
+    /// An encoded andante.v1.ReadFeedResponse that has only the rows.
+    #[prost(bytes = "vec", tag = "4")]
+    pub rows: ::prost::alloc::vec::Vec<u8>,
 }
 /// Takes the records that a node has queued for a reader of the decision log, and keeps the node recording for it.
 #[derive(Clone, PartialEq, ::prost::Message)]
