@@ -4713,7 +4713,8 @@ impl StepState {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterStatusRequest {
     /// If above 0, the node may answer with a status that it has collected for another such call within this many
-    /// milliseconds. Dashboards should set it, because each new status writes a probe to every shard.
+    /// milliseconds. Dashboards should set it, because each new status writes a probe to every shard. A call with
+    /// less than three seconds until its deadline always gets a new status.
     #[prost(uint32, tag = "1")]
     pub max_age_ms: u32,
 }
