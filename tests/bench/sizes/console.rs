@@ -21,7 +21,8 @@ use super::{
 };
 
 const REFRESH: Duration = Duration::from_secs(5);
-const ROUNDS: usize = 3;
+/// In each round, the load runs for one refresh with open pages and for one without. The order alternates.
+const ROUNDS: usize = 15;
 /// The campaigns that the load asks for, beside those with a history.
 const SCORED_CAMPAIGNS: usize = 200;
 const TIMED: [(&str, &str); 5] = [
@@ -55,14 +56,17 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     column.push(("of a core, with ten pages", core_share(true).await?));
     column.push(("of a core, without pages", core_share(false).await?));
 
-    let options = options(&cluster.addresses(), SCORED_CAMPAIGNS, args.rate, length / ROUNDS as u32);
+    let options = options(&cluster.addresses(), SCORED_CAMPAIGNS, args.rate, REFRESH);
     let (load, mut p99s) = (Load::prepare(&options).await?, [Vec::new(), Vec::new()]);
     load.measure(options.rate_per_s, &|_| {}).await?;
-    for are_open in [true, false].repeat(ROUNDS) {
+    for are_open in [true, false, false, true].into_iter().cycle().take(2 * ROUNDS) {
         let trial = with_pages(node, are_open, load.measure(options.rate_per_s, &|_| {})).await??;
         p99s[usize::from(are_open)].push(trial.latency.p99_micros);
     }
-    let [without, with] = p99s.map(|micros| ms(median(micros)));
+    let [without, with] = p99s.map(|mut micros| {
+        micros.sort_unstable();
+        format!("{} ({} to {})", ms(micros[ROUNDS / 2]), ms(micros[0]), ms(micros[ROUNDS - 1]))
+    });
     column.extend([("score p99 with ten pages", with), ("score p99 without pages", without)]);
     Ok(column)
 }
