@@ -38,6 +38,13 @@ impl dyn Blocking {
 #[cfg(target_os = "linux")]
 const BACKGROUND_NICENESS: i32 = 5;
 
+/// Lets other threads have the processors before the calling thread. This works only on Linux, because other systems
+/// would lower the priority of the whole process.
+pub fn lower_thread_priority() {
+    #[cfg(target_os = "linux")]
+    let _unchanged = rustix::process::setpriority_process(None, BACKGROUND_NICENESS);
+}
+
 /// OS threads and tokio's blocking pool.
 #[derive(Debug, Default)]
 pub struct OsThreads;
@@ -54,9 +61,7 @@ impl Blocking for OsThreads {
     /// On a thread of its own, because a thread can't raise its priority again.
     fn run_in_background(&self, work: Box<dyn FnOnce() + Send>) {
         let thread = thread::Builder::new().name("background".to_owned()).spawn(move || {
-            // Elsewhere it would concern the whole process.
-            #[cfg(target_os = "linux")]
-            let _unchanged = rustix::process::setpriority_process(None, BACKGROUND_NICENESS);
+            lower_thread_priority();
             work();
         });
         if let Err(error) = thread {

@@ -15,7 +15,7 @@ mod rng;
 use std::sync::Arc;
 
 pub use backoff::Backoff;
-pub use blocking::{Blocking, OsThreads};
+pub use blocking::{Blocking, OsThreads, lower_thread_priority};
 pub use clock::{Clock, SystemClock};
 pub use crash_point::{crash_point, enable_crash_points};
 pub use network::{Incoming, Io, Network, TcpNetwork};

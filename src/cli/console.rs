@@ -4,7 +4,7 @@
 //! own with the visitor's token, so the API decides what a visitor may see and do. Only the feed's status is shared
 //! between visitors, for a few seconds and after a check of their roles. Nothing runs between requests.
 //!
-//! - [`guard`] checks every request and sets the security headers.
+//! - [`guard`] checks every request, passes it to the console's own threads, and sets the security headers.
 //! - [`visit`] gives a handler its client, and puts its page into the layout. [`problem`] shows failures.
 //! - [`fields`] reads queries and forms. [`text`] formats values and commands.
 //! - The other modules have the pages. Their templates are in `templates`, and escape every value.
@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 use andante_cluster::env::{CallerEnv, Env};
 use andante_server::handlers::Pages;
+use anyhow::Context as _;
 use axum::{
     Router,
     http::{StatusCode, header::CONTENT_TYPE},
@@ -34,6 +35,7 @@ use axum::{
 use tokio::sync::Semaphore;
 
 use self::problem::Problem;
+use crate::threads::Threads;
 
 /// Pages that a node renders at once. Further requests wait, so that visitors cannot crowd out the rankers.
 const PAGES_AT_ONCE: usize = 8;
@@ -70,17 +72,19 @@ struct Console {
     protection: Protection,
     /// Its network leads to this node's API.
     env: CallerEnv,
+    threads: Threads,
     places: Arc<Semaphore>,
 }
 
 /// The routes of some pages.
 type Routes = Router<Arc<Console>>;
 
-pub(crate) fn pages(protection: Protection, env: &Env) -> Pages {
+pub(crate) fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> {
+    let threads = Threads::for_console().context("cannot start the threads for the console")?;
     let (clock, rng) = (Arc::clone(&env.clock), Arc::clone(&env.rng));
-    Box::new(move |network| {
+    Ok(Box::new(move |network| {
         let env = CallerEnv { clock, network, rng };
-        let console = Arc::new(Console { protection, env, places: Arc::new(Semaphore::new(PAGES_AT_ONCE)) });
+        let console = Arc::new(Console { protection, env, threads, places: Arc::new(Semaphore::new(PAGES_AT_ONCE)) });
         let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {
             routes.route(path, get(async move || ([(CONTENT_TYPE, kind)], content)))
         });
@@ -90,5 +94,5 @@ pub(crate) fn pages(protection: Protection, env: &Env) -> Pages {
             .fallback(async || Problem::new(StatusCode::NOT_FOUND, "The console has no page at this address."))
             .layer(from_fn_with_state(Arc::clone(&console), guard::guard))
             .with_state(console)
-    })
+    }))
 }

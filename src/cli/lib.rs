@@ -37,6 +37,7 @@ mod score;
 mod server;
 mod spec_args;
 mod status;
+mod threads;
 mod time;
 mod track;
 mod typed;

@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{Console, Protection, fields::Fields, problem::Problem};
 
@@ -35,7 +36,8 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request,
     let return_to = uri.path_and_query().filter(|_| request.method().is_safe()).map_or("/", |target| target.as_str());
     let answer = async {
         check(&console.protection, &request)?;
-        Ok(next.run(request).await)
+        let page = AbortOnDropHandle::new(console.threads.handle.spawn(next.run(request)));
+        page.await.map_err(|_| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "The node could not build this page."))
     };
     let too_slow = format!("The node did not finish this page within {} seconds.", REQUEST_MAX.as_secs());
     let answer = timeout(REQUEST_MAX, answer).await.unwrap_or(Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, too_slow)));

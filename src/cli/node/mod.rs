@@ -1,6 +1,5 @@
 //! `andante node`.
 
-mod actors;
 mod args;
 mod check;
 mod membership;
@@ -25,20 +24,20 @@ use sd_notify::NotifyState;
 use serde::Serialize;
 use tokio::{sync::oneshot, time::sleep};
 
-use self::{
-    actors::Actors,
-    check::{Checked, check_files, describe},
-    membership::{forms, peer_config, start},
-    signals::{tell_systemd, tell_when_ready},
-};
 pub(super) use self::{
     args::Args,
     signals::{signal, stop_signal},
+};
+use self::{
+    check::{Checked, check_files, describe},
+    membership::{forms, peer_config, start},
+    signals::{tell_systemd, tell_when_ready},
 };
 use super::{
     console::{self, Protection},
     failure::Failure,
     output::Output,
+    threads::Threads,
 };
 use andante_server::{
     access::{CertificateSource, ServerTls},
@@ -150,7 +149,7 @@ async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow:
     // An address in use is an error before anything is recovered.
     let listeners = Listeners::bind(&env, config.grpc, config.http).await?;
     let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());
-    let actors = Actors::start().context("cannot start the threads for the campaign actors")?;
+    let actors = Threads::for_actors().context("cannot start the threads for the campaign actors")?;
     let node_config = NodeConfig {
         data_dir: config.data_dir.clone(),
         shards: config.shards,
@@ -163,7 +162,7 @@ async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow:
         hold_upgrade: config.hold_upgrade,
         client_port: grpc.port(),
         observer: None,
-        actors: actors.handle(),
+        actors: Some(actors.handle.clone()),
     };
     let node = start(&env, node_config, grpc.port()).await.with_context(|| why_it_cant_start(&config.data_dir))?;
     let node = Arc::new(node);
@@ -212,7 +211,7 @@ async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow:
         tls,
         auth,
         connection_age: Duration::from_millis(config.max_connection_age_ms),
-        pages: config.console.then(|| console::pages(protection, &env)),
+        pages: config.console.then(|| console::pages(protection, &env)).transpose()?,
     };
     // The reason why the node must stop at once, if there is one.
     let (fatal, mut was_fatal) = oneshot::channel();

@@ -39,7 +39,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 const READY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Builds the web pages of a node with this environment.
-pub type MakePages = fn(&Env) -> Pages;
+pub type MakePages = fn(&Env) -> anyhow::Result<Pages>;
 
 /// What differs from a plain node.
 #[derive(Debug, Clone, Copy, Default)]
@@ -114,10 +114,10 @@ impl LocalCluster {
         let listeners =
             Listeners::bind(&member.env, member.grpc, http).await.context("cannot listen on a loopback port")?;
         member.grpc = listeners.grpc_addr();
+        let pages = self.extras.pages.map(|make| make(&member.env)).transpose()?;
         let stop = CancellationToken::new();
         let serving = tokio::spawn({
             let (node, env, stop) = (node.clone(), member.env.clone(), stop.clone());
-            let pages = self.extras.pages.map(|make| make(&env));
             let config = ServeConfig { pages, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
             async move { handlers::serve(node, &env, listeners, config, Box::pin(stop.cancelled_owned())).await }
         });
