@@ -30,8 +30,10 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime, one_thread: &Runtime) -> a
     rows.extend(runtime.block_on(async {
         let nodes = [(); 2].map(|()| Cluster::start(Setup::new(&program, 1, 16)));
         let reader = Reader::start(&nodes[0]).await?;
-        let rows = settles::beside(args, &nodes).await?;
+        let sides = [Settled::new(&nodes[0]).await?, Settled::new(&nodes[1]).await?];
+        let mut rows = settles::beside(args, "settles with a reader", &sides).await?;
         reader.stop().await?.print("one node");
+        rows.extend(settles::beside(args, "settles with a stopped reader", &sides).await?);
         anyhow::Ok(rows)
     })?);
     runtime.block_on(async {

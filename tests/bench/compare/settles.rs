@@ -31,15 +31,14 @@ const BATCHES: [(usize, usize); 2] = [(1, 50_000), (100, 700_000)];
 /// One node of each of two programs. They take turns, and the order changes with each round.
 pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<Row>> {
     let nodes = [1, 0].map(|program| Cluster::start(Setup::new(&args.programs[program], 1, 16)));
-    beside(args, &nodes).await
+    beside(args, "settles", &[Settled::new(&nodes[0]).await?, Settled::new(&nodes[1]).await?]).await
 }
 
-/// The first cluster beside the second one.
-pub(crate) async fn beside(args: &Args, nodes: &[Cluster; 2]) -> anyhow::Result<Vec<Row>> {
-    let sides = [Settled::new(&nodes[0]).await?, Settled::new(&nodes[1]).await?];
+/// The first cluster beside the second one. `what` begins the name of each row.
+pub(crate) async fn beside(args: &Args, what: &str, sides: &[Settled; 2]) -> anyhow::Result<Vec<Row>> {
     let (mut rows, length) = (Vec::new(), Duration::from_secs(args.seconds.into()));
     for (batch, per_s_max) in BATCHES {
-        let mut row = Row::new(format!("settles, {batch} in each call"));
+        let mut row = Row::new(format!("{what}, {batch} in each call"));
         for round in 0..args.rounds {
             let (mut figures, tokens) = (Vec::new(), per_s_max * (WARM_UP + length).as_secs() as usize);
             for side in [round % 2, 1 - round % 2] {

@@ -23,6 +23,8 @@ use super::{
 const REFRESH: Duration = Duration::from_secs(5);
 /// In each round, the load runs for one refresh with open pages and for one without. The order alternates.
 const ROUNDS: usize = 15;
+/// A shard writes the restored campaigns to sled within a minute, at an entry of its log such as the probe of a status.
+const RESTORE_FLUSHED: Duration = Duration::from_secs(80);
 /// The campaigns that the load asks for, beside those with a history.
 const SCORED_CAMPAIGNS: usize = 200;
 const TIMED: [(&str, &str); 5] = [
@@ -51,8 +53,7 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
         with_pages(node, are_open, sleep(length)).await?;
         anyhow::Ok(format!("{:.1} %", meter.stop(1).cpu_micros / length.as_micros() as f64 * 100.0))
     };
-    // A shard writes the restored campaigns to sled at a later entry of its log, such as the probe of a status.
-    column.push(("of a core, after the restore", core_share(true).await?));
+    with_pages(node, true, sleep(RESTORE_FLUSHED)).await?;
     column.push(("of a core, with ten pages", core_share(true).await?));
     column.push(("of a core, without pages", core_share(false).await?));
 
