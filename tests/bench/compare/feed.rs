@@ -17,6 +17,7 @@ use super::{
     figures::Row,
     programs,
     settles::{self, Settled},
+    turns,
 };
 
 const NAME: &str = "bench";
@@ -28,7 +29,7 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime, one_thread: &Runtime) -> a
     let program = andante_testkit::optimised_program();
     let mut rows = one_thread.block_on(programs::logged(args, &program))?;
     rows.extend(runtime.block_on(async {
-        let nodes = [(); 2].map(|()| Cluster::start(Setup::new(&program, 1, 16)));
+        let nodes = [(); 2].map(|()| turns::node(&program));
         let reader = Reader::start(&nodes[0]).await?;
         let sides = [Settled::new(&nodes[0]).await?, Settled::new(&nodes[1]).await?];
         let mut rows = settles::beside(args, "settles with a reader", &sides).await?;

@@ -23,6 +23,7 @@ mod programs;
 mod redis;
 mod scores;
 mod settles;
+mod turns;
 
 use std::{
     net::SocketAddr,

@@ -1,20 +1,11 @@
 //! Several programs of Andante beside each other, such as a released one and a new one, or two build profiles.
 //!
-//! Each program runs one node. Within a round the nodes take turns, and each gets equally many requests.
-//! All nodes therefore see the same rate and the same noise of the machine, and their campaigns stay active. A node's
-//! CPU time counts for the whole round, so it includes the work that the node does in the background.
+//! Each program runs one node. The nodes take turns, so all of them see the same rate and their campaigns stay active.
 
-use std::{
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use andante_api::v1::{ClaimRequest, ClaimResponse, Offer, ScoreResponse};
-use andante_tools::{
-    bench::Mix,
-    load::{CancellationToken, Flow, closed_loop},
-};
+use andante_tools::{bench::Mix, load::Flow};
 use anyhow::ensure;
 use futures::future::try_join_all;
 use prost::{Message as _, bytes::Bytes};
@@ -22,17 +13,16 @@ use tonic::transport::Channel;
 
 use super::{
     Args,
-    cluster::{Cluster, Setup},
+    cluster::Cluster,
     encoded::{CLAIM, SCORE, call},
     feed::Reader,
-    figures::{Figure, Meter, Row},
-    scores::{DEADLINE, Scored, mix},
+    figures::{Figure, Row},
+    scores::{Scored, mix},
+    turns,
 };
 
 /// The number of different requests. They repeat.
 const REQUESTS: u64 = 2_048;
-/// The requests of one turn. Shorter turns would begin with cold caches too often.
-const TURN: u64 = 512;
 /// The length of a round of warm-up. Such rounds repeat until the campaigns are active and have allowances.
 const WARM_UP: Duration = Duration::from_secs(5);
 const WARM_UPS_MAX: usize = 12;
@@ -97,27 +87,16 @@ async fn measure(args: &Args, sides: &[Side], name: impl Fn(usize) -> String) ->
     Ok(rows)
 }
 
-/// Lets the sides take turns for some time. A side's rate is the one that it reached during its own turns.
 async fn round(sides: &[Side], clients: usize, length: Duration) -> anyhow::Result<Vec<Figure>> {
-    let meters: Vec<Meter> = sides.iter().map(|side| Meter::start(&side.pids)).collect();
-    let (started, mut sent, mut spent) = (Instant::now(), 0, vec![Duration::ZERO; sides.len()]);
-    while started.elapsed() < length {
-        for (side, spent) in sides.iter().zip(&mut spent) {
-            let (caller, turn) = (side.caller.clone(), Instant::now());
-            let request = move |_, number| {
-                let caller = caller.clone();
-                async move { caller.request(sent + number).await.map(drop) }
-            };
-            closed_loop(clients, TURN, CancellationToken::new(), request).await?;
-            *spent += turn.elapsed();
-        }
-        sent += TURN;
-    }
-    let figure = |(meter, spent): (Meter, Duration)| Figure {
-        per_s: sent as f64 / spent.as_secs_f64(),
-        ..meter.stop(sent as usize)
-    };
-    Ok(meters.into_iter().zip(spent).map(figure).collect())
+    let senders = sides.iter().map(|side| {
+        let caller = side.caller.clone();
+        let send = move |_, number| {
+            let caller = caller.clone();
+            async move { caller.request(number).await.map(drop) }
+        };
+        (&side.pids[..], send)
+    });
+    turns::round(&senders.collect::<Vec<_>>(), clients, length).await
 }
 
 /// One node with its campaigns, and the requests that it gets.
@@ -138,9 +117,7 @@ struct Sample {
 
 impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
-        // A node refuses scores as overloaded when its queue takes half of the deadline that it expects.
-        let deadline = format!("settings.score_deadline_ms={}", DEADLINE.as_millis());
-        let node = Cluster::start(Setup::new(program, 1, 16).with_args(&["--set", &deadline]));
+        let node = turns::node(program);
         let Scored { mut channels, pids } = Scored::with_campaigns(&node).await?;
         let requests = (0..REQUESTS).map(|number| mix.request(number).encode_to_vec().into()).collect();
         let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };

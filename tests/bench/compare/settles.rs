@@ -10,15 +10,17 @@ use andante_api::v1::{
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::load::{CancellationToken, closed_loop};
 use anyhow::{Context as _, ensure};
+use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tonic::{Request, transport::Channel};
 
 use super::{
     Args,
-    cluster::{Cluster, Setup},
+    cluster::Cluster,
     figures::{Figure, Row},
-    scores::{DEADLINE, WARM_UP, connect, load},
+    scores::{DEADLINE, connect, load},
+    turns::{self, TURN},
 };
 
 /// Campaigns; each gives a token per score request.
@@ -28,9 +30,9 @@ const HOUR_MS: u64 = 3_600_000;
 /// The outcomes in one call, each with more outcomes a second than a node settles in such calls.
 const BATCHES: [(usize, usize); 2] = [(1, 50_000), (100, 700_000)];
 
-/// One node of each of two programs. They take turns, and the order changes with each round.
+/// One node of each of two programs. They take turns.
 pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<Row>> {
-    let nodes = [1, 0].map(|program| Cluster::start(Setup::new(&args.programs[program], 1, 16)));
+    let nodes = [1, 0].map(|program| turns::node(&args.programs[program]));
     beside(args, "settles", &[Settled::new(&nodes[0]).await?, Settled::new(&nodes[1]).await?]).await
 }
 
@@ -39,12 +41,19 @@ pub(crate) async fn beside(args: &Args, what: &str, sides: &[Settled; 2]) -> any
     let (mut rows, length) = (Vec::new(), Duration::from_secs(args.seconds.into()));
     for (batch, per_s_max) in BATCHES {
         let mut row = Row::new(format!("{what}, {batch} in each call"));
-        for round in 0..args.rounds {
-            let (mut figures, tokens) = (Vec::new(), per_s_max * (WARM_UP + length).as_secs() as usize);
+        // A side is busy for half of a round, and for one more turn at its end.
+        let tokens = per_s_max * args.seconds as usize / 2 + TURN as usize * batch;
+        for round in 0..=args.rounds {
+            let mut senders = Vec::new();
+            // Tokens that were just issued leave a node some work, so the order changes with each round.
             for side in [round % 2, 1 - round % 2] {
-                figures.push(sides[side].measure(batch, tokens, args.clients, length).await?);
+                senders.push((&sides[side].pids[..], sides[side].sender(batch, tokens).await?));
             }
-            row.add(figures[round % 2], figures[1 - round % 2]);
+            let figures = turns::round(&senders, args.clients, length).await?;
+            // The first round only warms up.
+            if round > 0 {
+                row.add(figures[round % 2].times(batch), figures[1 - round % 2].times(batch));
+            }
         }
         rows.push(row);
     }
@@ -80,7 +89,7 @@ impl Settled {
         Ok(Self { channels, pids: cluster.members.iter().filter_map(|member| member.pid()).collect() })
     }
 
-    /// Measures settles per second, with `batch` events in each call. Every event must be billed.
+    /// Measures settles per second, with `batch` events in each call.
     pub(crate) async fn measure(
         &self,
         batch: usize,
@@ -88,9 +97,18 @@ impl Settled {
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
+        Ok(load(clients, length, &self.pids, self.sender(batch, tokens).await?).await?.times(batch))
+    }
+
+    /// Collects tokens, and returns a function that settles `batch` of them in one call. Every event must be billed.
+    async fn sender(
+        &self,
+        batch: usize,
+        tokens: usize,
+    ) -> anyhow::Result<impl Fn(usize, u64) -> BoxFuture<'static, anyhow::Result<()>> + Clone + use<>> {
         let tokens = Arc::new(Mutex::new(self.fetch(tokens).await?));
         let channels = self.channels.clone();
-        let call = move |client: usize, _| {
+        Ok(move |client: usize, _| {
             let mut client = OutcomeServiceClient::new(channels[client % channels.len()].clone());
             let tokens = tokens.clone();
             async move {
@@ -114,8 +132,8 @@ impl Settled {
                 ensure!(bad.is_none(), "not billed: {bad:?}");
                 Ok(())
             }
-        };
-        Ok(load(clients, length, &self.pids, call).await?.times(batch))
+            .boxed()
+        })
     }
 
     /// Collects at least `count` tokens.
