@@ -15,8 +15,8 @@ pub(crate) struct Threads {
 }
 
 impl Threads {
-    /// With many campaigns, thousands of actors have something to do at each tick. On the runtime that answers requests,
-    /// each request would wait for all of them.
+    /// With many campaigns, thousands of actors have something to do at each tick. On the runtime that answers
+    /// requests, each request would wait for all of them.
     pub(crate) fn for_actors() -> io::Result<Self> {
         Self::start(Builder::new_multi_thread().thread_name("actors"))
     }
