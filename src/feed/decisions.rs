@@ -21,11 +21,11 @@ use crate::{
     table::Table,
 };
 
-/// The rows that are written together. A row takes 100 to 400 bytes of memory.
+/// The most rows that are collected for one set of files. A row takes 100 to 400 bytes of memory.
 const ROWS_MAX: usize = 200_000;
-/// The sets of rows that may wait while another one is being written. Further ones are dropped.
+/// How many sets of rows may wait in the queue while the writer stores another one.
 const WAITING_MAX: usize = 1;
-/// After a stop, the records that the nodes have already queued get this long to arrive.
+/// How long the exporter keeps reading after a stop, so that it gets the records that the nodes have already queued.
 const DRAIN: Duration = Duration::from_millis(500);
 
 /// The rows for the next files.
@@ -53,6 +53,22 @@ impl Collected {
             self.rows += 1;
             self.claims.entry(date_of(claim.at_ms)).or_default().push(claim);
         }
+    }
+
+    /// Passes the rows to the writer, and returns the number of records that had to be dropped.
+    ///
+    /// If the writer's queue is full, the rows stay here until there are [`ROWS_MAX`] of them. An outage of the target
+    /// therefore loses nothing while the rows fit in memory, however short the interval between files is.
+    fn hand_over(&mut self, queue: &mpsc::Sender<Self>) -> u64 {
+        if self.records == 0 {
+            return 0;
+        }
+        match queue.try_reserve() {
+            Ok(place) => place.send(take(self)),
+            Err(_) if self.rows >= ROWS_MAX => return take(self).records,
+            Err(_) => {}
+        }
+        0
     }
 }
 
@@ -115,15 +131,13 @@ impl Exporter {
             }
             if collected.rows >= ROWS_MAX || Instant::now() >= due {
                 due = Instant::now() + self.options.every;
-                if let Err(refused) = queue.try_send(take(&mut collected)) {
-                    dropped += refused.into_inner().records;
-                }
+                dropped += collected.hand_over(&queue);
                 self.report_dropped(take(&mut dropped));
             }
         }
         drop(stream);
         self.report_dropped(dropped);
-        // If the writer has ended, its error is the result.
+        // This fails only if the writer has failed, and the caller then returns the writer's error.
         let _has_ended = queue.send(collected).await.is_err();
         Ok(())
     }
@@ -159,5 +173,34 @@ impl Exporter {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claims(count: usize) -> WatchDecisionsResponse {
+        WatchDecisionsResponse { claims: vec![ClaimRecord::default(); count], ..Default::default() }
+    }
+
+    #[test]
+    fn records_wait_for_a_stalled_writer_until_they_reach_the_limit() {
+        let (queue, mut waiting) = mpsc::channel(WAITING_MAX);
+        let mut collected = Collected::default();
+        assert_eq!(collected.hand_over(&queue), 0);
+        assert!(waiting.is_empty(), "an interval without records takes no place in the queue");
+
+        for _ in 0..10 {
+            collected.add(claims(3));
+            assert_eq!(collected.hand_over(&queue), 0);
+        }
+        assert_eq!(waiting.try_recv().expect("the first interval").records, 3);
+        assert_eq!(collected.hand_over(&queue), 0);
+
+        collected.add(claims(ROWS_MAX));
+        assert_eq!(collected.hand_over(&queue), ROWS_MAX as u64);
+        assert_eq!(collected.rows, 0);
+        assert_eq!(waiting.try_recv().expect("the other nine intervals").records, 27);
     }
 }
