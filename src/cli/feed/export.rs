@@ -16,6 +16,8 @@ use crate::{
     time,
 };
 
+/// The exporter's reader, unless `--reader` names another one.
+pub(super) const DEFAULT_READER: &str = "parquet";
 /// The time for the last files after a signal. Kubernetes kills a process after 30 seconds by default.
 const GRACE: Duration = Duration::from_secs(25);
 
@@ -34,13 +36,15 @@ Exit codes:
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("target", |target| {
-    target.help("Where the files are written: a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX (required)")
+    target
+        .help("Where the files are written: a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX (required)")
+        .value_parser(values::target)
 }))]
 pub(super) struct Args {
     #[command(flatten)]
     target_args: TargetArgs,
     /// The name of the reader. Each target needs its own.
-    #[arg(long, value_name = "NAME", default_value = "parquet", value_parser = values::name)]
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_READER, value_parser = values::name)]
     reader: String,
     /// How often files are written, from 1s to 1d. They are written earlier if many rows are waiting.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = every)]
@@ -108,7 +112,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints an event. With `--json` every event is a line on standard output, and otherwise only a new file is.
+/// Prints an event. New files go to standard output, and other events go to standard error. With `--json`, all events
+/// go to standard output.
 fn report(event: &ExportEvent<'_>, output: Output) {
     let (value, text) = describe(event);
     if output.is_json() || matches!(event, ExportEvent::Wrote { .. }) {
@@ -133,7 +138,10 @@ fn describe(event: &ExportEvent<'_>) -> (Value, String) {
         ExportEvent::Recording => (json!({"event": "recording"}), "The nodes are recording decisions.".to_owned()),
         ExportEvent::Dropped(records) => (
             json!({"event": "dropped", "records": records}),
-            format!("warning: dropped {} of the decision log. Try a smaller share", counted(*records, "record")),
+            format!(
+                "warning: dropped {} of the decision log. If the target is working, give --decisions a smaller share",
+                counted(*records, "record")
+            ),
         ),
         ExportEvent::Unreachable(node_id) => (
             json!({"event": "unreachable", "node_id": node_id}),

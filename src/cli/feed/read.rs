@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{until_forced_to_end, values};
+use super::{export::DEFAULT_READER, until_forced_to_end, values};
 use crate::{
     connect::Common,
     failure::{Failure, REFUSED},
@@ -16,9 +16,9 @@ use crate::{
     output::Output,
 };
 
-/// Each acknowledgement is a log entry in every shard that has moved, so they are not sent for each message.
+/// An acknowledgement costs a log entry in every shard with new rows, so the command does not send one per message.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
-/// After a signal, a write that has begun gets this long to end, so that the last line is complete.
+/// How long the command waits for a running write after a signal, so that its last line is complete.
 pub(super) const WRITE_GRACE: Duration = Duration::from_secs(5);
 
 pub(super) const HELP: &str = "\
@@ -29,6 +29,7 @@ Examples:
 
 Exit codes:
   0  The rows were printed, or the output was closed.
+  2  An option is invalid, or the reader is `parquet`, which is reserved for `andante feed run`.
   3  With --peek: there is no such reader.
   5  A shard is unavailable. The rows that were printed have been acknowledged, if that was possible.";
 
@@ -51,6 +52,13 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { reader, follow, peek, all_outcomes, common }: Args) -> anyhow::Result<()> {
+    if reader == DEFAULT_READER && !peek {
+        return Err(Failure::usage(format!(
+            "the reader {reader:?} is reserved for `andante feed run`, whose files would lack the rows that you read. \
+             Pass --peek to look at them, or choose another name"
+        ))
+        .into());
+    }
     let (client, output) = (common.client()?, Output::new(common.json));
     if !peek {
         create(&client, &reader, all_outcomes, output).await?;

@@ -93,10 +93,10 @@ pub(super) async fn delete(Delete { reader: name, yes, common }: Delete) -> anyh
             None => return Err(Failure::new(REFUSED, format!("the reader {loss}. To delete it, pass --yes")).into()),
         }
     }
-    // With --yes, the cluster decides whether the reader exists.
+    // With --yes, the call is made even for a reader that the status does not list.
     match client.delete_feed_reader(&name).await {
         Err(CallError::Refused(status)) if status.code() == Code::NotFound => {
-            // Otherwise an attempt of this call has deleted it, and its answer was lost.
+            // If the status listed the reader, an earlier attempt of this call deleted it and its answer was lost.
             reader.ok_or_else(|| unknown(&name, &readers))?;
         }
         deleted => deleted?,

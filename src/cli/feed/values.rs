@@ -26,11 +26,21 @@ pub(super) fn name(typed: &str) -> Result<String, String> {
     ))
 }
 
+/// The exporter's target. A mistyped bucket URL is also a valid path, so the rows would go to the local disk unnoticed.
+pub(super) fn target(typed: &str) -> Result<String, &'static str> {
+    match typed.split_once(':') {
+        Some((scheme, rest)) if ["s3", "gs"].contains(&&*scheme.to_lowercase()) && !rest.starts_with("//") => {
+            Err("a bucket needs two slashes, as in s3://BUCKET/PREFIX or gs://BUCKET/PREFIX")
+        }
+        _ => Ok(typed.to_owned()),
+    }
+}
+
 /// A share of the listeners, such as `1%` or `0.01`.
 pub(super) fn share(typed: &str) -> Result<f64, &'static str> {
     let share = match typed.trim().strip_suffix('%') {
         Some(percent) => percent.trim().parse().ok().map(|percent: f64| percent / 100.0),
-        // Whoever types 1 may mean 1 %, and would get a hundred times the load.
+        // A plain 1 is refused. The user may mean 1 %, and would get a hundred times the load.
         None => typed.trim().parse().ok().filter(|share| *share < 1.0),
     };
     share
@@ -50,7 +60,7 @@ pub(super) fn limit_bytes(typed: &str) -> Result<u64, &'static str> {
         .ok_or("the limit must be from 16KiB to 4GiB")
 }
 
-/// A size for people.
+/// Formats a size with a binary unit, such as `1.5 GiB`.
 pub(super) fn size(bytes: u64) -> String {
     match UNITS.iter().find(|(_, unit_bytes)| bytes >= *unit_bytes) {
         Some((unit, unit_bytes)) => format!("{} {unit}", (bytes as f64 / *unit_bytes as f64 * 10.0).round() / 10.0),
@@ -61,6 +71,16 @@ pub(super) fn size(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mistyped_bucket_is_not_taken_for_a_directory() {
+        for wrong in ["s3:/music/feed", "s3:music", "gs:/music", "S3:/music"] {
+            assert!(target(wrong).is_err(), "{wrong}");
+        }
+        for right in ["s3://music/feed", "gs://music", "export", "s3", "./s3:/music", "feed-12:00"] {
+            assert_eq!(target(right).as_deref(), Ok(right));
+        }
+    }
 
     #[test]
     fn a_share_is_a_percentage_or_a_fraction_below_one() {

@@ -105,11 +105,17 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
 
     // Count the placements by whether they were held out and streamed, and by their cost.
     let mut placements = BTreeMap::new();
-    for row in query(guide_query("A training table.")).iter().filter(|row| row["placed"] == true) {
+    let sql = format!("{};\n{}", guide_query("The claims."), guide_query("A training table."));
+    for row in query(&sql).iter().filter(|row| row["placed"] == true) {
         let key = (row["hold_out"] == true, row["streamed"] == true, row["cost_micros"].as_u64().expect("an amount"));
         *placements.entry(key).or_insert(0) += 1;
     }
     assert_eq!(placements, [((false, false, 0), 2), ((false, true, PRICE_MICROS), paid), ((true, true, 0), 1)].into());
+
+    // Without the files of claims, the guide's substitute still finds the placements of slots.
+    fs::remove_dir_all(plays.path("export/claims")).expect("removes");
+    let sql = format!("{};\n{}", guide_query("No claims."), guide_query("A training table."));
+    assert_eq!(query(&sql).iter().filter(|row| row["placed"] == true).count(), tokens.len());
 }
 
 #[test]
@@ -119,6 +125,7 @@ fn a_target_belongs_to_one_reader_and_a_reader_to_one_target() {
     fs::write(plays.path("file"), "").expect("writes");
     plays.fails(1, "feed run file/export --once", "file/export");
     plays.fails(2, "feed run az://music/feed --once", "s3://BUCKET/PREFIX");
+    plays.fails(2, "feed run s3:/music/feed --once", "needs two slashes");
     plays.fails(2, "feed run export --once --decisions 1%", "cannot be used with");
     plays.fails(2, "feed run export --every 0s", "from 1s to 1d");
     assert_eq!(plays.lines("feed status --json")[0]["readers"], json!([]), "a failed start leaves no reader");
@@ -130,6 +137,9 @@ fn a_target_belongs_to_one_reader_and_a_reader_to_one_target() {
     plays.fails(4, "feed run export --once --all-outcomes", "created without --all-outcomes");
     plays.fails(4, "feed run elsewhere --once", "pass --adopt");
     plays.exits(0, "feed run elsewhere --once --adopt");
+
+    plays.fails(2, "feed read parquet", "reserved for `andante feed run`");
+    plays.exits(0, "feed read parquet --peek");
 
     // The opening rows of another reader take positions, but make no file.
     plays.exits(0, "feed read other");
