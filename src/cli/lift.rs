@@ -38,17 +38,17 @@ pub(super) async fn run(Args { campaign, owner, common }: Args) -> anyhow::Resul
         (None, Some(owner)) => format!("the campaigns of {}", in_line(owner)),
         (None, None) => "all campaigns".to_owned(),
     };
-    let request = GetLiftRequest { campaign: campaign.unwrap_or_default(), owner: owner.unwrap_or_default() };
+    let request = GetLiftRequest { campaign: campaign.unwrap_or_default(), owner: owner.clone().unwrap_or_default() };
     let client = common.client()?;
     let waiting = bar(output.is_json(), None, "{spinner} reading the campaigns {elapsed}");
     waiting.enable_steady_tick(std::time::Duration::from_millis(200));
     let lift = client.lift(request).await;
     waiting.finish_and_clear();
-    output.result(&lift?, |lift| describe(lift, &subject))?;
+    output.result(&lift?, |lift| describe(lift, &subject) + &owner_hint(lift, owner.as_deref()))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The lift in words and figures.
+/// The parts of a lift report, which the command and the console lay out in their own ways.
 pub(crate) struct Account {
     pub(crate) findings: Vec<String>,
     /// The promoted and the held-out listeners, each with the share that was streamed. It is empty if nothing was
@@ -103,6 +103,16 @@ fn describe(lift: &GetLiftResponse, subject: &str) -> String {
     }
     lines.extend(remarks);
     lines.join("\n")
+}
+
+/// A further line for an empty result. A wrong owner gives the same result as campaigns without hold-outs.
+fn owner_hint(lift: &GetLiftResponse, owner: Option<&str>) -> String {
+    match owner {
+        Some(owner) if lift.campaigns + lift.campaigns_left_out == 0 => {
+            format!("\nOnly campaigns of the owner {owner:?} were included. `andante campaign list` shows the owners.")
+        }
+        _ => String::new(),
+    }
 }
 
 fn needed(lift: &GetLiftResponse) -> String {
@@ -183,6 +193,13 @@ mod tests {
         │ held out           450       150     33.3 % │
         └─────────────────────────────────────────────┘
         ");
+    }
+
+    #[test]
+    fn an_empty_result_names_the_owner_that_it_was_limited_to() {
+        let empty = GetLiftResponse::default();
+        assert!(owner_hint(&empty, Some("nortlight")).contains("of the owner \"nortlight\""));
+        assert_eq!([owner_hint(&empty, None), owner_hint(&lift(None), Some("northlight"))], ["", ""]);
     }
 
     #[test]
