@@ -22,7 +22,7 @@ use andante_files::value;
 
 /// The largest file. It holds some 700,000 tokens.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// The positions that a row of the table lists. `--json` has all of them.
+/// How many line numbers or token numbers a row of the table lists. `--json` has the result of every token.
 const PLACES_SHOWN: usize = 5;
 
 /// Options of `andante reverse`.
@@ -38,7 +38,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     reason: String,
     /// Read the tokens from a file with one token on each line, or from a CSV or JSON file with the field token. Other
-    /// fields are left out. Use `-` for standard input.
+    /// fields are ignored. Use `-` for standard input.
     #[arg(long, short, conflicts_with = "tokens")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -91,8 +91,8 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(exit))
 }
 
-/// Sends the tokens in batches. After a batch without any final result the others are not tried, because each would
-/// wait as long.
+/// Sends the tokens in batches. If no token of a batch gets a final result, the remaining batches are not sent,
+/// because each would wait for the same timeout.
 async fn send(client: &Client, tokens: &[Token], reason: &str, output: Output) -> Result<Vec<Reversed>, Failure> {
     let bar = bar(output.is_json(), Some(tokens.len() as u64), "{bar:40} {pos}/{len} tokens {per_sec} {eta}");
     let bar = bar.with_finish(indicatif::ProgressFinish::AndClear);
@@ -140,7 +140,7 @@ fn meaning(status: ReversalStatus) -> &'static str {
         ReversalStatus::Duplicate => "already credited",
         ReversalStatus::NotBilled => "not billed, and never will be",
         ReversalStatus::Forgotten => "too old to be reversed",
-        ReversalStatus::InvalidToken => "damaged, foreign, or its key was dropped",
+        ReversalStatus::InvalidToken => "damaged, from another cluster, or its key was dropped",
         ReversalStatus::UnknownCampaign => "its campaign was deleted",
         ReversalStatus::Unavailable => "not applied, so repeat the command",
         ReversalStatus::Unknown | ReversalStatus::Unspecified => "perhaps applied, so repeat the command",

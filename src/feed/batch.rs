@@ -7,9 +7,9 @@ use prost::Message as _;
 
 use crate::layout::date_of;
 
-/// The rows of one file. A row takes about 600 bytes of memory.
+/// The most rows in one file. A row takes about 600 bytes of memory.
 pub(crate) const ROWS_MAX: usize = 50_000;
-/// The encoded size of the rows of one file. Only large changes reach it before [`ROWS_MAX`].
+/// The limit on the encoded size of one file's rows. Only large campaign changes reach it before [`ROWS_MAX`].
 const BYTES_MAX: usize = 16 << 20;
 
 /// The rows of a range of positions.
@@ -23,7 +23,7 @@ pub(crate) struct Batch {
     reserved_until: Option<u64>,
 }
 
-/// What a batch needs after a message.
+/// The state of a batch after a message has been added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fill {
     /// It can take further rows.

@@ -12,7 +12,7 @@ pub enum ExportError {
     /// The target could not be read or written.
     #[error(transparent)]
     Target(#[from] TargetError),
-    /// The target, the reader and the options do not belong together. The message says what to change.
+    /// The target belongs to another reader, or the options contradict the reader. The message says what to change.
     #[error("{0}")]
     Mismatch(String),
     /// The shard lacks rows that were read or reserved a moment ago. Retry.

@@ -19,11 +19,11 @@ use crate::{
     shard::Progress,
 };
 
-/// The shards that are exported at the same time. Each has one batch in memory.
+/// How many shards are exported at the same time. Each has one batch in memory.
 const SHARDS_AT_ONCE: usize = 4;
-/// The waits after a failure.
+/// How long the exporter waits before it retries a step.
 pub(crate) const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
-/// An export that must end gives up after this many failures in a row.
+/// A single export, or the last one after a stop, gives up after this many failures in a row.
 pub(crate) const FAILURES_MAX: u32 = 4;
 /// How often the exporter checks whether so many rows are waiting that it should not wait for its interval.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -59,7 +59,7 @@ pub enum ExportEvent<'a> {
         /// Its size.
         bytes: usize,
     },
-    /// The cluster has dropped rows before they were exported. A gap row stands in their place.
+    /// The cluster has dropped rows before they were exported. A gap row replaces them.
     Gap {
         /// The shard.
         shard: u32,
@@ -141,7 +141,7 @@ impl Exporter {
         last_batches
     }
 
-    /// Returns only with an error that a retry does not help.
+    /// Exports at every interval. It returns only after an error that a retry cannot fix.
     async fn follow(&self) -> Result<(), ExportError> {
         let (mut behind, mut retry, mut due) = (BTreeSet::new(), RETRY, Instant::now());
         loop {
@@ -167,14 +167,15 @@ impl Exporter {
     async fn until_backlog_is_large(&self) {
         loop {
             sleep(CHECK_EVERY).await;
-            // The next export reports it if the cluster keeps failing.
+            // An error is ignored here, because the next export reports it if it persists.
             if self.client.feed_status().await.is_ok_and(|status| is_large(&status, &self.reader.name)) {
                 return;
             }
         }
     }
 
-    /// Exports one batch of each shard, and removes the shards that have no further rows. Returns the gravest error.
+    /// Exports one batch of each shard in `behind`, and removes the shards that have no further rows. A permanent error
+    /// is returned at once. A temporary one is returned after the other shards have been tried.
     async fn export_each(&self, behind: &mut BTreeSet<u32>) -> Result<(), ExportError> {
         let export = |shard| async move { (shard, self.export_batch(shard).await) };
         let mut exports = stream::iter(behind.clone()).map(export).buffer_unordered(SHARDS_AT_ONCE);

@@ -13,8 +13,9 @@ use crate::{
     layout::{EXTENSION, FEED, reader_id_of},
 };
 
-/// The file with the reader's name. It is written before the reader is created, so an existing reader whose name is
-/// not in the target has been used for something else. A target that cannot be written also leaves no reader behind.
+/// The file with the reader's name. It is written before the reader is created. If a reader exists and this file does
+/// not, the reader therefore belongs to another consumer. The order also means that no reader is created for a target
+/// that cannot be written.
 const NAME_FILE: &str = "_reader/name";
 /// The file with the reader's id, which differs between clusters and between readers of the same name.
 const ID_FILE: &str = "_reader/id";
@@ -30,8 +31,8 @@ pub(crate) struct Paired {
 #[boxed]
 pub(crate) async fn pair(client: &Client, target: &Target, options: &ExportOptions) -> Result<Paired, ExportError> {
     let name = &options.reader;
-    // A second process may be doing the same. It writes the name, creates the reader and writes the id,
-    // so these are read in the opposite order.
+    // A second exporter may be starting too. It writes the name, creates the reader, and then writes the id. Reading
+    // them in the opposite order ensures that its unfinished start does not look like a mismatch.
     let file = target.find_file(FEED, EXTENSION).await?;
     let id_in_file = file.as_deref().and_then(reader_id_of).map(str::to_owned);
     let ids: Vec<String> = id_in_file.into_iter().chain(read(target, ID_FILE).await?).collect();
@@ -76,7 +77,7 @@ async fn read(target: &Target, path: &str) -> Result<Option<String>, ExportError
     Ok(target.read_text(path).await?.map(|text| text.trim().to_owned()))
 }
 
-/// Stores a line in a file unless the file exists. Returns the file's line if that is another one.
+/// Stores a line in a file unless the file exists. If the file has a different line, that line is returned.
 async fn keep(target: &Target, path: &str, line: &str) -> Result<Option<String>, ExportError> {
     if target.create_file(path, format!("{line}\n").into()).await? {
         return Ok(None);

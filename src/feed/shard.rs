@@ -13,7 +13,7 @@ use crate::{
     schema::FEED,
 };
 
-/// The name of a batch whose positions all belong to other readers. It gets no file.
+/// The name of a batch that has only rows for other readers, such as their opening rows. It gets no file.
 const NO_ROWS: &str = "no rows";
 
 /// Whether a shard has further rows to export.
@@ -99,7 +99,7 @@ impl Exporter {
             let gaps: Vec<_> = gaps.map(|gap| gap.position..gap.until_position).collect();
             let (count, rows, metadata) = (batch.rows.len(), batch.rows, self.metadata());
             let file = spawn_blocking(move || FEED.encode(&rows, &metadata)).await.expect("the task does not panic")?;
-            // An existing file stays. It may have rows that the cluster has dropped since.
+            // An existing file may have the rows that the cluster has dropped since, so only a new file reports gaps.
             if self.store(name, count, file).await? {
                 gaps.into_iter().for_each(|positions| (self.notify)(ExportEvent::Gap { shard, positions }));
             }

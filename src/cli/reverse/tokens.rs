@@ -12,7 +12,7 @@ use andante_files::{
     value,
 };
 
-/// Many words are valid base64. Every token is longer than this.
+/// Every token is longer than this. The limit rejects ordinary words, many of which are valid base64.
 const TOKEN_BYTES_MIN: usize = 32;
 /// A table's header is looked for among this many lines.
 const TITLE_LINES_MAX: usize = 30;
@@ -26,7 +26,7 @@ pub(super) struct Token {
     pub(super) place: u64,
 }
 
-/// An empty list is an error, because it comes from an unset variable.
+/// Reads the tokens on the command line. An empty argument is an error, because it usually is an unset shell variable.
 pub(super) fn typed(typed: &[String]) -> Result<Vec<Token>, String> {
     let entries = entries(&typed.join("\n"));
     if entries.is_empty() {
@@ -52,7 +52,7 @@ pub(super) fn of_file(text: &str) -> Result<Vec<Token>, String> {
         Some((FIELDS.iter().find_map(|field| table.column(field))?, table))
     };
     let lines = || text.split_inclusive('\n');
-    // A title has no tokens. Skipping a line that has one would leave that play billed.
+    // Lines above the header are skipped only if they have no token, because a skipped play would stay billed.
     let mut titles =
         lines().take(TITLE_LINES_MAX).take_while(|line| entries(line).iter().all(|cell| decode(cell).is_err()));
     let header = titles.position(|line| table_at(line.to_owned()).is_some());
