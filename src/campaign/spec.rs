@@ -282,7 +282,7 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     range(errors, "min_stream_ms", spec.min_stream_ms, MIN_STREAM_MIN_MS, MIN_STREAM_MAX_MS);
     range(errors, "hold_ms", spec.hold_ms, HOLD_MIN_MS, HOLD_MAX_MS);
     errors.check("late_window_ms", spec.late_window_ms <= LATE_WINDOW_MAX_MS, || {
-        format!("must be at most {LATE_WINDOW_MAX_MS} ms, which is 35 days")
+        format!("must be at most {LATE_WINDOW_MAX_MS} ms")
     });
 
     errors.check("relevance_floor", (0.0..=RELEVANCE_MAX).contains(&spec.relevance_floor), || {

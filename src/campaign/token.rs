@@ -166,7 +166,8 @@ pub enum TokenError {
     Version,
     /// Minted with a key that is not, or no longer, valid.
     #[error(
-        "the token's key is unknown. The token is very old, or it was issued by another cluster, for example before a restore"
+        "the token's key is unknown. The key has expired or was dropped, or another cluster issued the token, for \
+         example before a restore"
     )]
     Key,
     /// Minted with the key after the newest one known here, or by a later incarnation of the cluster: this node may be

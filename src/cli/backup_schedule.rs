@@ -180,6 +180,13 @@ impl Command {
 }
 
 impl TargetArgs {
+    /// Whether the target is a directory, although an option for a bucket was given.
+    pub(super) fn is_directory_with_bucket_options(&self) -> bool {
+        let Self { target, endpoint, region, addressing, credentials } = self;
+        !target.contains("://")
+            && (endpoint.is_some() || region.is_some() || addressing.is_some() || credentials.is_some())
+    }
+
     pub(super) fn target(self) -> Result<Target, Failure> {
         let Self { target, endpoint, region, addressing, credentials } = self;
         let bucket_in_host = addressing.map(|addressing| addressing == Addressing::Host);

@@ -223,6 +223,8 @@ pub(super) fn catalog(node: &NodeStatus) -> String {
     match node.catalog_shards_behind {
         _ if !node.error.is_empty() => "unknown".to_owned(),
         0 => "in sync".to_owned(),
+        // Without a leader, nobody knows by how much.
+        shards if node.catalog_lag_entries == 0 => format!("behind on {}", counted(u64::from(shards), "shard")),
         shards => {
             let shards = counted(u64::from(shards), "shard");
             format!("behind on {shards}, by up to {} log entries", node.catalog_lag_entries)

@@ -125,6 +125,10 @@ async fn report_at(shared: &Shared, node: NodeId, probes: bool, deadline: Instan
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));
     match timeout_at(deadline, client.report(request)).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
+        // These are the texts of the HTTP library.
+        Ok(Err(status)) if ["http2 error", "transport error", "operation was canceled"].contains(&status.message()) => {
+            Err("the connection broke".to_owned())
+        }
         Ok(Err(status)) => Err(status.message().to_owned()),
         Err(_) => Err("no answer in time".to_owned()),
     }

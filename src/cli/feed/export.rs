@@ -88,6 +88,11 @@ impl From<ExportError> for Failure {
 
 pub(super) async fn run(args: Args) -> anyhow::Result<()> {
     let Args { target_args, reader, every, once, all_outcomes, decisions, adopt, common } = args;
+    if target_args.is_directory_with_bucket_options() {
+        let text = "--endpoint, --region, --addressing and --credentials are for a bucket, but the target is a directory. \
+                    A bucket begins with s3:// or gs://";
+        return Err(Failure::usage(text).into());
+    }
     let (target, client, output) = (target_args.target()?, common.client()?, Output::new(common.json));
     let place = target.to_string();
     let options = ExportOptions { reader, all_outcomes, adopt, every, decision_share: decisions };

@@ -126,6 +126,7 @@ fn a_target_belongs_to_one_reader_and_a_reader_to_one_target() {
     plays.fails(1, "feed run file/export --once", "file/export");
     plays.fails(2, "feed run az://music/feed --once", "s3://BUCKET/PREFIX");
     plays.fails(2, "feed run s3:/music/feed --once", "needs two slashes");
+    plays.fails(2, "feed run music/feed --once --region eu-north-1", "the target is a directory");
     plays.fails(2, "feed run export --once --decisions 1%", "cannot be used with");
     plays.fails(2, "feed run export --every 0s", "from 1s to 1d");
     assert_eq!(plays.lines("feed status --json")[0]["readers"], json!([]), "a failed start leaves no reader");
