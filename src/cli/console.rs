@@ -6,6 +6,7 @@
 //!
 //! - [`guard`] checks every request, passes it to the console's own threads, and sets the security headers.
 //! - [`visit`] gives a handler its client, and puts its page into the layout. [`problem`] shows failures.
+//! - [`missing`] limits the wait for a cluster that does not answer, and names the parts that a page lacks.
 //! - [`fields`] reads queries and forms. [`text`] formats values and commands.
 //! - The other modules have the pages. Their templates are in `templates`, and escape every value.
 
@@ -16,6 +17,7 @@ mod editing;
 mod fields;
 mod guard;
 mod login;
+mod missing;
 mod problem;
 mod text;
 mod trial;
@@ -70,9 +72,10 @@ pub(crate) struct Protection {
 /// What all requests share.
 struct Console {
     protection: Protection,
-    /// Its network leads to this node's API.
+    /// The environment of the visitors' clients. Its network connects every address to this node's API.
     env: CallerEnv,
     threads: Threads,
+    /// One permit for each of the [`PAGES_AT_ONCE`].
     places: Arc<Semaphore>,
 }
 
@@ -92,6 +95,12 @@ pub(crate) fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> 
             .into_iter()
             .fold(assets, Routes::merge)
             .fallback(async || Problem::new(StatusCode::NOT_FOUND, "The console has no page at this address."))
+            .method_not_allowed_fallback(async || {
+                Problem::new(
+                    StatusCode::METHOD_NOT_ALLOWED,
+                    "This address cannot be used in this way. Use the links and buttons of the pages.",
+                )
+            })
             .layer(from_fn_with_state(Arc::clone(&console), guard::guard))
             .with_state(console)
     }))

@@ -10,18 +10,20 @@ mod row;
 mod settings;
 mod spend;
 
-use std::{pin::Pin, time::Duration};
+use std::time::Duration;
 
 use andante_api::v1::{GetReportRequest, ReportDimension};
-use andante_client::CallError;
-use axum::{http::StatusCode, routing::get};
-use serde::Serialize;
-use tokio::time::timeout;
+use axum::routing::get;
 
-use super::{Routes, problem::Problem, text::sentence, visit::Visit};
+use super::{
+    Routes,
+    missing::{shard_outage, unless_down},
+    problem::Problem,
+    visit::Visit,
+};
 use crate::report::Report;
 
-/// The longest wait for one part of a page. A report by itself would wait for a minute.
+/// The longest wait for one part of a page. The deadline of a report is two minutes, which is too long for that.
 const PART_MAX: Duration = Duration::from_secs(8);
 
 pub(super) fn routes() -> Routes {
@@ -33,28 +35,10 @@ pub(super) fn routes() -> Routes {
         .route("/owner/statement", get(owner::download))
 }
 
-async fn read_report(visit: &Visit, by: Vec<ReportDimension>, request: GetReportRequest) -> Result<Report, CallError> {
+async fn read_report(visit: &Visit, by: Vec<ReportDimension>, request: GetReportRequest) -> Result<Report, Problem> {
     let request = GetReportRequest { group_by: by.iter().map(|dimension| i32::from(*dimension)).collect(), ..request };
-    Ok(Report::new(by, Box::pin(visit.client.get_report(request)).await?))
-}
-
-/// Reads one part of a page. The future is boxed, because a page waits for many at once.
-fn in_time<T, E: Into<Problem>>(
-    read: impl Future<Output = Result<T, E>>,
-) -> Pin<Box<impl Future<Output = Result<T, Problem>>>> {
-    Box::pin(async move {
-        let late = |_| Problem::new(StatusCode::GATEWAY_TIMEOUT, "a part of the cluster did not answer in time");
-        timeout(PART_MAX, read).await.map_err(late)?.map_err(Into::into)
-    })
-}
-
-/// A sentence for each part of a page that could not be read.
-#[derive(Default, Serialize)]
-struct Missing(Vec<String>);
-
-impl Missing {
-    fn note<T>(&mut self, part: &str, read: Result<T, Problem>) -> Option<T> {
-        let told = |problem: Problem| format!("{part} could not be read. {}", sentence(&problem.failure.to_string()));
-        read.map_err(|problem| self.0.push(told(problem))).ok()
-    }
+    // A report about one campaign needs only that campaign's shard.
+    let needs_all_shards = request.campaign.is_empty();
+    let outage = async { if needs_all_shards { shard_outage(visit).await } else { None } };
+    Ok(Report::new(by, unless_down(visit.client.get_report(request), outage).await?))
 }

@@ -33,13 +33,13 @@ impl Unit<'_> {
         }
     }
 
-    /// Like [`Unit::show`], without the digits of an estimate that mean nothing.
+    /// Like [`Unit::show`], but rounded, because the last digits of an estimate mean nothing.
     pub(super) fn show_about(self, amount: u64) -> String {
         let is_rounded = matches!(self, Self::Money(_)) && amount >= 5_000;
         self.show(if is_rounded { amount.saturating_add(5_000) / 10_000 * 10_000 } else { amount })
     }
 
-    /// What a campaign has done with an amount.
+    /// The verb for a delivered amount in titles and legends, such as `Spent`.
     pub(super) fn verb(self) -> &'static str {
         if matches!(self, Self::Plays) { "Delivered" } else { "Spent" }
     }
@@ -85,7 +85,7 @@ pub(super) struct Frame<'a> {
 #[derive(Template)]
 #[template(path = "campaigns/chart.html")]
 pub(super) struct Chart {
-    /// The text alternative.
+    /// The description for screen readers.
     summary: String,
     x_title: String,
     y_title: String,
@@ -151,7 +151,7 @@ impl Chart {
 #[template(path = "campaigns/meter.html")]
 pub(super) struct Meter {
     filled: f64,
-    /// A lighter part, which reaches at least as far.
+    /// The length of a lighter bar behind the filled one, such as a projection. It is never the shorter of the two.
     expected: Option<f64>,
     mark: Option<f64>,
 }

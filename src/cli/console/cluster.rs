@@ -11,10 +11,10 @@ use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::GetClusterStatusResponse;
 use andante_client::Deadlines;
-use axum::{http::StatusCode, routing::get};
-use tokio::time::timeout;
+use axum::routing::get;
 
-use super::{Routes, problem::Problem, text::sentence, visit::Visit};
+use super::{Routes, missing::within, problem::Problem, visit::Visit};
+use crate::operation;
 
 /// Each new status writes a probe to every shard, so all open pages of a node share one for this long. It is a little
 /// shorter than the time between two refreshes of a page.
@@ -22,8 +22,9 @@ const STATUS_AGE_MAX_MS: u32 = 4_500;
 /// The node shares a status only with callers that can wait three seconds for a silent node, and a client's first
 /// attempt gets half of its deadline.
 const STATUS_DEADLINE: Duration = Duration::from_secs(10);
-/// The wait for a call that takes milliseconds, unless it needs a majority that is not there.
-const PROMPT: Duration = Duration::from_secs(2);
+/// The time limit for a call that takes milliseconds in a healthy cluster. Without a majority the call would wait for
+/// its whole deadline, and would hold up the rest of the page.
+const QUICK_CALL_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn routes() -> Routes {
     let feed = Arc::new(feed::SharedFeed::default());
@@ -39,30 +40,10 @@ async fn recent_status(visit: &Visit) -> Result<GetClusterStatusResponse, Proble
     Ok(client.recent_cluster_status(STATUS_AGE_MAX_MS).await?)
 }
 
-/// Gives up on a call early, so that the rest of the page appears during an outage.
-async fn promptly<T, E: Into<Problem>>(call: impl Future<Output = Result<T, E>>) -> Result<T, Problem> {
-    let late = |_| {
-        let text = format!("The cluster did not answer within {} seconds.", PROMPT.as_secs());
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, text)
-    };
-    timeout(PROMPT, call).await.map_err(late)?.map_err(Into::into)
-}
-
-/// One message for each part of a page that could not be read.
-#[derive(Default)]
-struct Missing(Vec<String>);
-
-impl Missing {
-    /// Notes a part that the cluster could not provide. A request that was wrong or not allowed fails as a whole.
-    fn note<T>(&mut self, part: &str, read: Result<T, Problem>) -> Result<Option<T>, Problem> {
-        match read {
-            Err(problem) if problem.status.is_server_error() => {
-                self.0.push(format!("{part} could not be read. {}", sentence(&problem.failure.to_string())));
-                Ok(None)
-            }
-            other => other.map(Some),
-        }
-    }
+/// Says so if the directory, which keeps the operations, does not answer.
+async fn directory_outage(visit: &Visit) -> Option<String> {
+    let problem = within(QUICK_CALL_MAX, operation::list(&visit.client, true)).await.err()?;
+    problem.status.is_server_error().then(|| "The directory, which keeps the operations, did not answer.".to_owned())
 }
 
 /// A state in a word or two, with the class that colours it.

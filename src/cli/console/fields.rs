@@ -8,7 +8,8 @@ use axum::{
 
 use super::problem::Problem;
 
-/// The largest form without a file. It holds a campaign with the most tracks, twice.
+/// The largest form without a file. An edit sends a campaign twice, as it was and as it was typed, and both copies
+/// must fit even with the most tracks.
 const FORM_BYTES_MAX: usize = 2 << 20;
 
 /// Names and values, in the order in which they were sent. As a handler's last argument, it is the form in the body.

@@ -1,4 +1,5 @@
-//! What every request passes: the checks against other sites, the time limit and the security headers.
+//! The middleware around every request. It refuses requests from other sites, limits the time, shows failures and sets
+//! the security headers.
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -11,7 +12,7 @@ use axum::{
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Console, Protection, fields::Fields, problem::Problem};
+use super::{Console, Protection, fields::Fields, problem::Problem, visit::Identified};
 
 /// The longest time for a request, including an upload and the wait for a free place.
 const REQUEST_MAX: Duration = Duration::from_secs(120);
@@ -30,10 +31,12 @@ const HEADERS: [(&str, &str); 7] = [
     ("cache-control", "no-store"),
 ];
 
-pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+pub(super) async fn guard(State(console): State<Arc<Console>>, mut request: Request, next: Next) -> Response {
     let uri = request.uri().clone();
-    // A form that was sent cannot be sent again after the login.
-    let return_to = uri.path_and_query().filter(|_| request.method().is_safe()).map_or("/", |target| target.as_str());
+    // A link or a redirect cannot send a form again.
+    let address = uri.path_and_query().filter(|_| request.method().is_safe()).map(|target| target.as_str());
+    let visitor = Identified::default();
+    request.extensions_mut().insert(visitor.clone());
     let answer = async {
         check(&console.protection, &request)?;
         let page = AbortOnDropHandle::new(console.threads.handle.spawn(next.run(request)));
@@ -43,7 +46,7 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request,
     let answer = timeout(REQUEST_MAX, answer).await.unwrap_or(Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, too_slow)));
     let mut response = answer.unwrap_or_else(|problem| problem.into_response());
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
-        response = problem.show(Fields::of_query(&uri).wants_json(), return_to);
+        response = problem.show(Fields::of_query(&uri).wants_json(), address, visitor.0.get());
     }
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -65,7 +68,8 @@ fn check(protection: &Protection, request: &Request) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Another site can make its own name resolve to this node, and then read the pages. It cannot do so with these names.
+/// Prevents DNS rebinding, in which another site makes its own name resolve to this node and then reads the pages. An
+/// IP address or a name that the operator has configured cannot belong to such a site.
 fn is_own_name(names: &[String], host: &str) -> bool {
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || names.iter().any(|name| name.eq_ignore_ascii_case(host))
 }

@@ -71,7 +71,7 @@ async fn ask(State(console): State<Arc<Console>>, uri: Uri) -> Response {
     if !console.protection.needs_token {
         return Redirect::to(next(&query)).into_response();
     }
-    Layout::bare("Log in", &Page { next: next(&query), was_refused: false }).into_response()
+    Layout::new("Log in", &Page { next: next(&query), was_refused: false }, None, None).into_response()
 }
 
 async fn log_in(State(console): State<Arc<Console>>, request: Request) -> Answer {
@@ -83,7 +83,7 @@ async fn log_in(State(console): State<Arc<Console>>, request: Request) -> Answer
     match connect(&console, Some(token)).await {
         Ok(_) => Ok(redirect_with(&console.protection, token, next(&form))),
         Err(problem) if problem.status == StatusCode::UNAUTHORIZED => {
-            Ok(Layout::bare("Log in", &Page { next: next(&form), was_refused: true }).into_response())
+            Ok(Layout::new("Log in", &Page { next: next(&form), was_refused: true }, None, None).into_response())
         }
         Err(problem) => Err(problem),
     }

@@ -1,5 +1,6 @@
 //! Failures as pages or JSON.
 
+use andante_api::v1::GetServerInfoResponse;
 use askama::Template;
 use axum::{
     http::StatusCode,
@@ -11,7 +12,13 @@ use super::{
     text::sentence,
     visit::{Layout, json},
 };
-use crate::failure::Failure;
+use crate::{
+    exit_code::{NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE, USAGE},
+    failure::Failure,
+};
+
+/// The reason for everything that needs a higher feature level than the cluster uses.
+pub(super) const UPGRADE_FIRST: &str = "The upgrade of the cluster has to finish first.";
 
 /// Why a page cannot be shown. Any error of a command converts into it.
 #[derive(Debug, Clone)]
@@ -25,6 +32,7 @@ pub(super) struct Problem {
 struct Page<'a> {
     title: &'a str,
     text: String,
+    may_retry: bool,
 }
 
 impl Problem {
@@ -32,30 +40,61 @@ impl Problem {
         Self { status, failure: Box::new(Failure::other(text)) }
     }
 
-    /// A visitor without a valid token is sent to the login, and from there to `return_to`.
-    pub(super) fn show(self, wants_json: bool, return_to: &str) -> Response {
+    /// Whether the request will work once the cluster uses a higher feature level.
+    pub(super) fn needs_upgrade(&self) -> bool {
+        self.status == StatusCode::NOT_IMPLEMENTED
+    }
+
+    /// The failure in full sentences. Details that only programs need, such as the time until a retry, are left out.
+    pub(super) fn text(&self) -> String {
+        let text = self.failure.to_string();
+        let message = text.lines().next().unwrap_or_default();
+        match self.status {
+            StatusCode::NOT_IMPLEMENTED => format!("{UPGRADE_FIRST} {}", sentence(message)),
+            StatusCode::SERVICE_UNAVAILABLE => sentence(&message.replacen("not read: shard s", "shard ", 1)),
+            _ if !self.failure.violations().is_empty() => {
+                let line = |(field, why): &(String, String)| sentence(&format!("{}: {why}", field.replace('_', " ")));
+                self.failure.violations().iter().map(line).collect::<Vec<_>>().join("\n")
+            }
+            _ => sentence(&text),
+        }
+    }
+
+    /// Builds the response. `address` is that of the request, if a link can repeat it. A visitor without a valid token
+    /// is sent to the login, and from there back to that address.
+    pub(super) fn show(
+        self,
+        wants_json: bool,
+        address: Option<&str>,
+        visitor: Option<&GetServerInfoResponse>,
+    ) -> Response {
         if wants_json {
             return (self.status, json(&self.failure.to_json())).into_response();
         }
         let title = match self.status {
-            StatusCode::UNAUTHORIZED => return Redirect::to(&link("/login", &[("next", return_to)])).into_response(),
+            StatusCode::UNAUTHORIZED => {
+                return Redirect::to(&link("/login", &[("next", address.unwrap_or("/"))])).into_response();
+            }
             StatusCode::NOT_FOUND => "Not found",
             StatusCode::FORBIDDEN => "Not allowed",
+            StatusCode::NOT_IMPLEMENTED => "Not available yet",
             status if status.is_server_error() => "The cluster could not answer",
             _ => "This request was refused",
         };
-        let page = Page { title, text: sentence(&self.failure.to_string()) };
-        (self.status, Layout::bare(title, &page)).into_response()
+        let page = Page { title, text: self.text(), may_retry: address.is_some() && self.status.is_server_error() };
+        (self.status, Layout::new(title, &page, visitor, None)).into_response()
     }
 }
 
 impl<E: Into<Failure>> From<E> for Problem {
     fn from(error: E) -> Self {
-        use crate::exit_code::{NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE, USAGE};
         let failure: Failure = error.into();
         let status = match (failure.code(), failure.exit) {
             (Some("UNAUTHENTICATED"), _) => StatusCode::UNAUTHORIZED,
             (Some("PERMISSION_DENIED"), _) => StatusCode::FORBIDDEN,
+            (Some("FAILED_PRECONDITION"), _) if failure.to_json()["error"]["metadata"]["feature_level"].is_string() => {
+                StatusCode::NOT_IMPLEMENTED
+            }
             (_, NOT_FOUND) => StatusCode::NOT_FOUND,
             (_, USAGE | REFUSED) => StatusCode::BAD_REQUEST,
             (_, UNAVAILABLE | UNKNOWN_FATE) => StatusCode::SERVICE_UNAVAILABLE,
@@ -71,5 +110,20 @@ impl IntoResponse for Problem {
         let mut response = self.status.into_response();
         response.extensions_mut().insert(self);
         response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_is_told_without_the_details_for_programs() {
+        for (failure, expected) in [
+            (Failure::new(UNAVAILABLE, "not read: shard s1: no leader\n  retry after 200 ms"), "Shard 1: no leader."),
+            (Failure::invalid(vec![("page_token".into(), "is too old".into())]), "Page token: is too old."),
+        ] {
+            assert_eq!(Problem::from(failure).text(), expected);
+        }
     }
 }

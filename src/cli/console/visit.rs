@@ -1,9 +1,12 @@
 //! One request of a visitor, and the layout around its page.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use andante_api::v1::{GetServerInfoResponse, Role};
-use andante_client::{Client, ClientConfig, Deadlines};
+use andante_api::v1::{Campaign, GetServerInfoResponse, Role};
+use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use askama::Template;
 use axum::{
     extract::FromRequestParts,
@@ -15,8 +18,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Console, fields::Fields, login, problem::Problem};
 
-/// The usual wait for a call. A page then shows what it has, and names what is missing.
+/// The default deadline of a call to the API.
 const CALL_MAX: Duration = Duration::from_secs(10);
+/// The deadline for reading one campaign. It is long enough for its shard to elect a new leader.
+const LOOKUP_MAX: Duration = Duration::from_secs(4);
 /// The client needs an address, although every address leads to this node.
 pub(super) const OWN_URL: &str = "http://localhost:1";
 
@@ -42,9 +47,13 @@ const SECTIONS: [(Section, &str, &str, Role); 5] = [
     (Section::Operations, "Operations", "/operations", Role::Operator),
 ];
 
+/// Tells the guard who the visitor is once the token has been checked, so that an error page has the navigation too.
+#[derive(Clone, Default)]
+pub(super) struct Identified(pub(super) Arc<OnceLock<GetServerInfoResponse>>);
+
 /// A request whose token is valid, or that needs none.
 pub(super) struct Visit {
-    /// It calls this node with the visitor's token.
+    /// A client that calls this node with the visitor's token.
     pub(super) client: Client,
     pub(super) info: GetServerInfoResponse,
     pub(super) query: Fields,
@@ -61,6 +70,9 @@ impl FromRequestParts<Arc<Console>> for Visit {
         let _place = Arc::clone(&console.places).acquire_owned().await.expect("the semaphore is never closed");
         let token = login::token(&console.protection, &request.headers);
         let (client, info) = connect(console, token).await?;
+        if let Some(Identified(visitor)) = request.extensions.get::<Identified>() {
+            visitor.get_or_init(|| info.clone());
+        }
         let (query, path) = (Fields::of_query(&request.uri), request.uri.path().to_owned());
         Ok(Self { client, info, query, path, is_repeatable: request.method.is_safe(), _place })
     }
@@ -83,6 +95,11 @@ impl Visit {
     /// Whether the visitor may use a role. This only decides what is offered, because the API checks every call.
     pub(super) fn may(&self, role: Role) -> bool {
         self.info.roles.contains(&role.into())
+    }
+
+    /// Reads a campaign, and gives up early if its shard does not answer.
+    pub(super) async fn campaign(&self, name: &str) -> Result<Campaign, CallError> {
+        self.client.with_deadlines(Deadlines::each(LOOKUP_MAX)).get_campaign(name).await
     }
 
     /// The first page that the visitor may see.
@@ -117,15 +134,10 @@ impl Visit {
         if self.query.wants_json() {
             return json(data);
         }
-        let offered = SECTIONS.into_iter().filter(|(.., role)| self.may(*role));
         Layout {
-            tabs: offered
-                .map(|(section, title, path, _)| Tab { title, path, is_current: section == current })
-                .collect(),
             json_link: self.is_repeatable.then(|| self.query.with("format", "json").link(&self.path)),
-            info: Some(&self.info),
             is_live,
-            ..Layout::bare(title, page)
+            ..Layout::new(title, page, Some(&self.info), Some(current))
         }
         .into_response()
     }
@@ -150,9 +162,17 @@ pub(super) struct Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    /// The layout for a visitor who is not known.
-    pub(super) fn bare(title: &'a str, page: &impl Template) -> Self {
-        Self { title, content: render(page), tabs: Vec::new(), json_link: None, info: None, is_live: false }
+    /// The navigation lists the sections that the visitor may use. It is empty for a visitor who is not known.
+    pub(super) fn new(
+        title: &'a str,
+        page: &impl Template,
+        info: Option<&'a GetServerInfoResponse>,
+        current: Option<Section>,
+    ) -> Self {
+        let is_offered = |role: Role| info.is_some_and(|info| info.roles.contains(&role.into()));
+        let offered = SECTIONS.into_iter().filter(|(.., role)| is_offered(*role));
+        let tabs = offered.map(|(section, title, path, _)| Tab { title, path, is_current: Some(section) == current });
+        Self { title, content: render(page), tabs: tabs.collect(), json_link: None, info, is_live: false }
     }
 }
 

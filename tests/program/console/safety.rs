@@ -137,6 +137,8 @@ fn a_node_without_tokens_refuses_other_sites_and_large_uploads() {
     let running = state(&cluster);
     assert!(cluster.members[0].logged().contains(&format!("http://{address}/")));
     assert_eq!(visitor.get("/login").header("location"), "/", "no login is needed");
+    let opened = visitor.get("/campaign/pause?name=own");
+    assert!(opened.status == 405 && opened.body.contains("Go to the start page"), "{opened:?}");
 
     let others = [("GET", "/assets/console.js".to_owned()), ("GET", "/no-such-page".to_owned())];
     for (method, path) in routes().into_iter().chain(others) {

@@ -62,7 +62,10 @@ async function refresh() {
     if (!response.ok) throw new Error(response.statusText);
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     if (isInUse()) return;
-    replaceContent(page.querySelector("main"));
+    const fresh = page.querySelector("main");
+    replaceContent(fresh);
+    // A page can stop being live, for example when its operation has ended.
+    control.hidden = !fresh.hasAttribute("data-live");
     [shownAt, stale.hidden] = [new Date(), true];
   } catch {
     stale.textContent = `This page could not be refreshed. It shows the state at ${shownAt.toLocaleTimeString()}.`;
@@ -72,7 +75,7 @@ async function refresh() {
 
 async function keepRefreshing() {
   if (control.querySelector("input").checked && !document.hidden && !isInUse()) await refresh();
-  setTimeout(keepRefreshing, REFRESH_MS);
+  if (!control.hidden) setTimeout(keepRefreshing, REFRESH_MS);
 }
 
 addCopyButtons();

@@ -12,7 +12,7 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::{
-    Missing, in_time, read_report,
+    PART_MAX, read_report,
     results::Results,
     row::{Row, unit},
     settings::{figures, settings},
@@ -23,6 +23,7 @@ use crate::{
     console::{
         chart::{Meter, Unit},
         fields::link,
+        missing::{Missing, within},
         problem::Problem,
         text,
         visit::{Answer, Section, Visit},
@@ -53,7 +54,7 @@ struct Data {
     reports: Vec<Option<Report>>,
     lift: Option<GetLiftResponse>,
     changes: Option<ListCampaignChangesResponse>,
-    missing: Missing,
+    missing: Vec<String>,
 }
 
 #[derive(Template)]
@@ -64,7 +65,7 @@ struct Page<'a> {
     ends: String,
     missing: &'a [String],
     edit_link: Option<String>,
-    /// The title and the last part of the address of Pause or Resume.
+    /// The button that pauses or resumes the campaign: its title, and the last part of its form's address.
     switch: Option<(&'static str, &'static str)>,
     /// What each command does, and its line.
     commands: Vec<(&'static str, String)>,
@@ -83,7 +84,7 @@ struct Delivery {
     verdict: [String; 2],
     tone: &'static str,
     checks: Vec<Check>,
-    /// The conditions that no traffic gets as far as.
+    /// The conditions that cannot be checked, because no request has passed the earlier ones.
     unchecked: Vec<String>,
     projected: String,
     projected_share: String,
@@ -132,7 +133,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         row: Row::new(campaign, &visit.info.currency),
         etag: &campaign.etag,
         ends: text::time(spec.end_ms, &spec.time_zone),
-        missing: &data.missing.0,
+        missing: &data.missing,
         edit_link: switch.map(|_| link("/campaign/edit", &[("name", &spec.name)])),
         switch,
         commands,
@@ -150,20 +151,23 @@ pub(super) async fn show(visit: Visit) -> Answer {
 async fn read(visit: &Visit) -> Result<Data, Problem> {
     let (client, name) = (&visit.client, visit.query.get("name"));
     // Reports and lift without a name would cover all campaigns, so the name is checked first.
-    let campaign = client.get_campaign(name).await?;
+    let campaign = visit.campaign(name).await?;
     let request = || GetReportRequest { campaign: name.to_owned(), ..Default::default() };
     let (explain, reports, lift, changes) = tokio::join!(
-        in_time(client.explain_campaign(ExplainCampaignRequest { name: name.to_owned() })),
-        join_all(REPORTS.map(|(by, _)| in_time(read_report(visit, vec![by], request())))),
-        in_time(client.lift(GetLiftRequest { campaign: name.to_owned(), owner: String::new() })),
-        in_time(client.list_campaign_changes(ListCampaignChangesRequest { name: name.to_owned() })),
+        within(PART_MAX, client.explain_campaign(ExplainCampaignRequest { name: name.to_owned() })),
+        join_all(REPORTS.map(|(by, _)| within(PART_MAX, read_report(visit, vec![by], request())))),
+        within(PART_MAX, client.lift(GetLiftRequest { campaign: name.to_owned(), owner: String::new() })),
+        within(PART_MAX, client.list_campaign_changes(ListCampaignChangesRequest { name: name.to_owned() })),
     );
     let mut missing = Missing::default();
-    let explain = missing.note("The checklist and the projection", explain);
-    let titles = REPORTS.iter().map(|(_, title)| format!("The figures by {}", title.to_lowercase()));
-    let reports = titles.zip(reports).map(|(title, report)| missing.note(&title, report)).collect();
-    let (lift, changes) = (missing.note("The lift", lift), missing.note("The change log", changes));
-    Ok(Data { campaign, explain, reports, lift, changes, missing })
+    let explain = missing.note("the delivery checklist", explain);
+    let parts = REPORTS.iter().map(|(by, _)| match by {
+        ReportDimension::Day | ReportDimension::Hour => "the charts",
+        _ => "the results",
+    });
+    let reports = parts.zip(reports).map(|(part, report)| missing.note(part, report)).collect();
+    let (lift, changes) = (missing.note("the lift", lift), missing.note("the change log", changes));
+    Ok(Data { campaign, explain, reports, lift, changes, missing: missing.into_messages() })
 }
 
 impl Delivery {

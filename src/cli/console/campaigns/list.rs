@@ -11,6 +11,7 @@ use crate::{
     campaign::list::{Filter, State},
     console::{
         fields::Fields,
+        missing::silent_shards,
         problem::Problem,
         text,
         visit::{Answer, Section, Visit},
@@ -46,15 +47,19 @@ pub(super) struct Listed {
     next_page: String,
     pub(super) total: Option<u64>,
     missing_shards: Vec<u32>,
+    /// A cluster that is being upgraded sorts by name, whatever the request asks for.
+    #[serde(skip)]
+    is_by_name: bool,
 }
 
 impl Listed {
     /// Reads one page. Shards that do not answer are left out.
     pub(super) async fn read(visit: &Visit, request: ListCampaignsRequest) -> Result<Self, Problem> {
         let request = ListCampaignsRequest { allow_missing_shards: true, ..request };
-        let ListCampaignsResponse { campaigns, next_page_token, total, missing_shards, .. } =
-            visit.client.list_campaigns(request).await?;
-        Ok(Self { campaigns, more: !next_page_token.is_empty(), next_page: next_page_token, total, missing_shards })
+        let response = visit.client.list_campaigns(request).await?;
+        let is_by_name = response.order() == CampaignOrder::Name;
+        let ListCampaignsResponse { campaigns, next_page_token: next_page, total, missing_shards, .. } = response;
+        Ok(Self { campaigns, more: !next_page.is_empty(), next_page, total, missing_shards, is_by_name })
     }
 
     pub(super) fn rows(&self, currency: &str) -> Vec<Row> {
@@ -63,11 +68,10 @@ impl Listed {
 
     /// A sentence about the shards that did not answer, if there are any.
     pub(super) fn missing(&self) -> Option<String> {
-        let shards: Vec<String> = self.missing_shards.iter().map(u32::to_string).collect();
-        let (noun, pronoun) = if shards.len() == 1 { ("Shard", "its") } else { ("Shards", "their") };
-        (!shards.is_empty()).then(|| {
-            format!("{noun} {} did not answer, so {pronoun} campaigns are missing from the list.", shards.join(", "))
-        })
+        let shards = &self.missing_shards;
+        let pronoun = if shards.len() == 1 { "its" } else { "their" };
+        (!shards.is_empty())
+            .then(|| format!("{}, so {pronoun} campaigns are missing from the list.", silent_shards(shards)))
     }
 }
 
@@ -80,6 +84,8 @@ struct Page<'a> {
     /// Whether one of the filters that are hidden at first is set.
     has_more_filters: bool,
     is_by_name: bool,
+    /// Whether the cluster has sorted by name although the visitor asked for another order.
+    is_order_ignored: bool,
     /// Why the filters were refused.
     error: Option<String>,
     missing: Vec<String>,
@@ -98,8 +104,9 @@ pub(super) async fn show(visit: Visit) -> Answer {
     };
     let (listed, error) = match listed {
         Ok(listed) => (listed, None),
-        Err(problem) if problem.status == StatusCode::BAD_REQUEST && !query.wants_json() => {
-            (Listed::default(), Some(text::sentence(&problem.failure.to_string())))
+        Err(problem) if query.wants_json() => return Err(problem),
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST || problem.needs_upgrade() => {
+            (Listed::default(), Some(problem))
         }
         Err(problem) => return Err(problem),
     };
@@ -113,10 +120,11 @@ pub(super) async fn show(visit: Visit) -> Answer {
         is_filtered: given().next().is_some(),
         has_more_filters: given().any(|name| !matches!(name, "search" | "state")),
         is_by_name,
-        error,
+        is_order_ignored: listed.is_by_name && !is_by_name,
+        error: error.as_ref().map(Problem::text),
         missing: Vec::from_iter(listed.missing()),
         rows: listed.rows(&visit.info.currency),
-        total: listed.total,
+        total: listed.total.filter(|_| listed.missing_shards.is_empty()),
         first_link: (!is_first).then(|| query.with("page", "").link("/campaigns")),
         next_link: listed.more.then(|| query.with("page", &listed.next_page).link("/campaigns")),
         command: text::command(["campaign", "list"].map(String::from).into_iter().chain(options).chain(order)),
@@ -126,8 +134,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let is_live = is_first && sees_all && listed.total.is_some_and(|total| total <= LIVE_CAMPAIGNS_MAX);
     let show = if is_live { Visit::show_live } else { Visit::show };
     let mut response = show(&visit, Section::Campaigns, "Campaigns", &page, &listed);
-    if page.error.is_some() {
-        *response.status_mut() = StatusCode::BAD_REQUEST;
+    if let Some(problem) = error {
+        *response.status_mut() = problem.status;
     }
     Ok(response)
 }

@@ -12,7 +12,7 @@ use axum::{
 use serde::Serialize;
 
 use super::{
-    Missing, in_time,
+    PART_MAX,
     list::Listed,
     read_report,
     results::Results,
@@ -24,6 +24,7 @@ use crate::{
     console::{
         chart::Unit,
         fields::{Fields, link},
+        missing::{Missing, within},
         problem::Problem,
         text::{self, count, money},
         visit::{Answer, Section, Visit, json},
@@ -54,7 +55,7 @@ struct PeriodForm<'a> {
 
 impl<'a> PeriodForm<'a> {
     fn new(path: &'static str, query: &'a Fields, refusal: Option<&Problem>) -> Self {
-        let error = refusal.map(|problem| text::sentence(&problem.failure.to_string()));
+        let error = refusal.map(Problem::text);
         Self { path, query, period: period(query), error }
     }
 
@@ -62,7 +63,7 @@ impl<'a> PeriodForm<'a> {
         self.query.with("period", period).link(self.path)
     }
 
-    /// Gives a page that shows a refusal its status.
+    /// Sets the status 400 if the period was refused.
     fn finish(&self, mut response: Response) -> Response {
         if self.error.is_some() {
             *response.status_mut() = StatusCode::BAD_REQUEST;
@@ -83,7 +84,7 @@ fn days_of(report: &Report) -> String {
     }
 }
 
-/// Runs the work on a large report outside the threads that serve rankers.
+/// Builds a response on a blocking thread, because a large report would hold up the other pages.
 async fn aside(work: impl FnOnce() -> Response + Send + 'static) -> Answer {
     Ok(tokio::task::spawn_blocking(work).await.map_err(anyhow::Error::from)?)
 }
@@ -92,6 +93,7 @@ async fn aside(work: impl FnOnce() -> Response + Send + 'static) -> Answer {
 #[template(path = "campaigns/owners.html")]
 struct Owners<'a> {
     form: PeriodForm<'a>,
+    missing: &'a [String],
     /// The days in words, and the owners.
     results: Option<(String, Results)>,
     command: String,
@@ -105,22 +107,25 @@ impl Owners<'_> {
 
 pub(super) async fn show_all(visit: Visit) -> Answer {
     let request = GetReportRequest { period: period(&visit.query).to_owned(), ..Default::default() };
-    let report = read_report(&visit, vec![ReportDimension::Owner], request).await.map_err(Problem::from);
-    let report = match report {
-        Err(problem) if problem.status != StatusCode::BAD_REQUEST || visit.query.wants_json() => return Err(problem),
-        report => report,
+    let mut missing = Missing::default();
+    let (report, refusal) = match read_report(&visit, vec![ReportDimension::Owner], request).await {
+        Err(problem) if visit.query.wants_json() => return Err(problem),
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, Some(problem)),
+        report => (missing.note_unless_refused("the spend by owner", report)?, None),
     };
+    let missing = missing.into_messages();
     aside(move || {
         let results = |report: &Report| {
             let unit = Unit::Money(&report.summary.currency);
             (days_of(report), Results::new("Owner", ReportDimension::Owner, &report.rows, unit, OWNERS_SHOWN))
         };
         let page = Owners {
-            form: PeriodForm::new("/owners", &visit.query, report.as_ref().err()),
-            results: report.as_ref().ok().map(results),
+            form: PeriodForm::new("/owners", &visit.query, refusal.as_ref()),
+            missing: &missing,
+            results: report.as_ref().map(results),
             command: text::command(["report", period(&visit.query), "--time-zone", "UTC"]),
         };
-        page.form.finish(visit.show(Section::Owners, "Owners", &page, &report.as_ref().ok()))
+        page.form.finish(visit.show(Section::Owners, "Owners", &page, &report))
     })
     .await
 }
@@ -131,7 +136,7 @@ struct Data {
     days: Option<Report>,
     statement: Option<Report>,
     list: Option<Listed>,
-    missing: Missing,
+    missing: Vec<String>,
 }
 
 #[derive(Template)]
@@ -178,21 +183,22 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let name = owner(&visit)?;
     let (page_size, order) = (CAMPAIGNS_SHOWN, CampaignOrder::Behind.into());
     let (days, statement, list) = tokio::join!(
-        in_time(read_report(&visit, vec![ReportDimension::Day], request(&visit, &name))),
-        in_time(read_report(&visit, report::STATEMENT.into(), request(&visit, &name))),
-        in_time(Listed::read(
-            &visit,
-            ListCampaignsRequest { owner: name.clone(), page_size, order, ..Default::default() }
-        )),
+        within(PART_MAX, read_report(&visit, vec![ReportDimension::Day], request(&visit, &name))),
+        within(PART_MAX, read_report(&visit, report::STATEMENT.into(), request(&visit, &name))),
+        within(
+            PART_MAX,
+            Listed::read(&visit, ListCampaignsRequest { owner: name.clone(), page_size, order, ..Default::default() })
+        ),
     );
     let mut missing = Missing::default();
     let (days, statement, refusal) = match days {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST && visit.query.wants_json() => return Err(problem),
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, None, Some(problem)),
-        days => (missing.note("The spend by day", days), missing.note("The statement", statement), None),
+        days => (missing.note("the spend by day", days), missing.note("the statement", statement), None),
     };
-    let list = missing.note("The campaigns", list);
-    missing.0.extend(list.as_ref().and_then(Listed::missing));
+    let list = missing.note("the campaigns", list);
+    let mut missing = missing.into_messages();
+    missing.extend(list.as_ref().and_then(Listed::missing));
     aside(move || {
         let data = Data { days, statement: statement.map(Report::into_statement), list, missing };
         let currency = &visit.info.currency;
@@ -204,7 +210,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         let page = Owner {
             name: &name,
             form: PeriodForm::new("/owner", &visit.query, refusal.as_ref()),
-            missing: &data.missing.0,
+            missing: &data.missing,
             figures: data.days.as_ref().map(figures).unwrap_or_default(),
             spend: data.days.as_ref().map(spend),
             statement: data.statement.as_ref().map(|statement| Statement::new(statement, &name)),

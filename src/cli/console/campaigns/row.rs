@@ -1,4 +1,4 @@
-//! How one campaign stands, as lists and its own page show it.
+//! The state and progress of one campaign, as the lists and the campaign's own page show them.
 
 use andante_api::v1::{Campaign, CampaignPhase};
 
@@ -12,8 +12,8 @@ use crate::{
     look::of_plan,
 };
 
-/// A campaign is behind if it lacks at least two plays and has less than this share of its plan. The API then gives a
-/// reason.
+/// A campaign is behind if it has delivered less than this share of its plan, and is at least two plays short. The API
+/// uses the same share to decide whether a campaign is on plan.
 const BEHIND_SHARE: f64 = 0.95;
 
 pub(super) struct Row {

@@ -64,7 +64,7 @@ pub(super) fn periods(rows: &[ReportRow], zone: &TimeZone, unit: Unit) -> Vec<Pe
     rows.iter().filter_map(period).collect()
 }
 
-/// The times of a day such as `2027-03-14`.
+/// The start and the end of a day such as `2027-03-14`.
 fn day_ms(day: &str, zone: &TimeZone) -> Option<Range<u64>> {
     let start_ms = |date: Date| u64::try_from(zone.to_timestamp(date.into()).ok()?.as_millisecond()).ok();
     let date: Date = day.parse().ok()?;

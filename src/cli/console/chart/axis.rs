@@ -15,17 +15,17 @@ const TIME_STEPS: u64 = 7;
 const MINUTE_MS: u64 = 60_000;
 
 pub(super) struct Tick {
-    /// From the left or from the top.
+    /// The position in percent of the axis, measured from the left or from the top.
     pub(super) percent: f64,
     pub(super) label: String,
 }
 
-/// How far into these times a moment is, from 0 to 1.
+/// The position of a moment within a range of times, from 0 at its start to 1 at its end.
 pub(super) fn share(times_ms: &Range<u64>, at_ms: u64) -> f64 {
     (at_ms.saturating_sub(times_ms.start) as f64 / times_ms.end.saturating_sub(times_ms.start).max(1) as f64).min(1.0)
 }
 
-/// Round amounts from 0 to at least `highest`, and the last of them.
+/// Returns ticks at round amounts from 0 to at least `highest`, and the amount at the top of the axis.
 pub(super) fn amounts(highest: u64, unit: Unit) -> (f64, Vec<Tick>) {
     let one = if matches!(unit, Unit::Plays) { 1.0 } else { 1e6 };
     let highest = if highest == 0 { one } else { highest as f64 };

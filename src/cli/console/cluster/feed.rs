@@ -5,9 +5,9 @@ use std::time::Duration;
 use andante_api::v1::{GetFeedStatusResponse, Role};
 use tokio::{sync::Mutex, time::Instant};
 
-use super::{Badge, STATUS_AGE_MAX_MS, promptly};
+use super::{Badge, QUICK_CALL_MAX, STATUS_AGE_MAX_MS};
 use crate::{
-    console::{problem::Problem, text::count, visit::Visit},
+    console::{missing::within, problem::Problem, text::count, visit::Visit},
     look::{counted, mb},
     time,
 };
@@ -25,7 +25,7 @@ impl SharedFeed {
         if !visit.may(Role::Feed) || !visit.info.owners.is_empty() {
             return Ok(None);
         }
-        self.recent_or(Instant::now, promptly(visit.client.feed_status())).await.map(Some)
+        self.recent_or(Instant::now, within(QUICK_CALL_MAX, visit.client.feed_status())).await.map(Some)
     }
 
     async fn recent_or(&self, now: impl Fn() -> Instant, fresh: impl Future<Output = Read>) -> Read {
@@ -35,7 +35,8 @@ impl SharedFeed {
             return read.clone();
         }
         let read = fresh.await;
-        // An outage is shared too, so that pages do not wait for it one after the other. A refusal is one visitor's.
+        // A failure of the cluster is shared too, so that pages do not wait for it one after the other. A refusal is
+        // not shared, because it depends on the visitor's token.
         if read.as_ref().err().is_none_or(|problem| problem.status.is_server_error()) {
             *latest = Some((now(), read.clone()));
         }

@@ -5,9 +5,10 @@ use askama::Template;
 use axum::http::StatusCode;
 use futures::future::join_all;
 
-use super::{Badge, Missing, node_list, promptly, recent_status};
+use super::{Badge, QUICK_CALL_MAX, directory_outage, node_list, recent_status};
 use crate::{
     console::{
+        missing::{Missing, unless_down, within},
         problem::Problem,
         text::{self, sentence},
         visit::{Answer, Section, Visit},
@@ -43,11 +44,12 @@ pub(super) async fn list(visit: Visit) -> Answer {
         return Err(problem.clone());
     }
     let mut missing = Missing::default();
-    let operations = missing.note("The operations", operations)?;
-    let nodes = missing.note("The nodes", status)?.unwrap_or_default().nodes;
+    let operations = missing.note_unless_refused("the operations", operations)?;
+    let nodes = missing.note_unless_refused("the nodes", status)?.unwrap_or_default().nodes;
+    let missing = missing.into_messages();
     let (open, ended): (Vec<_>, Vec<_>) = operations.iter().flatten().partition(|operation| operation.is_open());
     let page = ListPage {
-        missing: &missing.0,
+        missing: &missing,
         is_listed: operations.is_some(),
         open: open.into_iter().map(Shown::new).collect(),
         not_shown: ended.len().saturating_sub(ENDED_MAX),
@@ -59,7 +61,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
 
 /// All operations. The API's list lacks the progress within steps, so the open ones are read again.
 async fn listed(visit: &Visit) -> Result<Vec<OperationView>, Problem> {
-    let mut operations = promptly(operation::list(&visit.client, false)).await?;
+    let mut operations = within(QUICK_CALL_MAX, operation::list(&visit.client, false)).await?;
     let open = operations.iter_mut().filter(|operation| operation.is_open()).take(FOLLOWED_MAX);
     join_all(open.map(|listed| async move {
         if let Ok(detailed) = operation::get(&visit.client, listed.operation).await {
@@ -83,7 +85,7 @@ struct OnePage<'a> {
 pub(super) async fn one(visit: Visit) -> Answer {
     let no_number = |_| Problem::new(StatusCode::BAD_REQUEST, "The field id must be the number of an operation.");
     let id = visit.query.get("id").parse().map_err(no_number)?;
-    let operation = operation::get(&visit.client, id).await?;
+    let operation = unless_down(operation::get(&visit.client, id), directory_outage(&visit)).await?;
     let changes = operation.changes.iter();
     let page = OnePage {
         shown: Shown::new(&operation),
@@ -125,7 +127,7 @@ struct Shown<'a> {
     begun: String,
     /// The time that it will still take, or that it took.
     duration: String,
-    /// It is empty if nothing is known to be copied.
+    /// How many megabytes have been copied. It is empty if the total is zero or not known.
     copied: String,
     /// The result, or what the operation waits for.
     news: String,

@@ -10,7 +10,7 @@ use askama::Template;
 use serde::Serialize;
 
 use super::{
-    Badge, Missing,
+    Badge,
     feed::{Feed, SharedFeed},
     picture::{self, NodeShards},
     recent_status,
@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     console::{
+        missing::Missing,
         text::{self, count, sentence},
         visit::{Answer, Section, Visit},
     },
@@ -51,15 +52,16 @@ struct Page<'a> {
 pub(super) async fn page(visit: Visit, shared_feed: Arc<SharedFeed>) -> Answer {
     let (status, feed) = tokio::join!(recent_status(&visit), shared_feed.read(&visit));
     let mut missing = Missing::default();
-    let status = missing.note("The status of the cluster", status)?;
-    let feed = missing.note("The readers of the feed", feed)?.flatten();
+    let status = missing.note_unless_refused("the status of the cluster", status)?;
+    let feed = missing.note_unless_refused("the status of the feed", feed)?.flatten();
+    let missing = missing.into_messages();
     let page = Page {
-        missing: &missing.0,
+        missing: &missing,
         cluster: status.as_ref().map(Cluster::new),
         is_operator: visit.may(Role::Operator),
         feed: feed.as_ref().map(Feed::new),
     };
-    let data = Data { status: status.as_ref(), feed: feed.as_ref(), missing: &missing.0 };
+    let data = Data { status: status.as_ref(), feed: feed.as_ref(), missing: &missing };
     Ok(visit.show_live(Section::Cluster, "Cluster", &page, &data))
 }
 

@@ -6,12 +6,13 @@ use askama::Template;
 use axum::http::StatusCode;
 
 use super::{
-    Missing, node_list,
+    directory_outage, node_list,
     picture::{self, NodeShards},
 };
 use crate::{
     console::{
         fields::Fields,
+        missing::{Missing, unless_down},
         problem::Problem,
         text::{self, sentence},
         visit::{Answer, Section, Visit},
@@ -92,22 +93,23 @@ impl<'a> StepRow<'a> {
 pub(super) async fn page(visit: Visit) -> Answer {
     let wanted = Wanted::of(&visit.query).map_err(|why| Problem::new(StatusCode::BAD_REQUEST, why))?;
     // The plan is made for the cluster as it is now, so an older status would not fit it.
-    let (plan, status) =
-        tokio::join!(operation::make_plan(&visit.client, wanted.spec.clone(), None), visit.client.cluster_status());
+    let plan = unless_down(operation::make_plan(&visit.client, wanted.spec.clone(), None), directory_outage(&visit));
+    let (plan, status) = tokio::join!(plan, visit.client.cluster_status());
     let mut missing = Missing::default();
-    let (plan, refusal) = match plan.map_err(Problem::from) {
+    let (plan, refusal) = match plan {
         Err(problem) if visit.query.wants_json() => return Err(problem),
-        Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
-            (None, Some(sentence(&problem.failure.to_string())))
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST || problem.needs_upgrade() => {
+            (None, Some(problem.text()))
         }
-        other => (missing.note("The plan", other)?, None),
+        other => (missing.note_unless_refused("the plan", other)?, None),
     };
-    let status = missing.note("The present places of the shards", status.map_err(Problem::from))?;
+    let status = missing.note_unless_refused("the current placement of the shards", status.map_err(Problem::from))?;
+    let missing = missing.into_messages();
     let resting = (wanted.spec.kind() == OperationKind::Maintain).then_some(wanted.spec.node_id);
     let title = format!("Preview: {}", title(&wanted.spec));
     let page = Page {
         title: &title,
-        missing: &missing.0,
+        missing: &missing,
         refusal,
         warning: status.as_ref().and_then(warning),
         plan: plan.as_ref().map(|plan| {

@@ -41,7 +41,7 @@ pub(crate) fn option(name: &str, value: &str) -> Vec<String> {
     if value.starts_with('-') { vec![format!("--{name}={value}")] } else { vec![format!("--{name}"), value.to_owned()] }
 }
 
-/// It is `None` for a list with an entry that an option would split.
+/// Returns `None` if a list has an entry that the command would split, so that options cannot express it.
 fn option_value(setting: &Setting, spec: &CampaignSpec) -> Option<String> {
     if let Some(entries) = setting.entries(spec).filter(|entries| !entries.is_empty()) {
         let joined = entries.join(",");

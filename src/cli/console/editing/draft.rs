@@ -219,7 +219,8 @@ fn parse_one(setting: &Setting, typed: &str, currency: &str, spec: &mut Campaign
     })
 }
 
-/// Adds the violations. Beside an input that could not be read, only those count that depend on no other input.
+/// Adds the violations to the errors. If an input could not be parsed, violations that involve several inputs are left
+/// out, because they may only follow from that input.
 fn add_violations(errors: &mut Errors, violations: &[FieldViolation]) {
     let (wording, is_complete) = (settings::wording(), errors.is_empty());
     for FieldViolation { field, description, .. } in violations {

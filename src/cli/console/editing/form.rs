@@ -32,7 +32,7 @@ use crate::{
     failure::{Failure, NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
 };
 
-/// Where a form is and what it is about.
+/// The title of a form and the addresses that it leads to.
 struct Place {
     title: String,
     /// The address that the form is sent to.
@@ -121,7 +121,7 @@ pub(super) async fn send_edit(visit: Visit, form: Fields) -> Answer {
 }
 
 async fn editable(visit: &Visit, name: &str) -> Result<Campaign, Problem> {
-    let campaign = visit.client.get_campaign(name).await?;
+    let campaign = visit.campaign(name).await?;
     if matches!(campaign.state(), CampaignState::Ended | CampaignState::Deleting) {
         return Err(Problem::new(StatusCode::CONFLICT, "this campaign was ended or deleted, so it cannot be edited"));
     }
@@ -163,7 +163,8 @@ async fn proceed(visit: &Visit, form: &Fields, draft: Draft, current: Option<&Ca
             if visit.query.wants_json() {
                 return Err(failure.into());
             }
-            errors.add("", &format!("the cluster did not confirm the change. It is safe to try again.\n{failure}"));
+            let why = Problem::from(failure).text();
+            errors.add("", &format!("the cluster did not confirm the change. It is safe to try again.\n{why}"));
         }
         Err(failure) => return refuse(visit, &draft, errors_of(failure)?),
     }
@@ -183,7 +184,7 @@ async fn check(visit: &Visit, plan: &Plan, current: Option<&Campaign>) -> Result
             return Ok(());
         }
         Some(_) => {}
-        None => match visit.client.get_campaign(&plan.given.name).await.map_err(Failure::from) {
+        None => match visit.campaign(&plan.given.name).await.map_err(Failure::from) {
             Ok(_) => return Err(taken()),
             Err(failure) if failure.exit == NOT_FOUND => {}
             Err(failure) => return Err(failure),
@@ -221,12 +222,18 @@ async fn apply(visit: &Visit, plan: &Plan, current: Option<&Campaign>, request_i
 fn errors_of(failure: Failure) -> Result<Errors, Problem> {
     let (wording, mut errors) = (settings::wording(), Errors::default());
     for (path, why) in failure.violations() {
-        errors.add(settings::of_path(path).map_or("", |setting| setting.name), &wording.violation(path, why));
+        // An error of the settings as a whole has no input whose label could precede it.
+        let error = if path == "spec" { wording.text(why) } else { wording.violation(path, why) };
+        errors.add(settings::of_path(path).map_or("", |setting| setting.name), &error);
     }
     match failure.code() {
         Some("UNAUTHENTICATED") => return Err(failure.into()),
         Some("ABORTED") => {
             errors.add("", "somebody else changed the campaign at the same moment. Review the form again")
+        }
+        _ if failure.exit == UNAVAILABLE => {
+            let why = Problem::from(failure).text();
+            errors.add("", &format!("nothing was changed, because the cluster did not answer. Try again.\n{why}"));
         }
         _ if errors.is_empty() => errors.add("", &failure.worded(&wording).to_string()),
         _ => {}

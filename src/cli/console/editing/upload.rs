@@ -27,6 +27,7 @@ use crate::{
         sheet::Findings,
     },
     console::{
+        missing::{shard_outage, unless_down},
         problem::Problem,
         text,
         visit::{Answer, Section, Visit},
@@ -161,7 +162,8 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
     let (is_confirmed, now_ms) = (sent.fields.get("step") == "apply", visit.info.now_ms);
     let origin_ms = sent.fields.get("reviewed-at").parse().ok().filter(|_| is_confirmed).unwrap_or(now_ms);
     let (campaigns, findings) = read(file.clone(), options.clone(), origin_ms).await?;
-    let versions = versions(visit, &campaigns).await?;
+    let versions =
+        unless_down(versions(visit, &campaigns), shard_outage(visit)).await.map_err(|problem| *problem.failure)?;
     let fingerprint = fingerprint(file, &options, &versions);
     let is_applied = is_confirmed && sent.fields.get("fingerprint") == fingerprint;
 
@@ -272,7 +274,8 @@ fn pin(request: &mut ImportCampaignsRequest, version: Option<BaseVersion>) {
     }
 }
 
-/// Describes the first new campaigns. The API only counts them, so they are the missing ones without another remark.
+/// Describes the first new campaigns. The API only counts them. They are therefore derived here, as the campaigns that
+/// did not exist before and were neither refused nor skipped.
 fn created<'a>(
     imported: &Imported,
     missing: &'a [(u64, CampaignSpec)],

@@ -33,7 +33,7 @@ pub(in crate::console::editing) struct Sent {
 
 #[derive(Debug, Clone)]
 pub(super) struct File {
-    /// What the visitor calls it. It is only ever shown.
+    /// The file name that the browser has sent. It is only displayed, and never used as a path.
     pub(super) title: String,
     pub(super) bytes: Vec<u8>,
 }
