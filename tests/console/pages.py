@@ -7,7 +7,6 @@ browser to save time, so they run in the order of their numbers.
 import json
 import os
 import signal
-import subprocess
 import tempfile
 import unittest
 from contextlib import ExitStack
@@ -15,21 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from checks import MARKUP, Tab, used_routes
-from harness import PATIENCE_S, Demo, chromium, crawl
+from commands import NODES, PROGRAM, andante
+from harness import Demo, chromium, crawl
 from playwright.sync_api import Browser
 
-PROGRAM = os.environ["CONSOLE_PROGRAM"]
-NODES = os.environ["CONSOLE_NODES"].split(",")
 CAMPAIGNS = 200
 SETTINGS = {"owner": MARKUP, "track": "nl-01\nnl-02", "end": "+30d", "budget": "500.00", "price": "0.02"}
-
-
-def andante(*words: str) -> Any:
-    """Runs a command on the cluster of three nodes, and returns its JSON."""
-    options = ["--addr", NODES[0], "--json", f"--timeout-ms={PATIENCE_S}s"]
-    done = subprocess.run([PROGRAM, *words, *options], capture_output=True, text=True)
-    assert done.returncode == 0, f"{words}: {done.stdout} {done.stderr}"
-    return json.loads(done.stdout.splitlines()[-1])
 
 
 def spec(name: str) -> Any:

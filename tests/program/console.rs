@@ -1,9 +1,10 @@
-//! The web console on real nodes. `safety` checks what it refuses, and the tests in `tests/console` drive its pages in
-//! Chromium.
+//! The web console on real nodes. `safety` checks what it refuses, `cluster` how it depends on the cluster, and the
+//! tests in `tests/console` drive its pages in Chromium.
 //!
 //! Without Chromium, Python or a package index the browser tests print that they were skipped, and with `CI=true` they
 //! fail.
 
+mod cluster;
 mod http;
 mod safety;
 
@@ -96,17 +97,23 @@ fn install() -> Result<PathBuf, String> {
     python_environment("console", &["--requirement".as_ref(), versions.as_ref()], std::slice::from_ref(&versions))
 }
 
+/// The command that runs one module of `tests/console`, or `None` if the test with this name has to be skipped.
+pub(crate) fn browser_tests(test: &str, module: &str) -> Option<Command> {
+    let mut tests = Command::new(or_skip(test, install())?);
+    tests.args(["-B", "-m", "unittest", module]).current_dir(repository("tests/console"));
+    tests.env("CONSOLE_PROGRAM", ANDANTE);
+    Some(tests)
+}
+
 #[test]
 fn every_page_and_action_works_in_a_browser() {
-    let Some(python) = or_skip("every_page_and_action_works_in_a_browser", install()) else { return };
+    let Some(mut tests) = browser_tests("every_page_and_action_works_in_a_browser", "pages") else { return };
     // The pages have deadlines, and the browser needs much processor time.
     let three = Cluster::start(Setup { alone: true, ..Setup::new(ANDANTE, 3, 3) });
     let empty = Guarded::start();
     three.until_healthy();
     let routes: Vec<String> = routes().iter().map(|(method, path)| format!("{method} {path}")).collect();
-    let mut tests = Command::new(python);
-    tests.args(["-B", "-m", "unittest", "pages"]).current_dir(repository("tests/console")).envs([
-        ("CONSOLE_PROGRAM", ANDANTE.to_owned()),
+    tests.envs([
         ("CONSOLE_ROUTES", routes.join(",")),
         ("CONSOLE_EMPTY_NODE", empty.cluster.members[0].grpc.to_string()),
         ("CONSOLE_EMPTY_TOKEN", empty.operator.clone()),

@@ -9,6 +9,7 @@ use andante_testkit::{
 use serde_json::Value;
 
 use super::Mode;
+use crate::{clients::succeed, console::browser_tests};
 
 const NOT_FOUND: i32 = 3;
 const REFUSED: i32 = 4;
@@ -151,6 +152,24 @@ fn a_move_whose_target_hangs_names_it_and_can_be_paused_and_cancelled() {
     assert_eq!(moving.json(&["ops", "watch", &operation], OPERATION_FAILED)["state"], "failed");
     moving.until_blamed(&["events"]);
     assert_eq!(moving.nodes_now(), moving.nodes);
+}
+
+#[test]
+fn the_console_follows_a_stuck_move_and_shows_a_lost_majority() {
+    let test = "the_console_follows_a_stuck_move_and_shows_a_lost_majority";
+    let Some(mut tests) = browser_tests(test, "outages") else { return };
+    let moving = Move::prepare(Mode::counted());
+    let status = moving.cluster.until_healthy();
+    let member = |node: u64| &moving.cluster.members[moving.cluster.position(&status, node)];
+    let pids = [1, 2].map(|i| member(moving.nodes[i]).pid().expect("the node runs").to_string());
+    let (operation, _) = moving.begin_with_hanging_target(&["--step-timeout", "1h"]);
+    tests.envs([
+        ("CONSOLE_NODES", member(moving.nodes[0]).grpc.to_string()),
+        ("CONSOLE_OTHER_PIDS", pids.join(",")),
+        ("CONSOLE_OPERATION", operation),
+        ("CONSOLE_TARGET", moving.to.to_string()),
+    ]);
+    succeed(&mut tests).unwrap_or_else(|problems| panic!("{problems}"));
 }
 
 #[test]

@@ -1,0 +1,19 @@
+"""Runs commands on the nodes that the Rust test has started and named in the environment."""
+
+import json
+import os
+import subprocess
+from typing import Any
+
+from harness import PATIENCE_S
+
+PROGRAM = os.environ["CONSOLE_PROGRAM"]
+NODES = os.environ["CONSOLE_NODES"].split(",")
+
+
+def andante(*words: str) -> Any:
+    """Runs a command through the first node, and returns its JSON."""
+    options = ["--addr", NODES[0], "--json", f"--timeout-ms={PATIENCE_S}s"]
+    done = subprocess.run([PROGRAM, *words, *options], capture_output=True, text=True)
+    assert done.returncode == 0, f"{words}: {done.stdout} {done.stderr}"
+    return json.loads(done.stdout.splitlines()[-1])
