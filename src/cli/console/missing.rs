@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(missing.into_messages(), expected);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_slow_call_is_given_up_only_during_an_outage() {
         let (checked, is_checked) = tokio::sync::oneshot::channel();
         let slow = async { is_checked.await.map_err(anyhow::Error::from) };

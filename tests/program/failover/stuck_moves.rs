@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use andante_testkit::{
-    cluster::{Cluster, until},
+    cluster::{Cluster, Setup, until},
     inject::{Injection, show, skip, strace},
 };
 use serde_json::Value;
@@ -30,7 +30,10 @@ struct Move {
 
 impl Move {
     fn prepare(mode: Mode) -> Self {
-        let cluster = Mode { shards: 1, ..mode }.start(4);
+        Self::within(Mode { shards: 1, ..mode }.start(4))
+    }
+
+    fn within(cluster: Cluster) -> Self {
         let status = cluster.until_balanced();
         let nodes = status.shards[0].target.clone();
         let to = status.nodes.iter().map(|node| node.node_id).find(|node| !nodes.contains(node)).expect("four nodes");
@@ -158,7 +161,10 @@ fn a_move_whose_target_hangs_names_it_and_can_be_paused_and_cancelled() {
 fn the_console_follows_a_stuck_move_and_shows_a_lost_majority() {
     let test = "the_console_follows_a_stuck_move_and_shows_a_lost_majority";
     let Some(mut tests) = browser_tests(test, "outages") else { return };
-    let moving = Move::prepare(Mode::counted());
+    // The browser needs much processor time.
+    let cluster = Cluster::start(Setup { alone: true, ..Mode { shards: 1, ..Mode::counted() }.setup(4) });
+    cluster.until_healthy();
+    let moving = Move::within(cluster);
     let status = moving.cluster.until_healthy();
     let member = |node: u64| &moving.cluster.members[moving.cluster.position(&status, node)];
     let pids = [1, 2].map(|i| member(moving.nodes[i]).pid().expect("the node runs").to_string());
