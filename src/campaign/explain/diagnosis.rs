@@ -61,6 +61,14 @@ pub(crate) struct Money {
     pub(crate) running_ms: u64,
 }
 
+impl Money {
+    /// Whether the billed plays and the expected ones are clearly short of the plan.
+    fn is_behind(&self) -> bool {
+        // Nobody can deliver a part of a play.
+        self.billed + self.expected < ON_PLAN_SHARE * self.planned && self.planned - self.billed >= 2.0
+    }
+}
+
 /// What blocks a running campaign.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Diagnosis {
@@ -107,8 +115,8 @@ impl Diagnosis {
     fn judge_traffic(&mut self, money: &Money, unbilled: LostReason) -> f64 {
         let funnel = self.funnel;
         let (candidates, needed) = (funnel.candidates(), funnel.needed());
-        let reach =
-            if needed > 0.0 { candidates * funnel.placeable_share() * money.billable_share / needed } else { 1.0 };
+        let placeable = candidates * funnel.placeable_share(money.is_behind());
+        let reach = if needed > 0.0 { placeable * money.billable_share / needed } else { 1.0 };
         let lost_share =
             |reason| if reason == unbilled { 1.0 - money.billable_share } else { funnel.lost_share(reason) };
         let is_of_tokens = |reason: &LostReason| matches!(reason, LostReason::NothingFree | LostReason::NoAllowance);
@@ -139,9 +147,8 @@ impl Diagnosis {
             // The owner must hear of these even before the campaign falls behind.
             first @ Some(LostReason::NoTraffic | LostReason::OnlyPreviews | LostReason::HeldBack) => first,
             first @ Some(_) if delivered < due => first,
-            // Nobody can deliver a part of a play.
+            _ if money.is_behind() => Some(LostReason::CatchingUp),
             _ if money.billed >= due || money.planned - money.billed < 2.0 => None,
-            _ if delivered < due => Some(LostReason::CatchingUp),
             first => first.or(Some(LostReason::AwaitsOutcomes)),
         }
     }
@@ -213,12 +220,16 @@ mod tests {
 
     /// The same traffic each second, of which the plan needs ten plays.
     fn funnel(opportunities: u64, offered: u64, claimed: u64, lost: &[(LostReason, u64)]) -> Funnel {
+        funnel_needing(0.01, [opportunities, offered, claimed], lost)
+    }
+
+    fn funnel_needing(per_ms: f64, [opportunities, offered, claimed]: [u64; 3], lost: &[(LostReason, u64)]) -> Funnel {
         let mut step = StepInput { opportunities, offered, claimed, takes: claimed, ..StepInput::default() };
         lost.iter().for_each(|(reason, count)| step.lost[*reason] = *count);
         let mut funnel = Funnel::default();
         while step.now_ms < NOW_MS {
             step.now_ms += 1_000;
-            funnel.observe(&step, 0.01);
+            funnel.observe(&step, per_ms);
         }
         funnel
     }
@@ -248,6 +259,41 @@ mod tests {
             (funnel(100, 0, 0, &[(NoAllowance, 13)]), NoAllowance),
         ] {
             assert_eq!(diagnose(funnel, BEHIND).explanation, Some(expected), "{funnel:?}");
+        }
+    }
+
+    /// The rate of a campaign that buys a thousand plays in a week.
+    const SMALL_PER_MS: f64 = 6.0 / 3_600_000.0;
+    const ON_PLAN: Money = Money { planned: BEHIND.billed, ..BEHIND };
+
+    #[test]
+    fn a_stage_that_passes_nothing_blocks_even_a_small_campaign() {
+        for (counts, lost, expected) in [
+            ([0, 0, 0], &[(RelevanceFloor, 5)][..], RelevanceFloor),
+            ([5, 0, 0], &[(HeldBack, 5)], HeldBack),
+            ([5, 5, 0], &[], NotClaimed),
+            ([5, 5, 0], &[(SlateFull, 5)], SlateFull),
+            ([5, 0, 0], &[(NoSlot, 5)], NoSlot),
+        ] {
+            for money in [BEHIND, ON_PLAN] {
+                let diagnosis = diagnose(funnel_needing(SMALL_PER_MS, counts, lost), money);
+                assert_eq!((diagnosis.first(), diagnosis.projected_plays), (Some(expected), money.billed));
+            }
+        }
+    }
+
+    #[test]
+    fn rare_passes_block_a_small_campaign_only_if_it_is_behind_and_they_have_stopped() {
+        for (seconds_ago, money, expected) in
+            [(30, BEHIND, None), (300, ON_PLAN, None), (300, BEHIND, Some(RelevanceFloor))]
+        {
+            let (mut funnel, mut step) = (Funnel::default(), StepInput::default());
+            step.lost[RelevanceFloor] = 5;
+            for second in (0..400).rev() {
+                (step.now_ms, step.opportunities) = (step.now_ms + 1_000, u64::from(second == seconds_ago));
+                funnel.observe(&step, SMALL_PER_MS);
+            }
+            assert_eq!(diagnose(funnel, money).first(), expected, "{seconds_ago} s ago, {money:?}");
         }
     }
 

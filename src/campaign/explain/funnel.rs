@@ -7,6 +7,10 @@ use crate::pacing::StepInput;
 const KEEP: f64 = 0.98;
 /// The counts also fade with time, because a campaign with little traffic steps seldom.
 const MEMORY_MS: f64 = 600_000.0;
+/// Half a candidate is assumed to have passed each stage, so that one loss does not look like the loss of everything.
+const ASSUMED_PASSED: f64 = 0.5;
+/// This many losses at one stage are not a coincidence.
+const LOSSES_MANY: f64 = 20.0;
 
 /// Decayed counts of a campaign's recent traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -92,10 +96,10 @@ impl Funnel {
         (self.elapsed_ms > 0.0).then(|| count / f64::from(self.elapsed_ms))
     }
 
-    /// The share that this reason takes of what reaches its stage. It is 0 for a reason that is no stage.
-    pub fn lost_share(&self, reason: LostReason) -> f64 {
+    /// What this reason has taken, and what has passed its stage. Both are 0 for a reason that is no stage.
+    fn stage(&self, reason: LostReason) -> (f64, f64) {
         let [opportunities, wins, takes] = [self.opportunities, self.wins, self.takes].map(f64::from);
-        let (lost, passed) = match reason {
+        match reason {
             LostReason::RelevanceFloor => (self.lost(reason), opportunities),
             LostReason::HeldBack => (self.lost(reason), (opportunities - self.lost(reason)).max(0.0)),
             LostReason::SlateFull => (self.lost(reason), takes),
@@ -104,18 +108,30 @@ impl Funnel {
                 ((wins - claimed).max(0.0), claimed)
             }
             _ if (reason as usize) < LostReason::COUNTED => (self.lost(reason), wins),
-            _ => return 0.0,
-        };
-        // Half a candidate counts as passed, so that one loss does not look like the loss of everything.
-        lost / (lost + passed + 0.5)
+            _ => (0.0, 0.0),
+        }
+    }
+
+    /// The share that this reason takes of what reaches its stage. It is 0 for a reason that is no stage.
+    pub fn lost_share(&self, reason: LostReason) -> f64 {
+        let (lost, passed) = self.stage(reason);
+        lost / (lost + passed + ASSUMED_PASSED)
     }
 
     /// The share of the candidates that could become placements if pacing accepted all of them.
-    pub(super) fn placeable_share(&self) -> f64 {
+    ///
+    /// A small campaign needs less than [`ASSUMED_PASSED`] in the time that the counts cover, so the assumption alone
+    /// would fulfil its plan. It is therefore dropped after many losses, if nothing has passed the stage or if the
+    /// campaign is behind its plan.
+    pub(super) fn placeable_share(&self, is_behind: bool) -> f64 {
         use LostReason::{HeldBack, NotClaimed, RelevanceFloor, SlateFull};
-        let stages = [RelevanceFloor, HeldBack, NotClaimed, SlateFull];
+        let passing = |(lost, passed): (f64, f64)| {
+            let is_clear = lost >= LOSSES_MANY && (passed == 0.0 || is_behind);
+            let passed = if is_clear { passed } else { passed + ASSUMED_PASSED };
+            passed / (lost + passed)
+        };
         let contests: f64 = LostReason::CONTESTS.into_iter().map(|reason| self.lost(reason)).sum();
-        let won = 1.0 - contests / (contests + f64::from(self.wins) + 0.5);
-        won * stages.into_iter().map(|reason| 1.0 - self.lost_share(reason)).product::<f64>()
+        let stages = [RelevanceFloor, HeldBack, NotClaimed, SlateFull].map(|reason| self.stage(reason));
+        stages.into_iter().chain([(contests, self.wins.into())]).map(passing).product()
     }
 }

@@ -105,7 +105,8 @@ fn of_blocked_tracks(facts: &Facts) -> DeliveryCheck {
     let (blocked, tracks) = (facts.blocked.len(), facts.campaign.spec.tracks.len());
     let finding = facts.blocked.first().map_or("None of its tracks is blocked.".to_owned(), |first| {
         let of_all = format!("{blocked} of {}", counted(tracks as u64, "track"));
-        format!("Blocks stop {of_all}. The reason for {:?} is {:?}.", first.track_id, first.reason)
+        let verb = if blocked == 1 { "is" } else { "are" };
+        format!("{of_all} {verb} blocked. The reason for {:?} is {:?}.", first.track_id, first.reason)
     });
     check(
         Condition::TracksAllowed,
