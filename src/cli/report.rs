@@ -163,7 +163,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     Output::copy(&mut Cursor::new(csv(&report, dialect, args.statement)))?;
-    remarks(&report.summary).into_iter().for_each(|remark| output.note(remark));
+    remarks(&report.summary, time::show).into_iter().for_each(|remark| output.note(remark));
     Ok(ExitCode::SUCCESS)
 }
 

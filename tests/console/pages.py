@@ -134,9 +134,13 @@ class Console(unittest.TestCase):
 
     def test_4_a_request_is_tried_and_operations_are_previewed(self) -> None:
         tab = self.open()
-        tab.page.goto("/try")
+        andante("campaign", "update", "ep-047", "--market", "DE", "--surface", "mix")
+        tab.page.goto("/campaign?name=ep-047")
+        tab.press("Try a request with its tracks")
+        filled = [tab.page.input_value(f"[name={name}]") for name in ("market", "surface", "candidate")]
+        self.assertEqual(filled, ["DE", "mix", "track-7:0.9"])
         candidates = "track-7:0.9\n<u/id=injected>:1"
-        tab.enter({"listener": MARKUP, "market": "SE", "surface": "radio", "candidate": candidates})
+        tab.enter({"listener": MARKUP, "candidate": candidates})
         tab.press("Try it")
         self.assertIn("ep-047", tab.text())
         tab.check()

@@ -3,7 +3,7 @@
 //! The request is a preview that is marked as a dry run. It reserves no money, and pacing learns nothing from its
 //! made-up relevances. The form is posted, so that a listener's id does not get into an address.
 
-use andante_api::v1::{CampaignDecision, DecisionReason, Role, ScoreRequest, ScoreResponse};
+use andante_api::v1::{CampaignDecision, CampaignSpec, DecisionReason, Role, ScoreRequest, ScoreResponse};
 use andante_campaign::merge::{Offer, Selection};
 use andante_files::value;
 use askama::Template;
@@ -18,7 +18,7 @@ use super::{
         control::{Control, Errors, Input},
         require,
     },
-    fields::Fields,
+    fields::{Fields, link},
     text,
     visit::{Answer, Section, Visit},
 };
@@ -45,6 +45,8 @@ const INPUTS: [(&str, &str, &str, &str); 5] = [
 /// The most campaigns that are shown for one candidate, and for all of them. The JSON has every decision.
 const PER_CANDIDATE_MAX: usize = 50;
 const DECISIONS_MAX: usize = 2_000;
+/// The most tracks in a link to the form, which keeps its address short.
+const LINKED_TRACKS_MAX: usize = 5;
 
 #[derive(Template)]
 #[template(path = "editing/trial.html")]
@@ -88,9 +90,18 @@ pub(super) fn routes() -> Routes {
     Routes::new().route("/try", get(ask).post(try_request))
 }
 
+/// A link to the form, filled in with a request that this campaign targets.
+pub(super) fn link_for(spec: &CampaignSpec) -> String {
+    let candidates: Vec<String> = spec.track_ids.iter().take(LINKED_TRACKS_MAX).map(|id| format!("{id}:0.9")).collect();
+    let (market, surface) = (spec.markets.first().map_or("US", String::as_str), spec.surfaces.first());
+    let surface = surface.map_or("", String::as_str);
+    link("/try", &[("market", market), ("surface", surface), ("candidate", &candidates.join("\n"))])
+}
+
 async fn ask(visit: Visit) -> Answer {
     require(&visit, Role::Score)?;
-    let (listener_id, surface) = ("test-listener", score::SURFACE);
+    let listener_id = "test-listener";
+    let surface = Some(visit.query.get("surface")).filter(|surface| !surface.is_empty()).unwrap_or(score::SURFACE);
     let form = visit.query.with("listener", listener_id).with("surface", surface);
     let data = json!({"listener_id": listener_id, "surface": surface});
     Ok(visit.show(Section::Trial, "Try a request", &page(&form, Errors::default(), None), &data))

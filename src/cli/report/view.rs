@@ -98,7 +98,7 @@ pub(super) fn table(report: &Report) -> String {
     if rows.iter().any(|row| row.kind() == ReportRowKind::Opening) {
         lines.push("The row (opening) has what was billed before the cluster began to keep a history.".into());
     }
-    lines.extend(remarks(summary));
+    lines.extend(remarks(summary, time::show));
     lines.join("\n")
 }
 
@@ -121,7 +121,7 @@ pub(super) fn statement(report: &Report) -> String {
     if parts.is_empty() {
         parts.push(format!("Nothing was billed {}.", heading(summary, "")));
     }
-    parts.extend(remarks(summary));
+    parts.extend(remarks(summary, time::show));
     parts.join("\n")
 }
 
@@ -131,14 +131,14 @@ fn decimals(rows: &[ReportRow]) -> usize {
 }
 
 /// What a reader must know before relying on the figures.
-pub(crate) fn remarks(summary: &ReportSummary) -> Vec<String> {
+pub(crate) fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> Vec<String> {
     let mut remarks = Vec::new();
     if summary.is_final {
         remarks.push("The amounts are final.".to_owned());
     } else if summary.final_from_ms > 0 {
         remarks.push(format!(
             "The amounts can still change. They are final from {} on.",
-            time::show(summary.final_from_ms)
+            show_time(summary.final_from_ms)
         ));
     }
     if summary.total.is_some_and(|total| total.unfunded > 0) {

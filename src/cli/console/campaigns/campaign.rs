@@ -25,7 +25,7 @@ use crate::{
         fields::link,
         missing::{Missing, within},
         problem::Problem,
-        text,
+        text, trial,
         visit::{Answer, Section, Visit},
     },
     lift,
@@ -65,6 +65,7 @@ struct Page<'a> {
     ends: String,
     missing: &'a [String],
     edit_link: Option<String>,
+    trial_link: Option<String>,
     /// The button that pauses or resumes the campaign: its title, and the last part of its form's address.
     switch: Option<(&'static str, &'static str)>,
     /// What each command does, and its line.
@@ -135,6 +136,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         ends: text::time(spec.end_ms, &spec.time_zone),
         missing: &data.missing,
         edit_link: switch.map(|_| link("/campaign/edit", &[("name", &spec.name)])),
+        trial_link: visit.may(Role::Score).then(|| trial::link_for(&spec)),
         switch,
         commands,
         figures: figures(campaign, &spec, unit),

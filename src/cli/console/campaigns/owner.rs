@@ -255,7 +255,7 @@ impl Statement {
             rows: report.rows.iter().take(CAMPAIGNS_SHOWN as usize).map(row).collect(),
             total: cells(report.summary.total),
             omitted: report.rows.len().saturating_sub(CAMPAIGNS_SHOWN as usize),
-            remarks: report::remarks(&report.summary),
+            remarks: report::remarks(&report.summary, |ms| text::time(ms, "UTC")),
             links: ["", "semicolon"].map(file),
             command: text::command(["report", &period, "--statement", &format!("--owner={owner}"), "--format", "csv"]),
         }

@@ -1,6 +1,7 @@
 //! The state and progress of one campaign, as the lists and the campaign's own page show them.
 
 use andante_api::v1::{Campaign, CampaignPhase};
+use andante_campaign::explain::LostReason;
 
 use crate::{
     campaign::list::{progress, share_of_plan},
@@ -40,7 +41,8 @@ impl Row {
         let is_behind = share_of_plan(campaign) < BEHIND_SHARE && planned.saturating_sub(delivered) / price >= 2;
         let (state, tone) = if is_behind { ("Behind plan", "warn") } else { standing(campaign.phase()) };
         let is_ahead = planned >= price && delivered >= planned;
-        let needs_reason = campaign.phase() == CampaignPhase::Running && !is_ahead;
+        let is_fine = is_ahead || !is_behind && campaign.explanation == LostReason::CatchingUp.text();
+        let needs_reason = campaign.phase() == CampaignPhase::Running && !is_fine;
         Self {
             title: if spec.display_name.is_empty() { spec.name.clone() } else { spec.display_name },
             link: link("/campaign", &[("name", &spec.name)]),
@@ -99,6 +101,26 @@ mod tests {
             };
             let row = Row::new(&campaign, "EUR");
             assert_eq!((row.state, &*row.budget), (expected, "1,000\u{a0}plays"), "{billed} of {planned_plays}");
+        }
+    }
+
+    #[test]
+    fn a_campaign_that_is_nearly_on_plan_shows_only_a_reason_that_blocks_it() {
+        for (billed, reason, is_shown) in [
+            (90, LostReason::CatchingUp, true),
+            (99, LostReason::CatchingUp, false),
+            (99, LostReason::RelevanceFloor, true),
+            (100, LostReason::RelevanceFloor, false),
+        ] {
+            let campaign = Campaign {
+                spec: Some(CampaignSpec { goal_plays: 1_000, ..Default::default() }),
+                ledger: Some(Ledger { billed, ..Default::default() }),
+                phase: CampaignPhase::Running.into(),
+                planned_plays: 100,
+                explanation: reason.text().to_owned(),
+                ..Default::default()
+            };
+            assert_eq!(!Row::new(&campaign, "EUR").reason.is_empty(), is_shown, "{reason:?} at {billed} %");
         }
     }
 }
