@@ -15,7 +15,7 @@ use andante_cluster::env::{Clock as _, Env};
 use anyhow::ensure;
 use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use self::{
     audience::Audience,
@@ -38,6 +38,9 @@ const ROUNDS_PER_HOUR: u32 = 6;
 const PAST: (u64, Duration) = (7, Duration::from_millis(15));
 /// In the present, this many requests are sent at this interval.
 const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
+/// The history has few requests an hour, so the checklists complain of too little traffic until they have seen live
+/// requests for this long.
+const WARM_UP: Duration = Duration::from_secs(4);
 /// Nothing here is urgent, so a slow machine gets time.
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// How long before the present some campaigns are paused, edited or blocked.
@@ -107,6 +110,8 @@ impl Showcase {
             self.change(release).await?;
         }
         self.play_until(0, progress).await;
+        progress.enter("starting the live traffic");
+        let _always_elapses = timeout(WARM_UP, self.play()).await;
         Ok(())
     }
 
