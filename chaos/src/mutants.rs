@@ -40,7 +40,7 @@ pub fn fault_of(id: &str) -> Option<&'static str> {
         "OldCopyAdmitted" => Some("old-copy"),
         "StandbyVotes" => Some("second-node-off"),
         "NothingHeldBack" => Some("majority-lost"),
-        "ReportedAddressIgnored" => Some("new-addresses"),
+        "JoinSettingIgnored" => Some("new-addresses"),
         "NoRelay" => Some("link-cut"),
         "PurgeTrustsClock" => Some("clock-wrong-at-start"),
         _ => None,

@@ -74,7 +74,7 @@ mutants! {
     GrantedToAnybody: "the leader sends a node allowances that were granted to other nodes",
     CapPerNode: "for frequency caps a node counts only its own placements",
     NothingHeldBack: "a cluster that continues without its majority holds no money back",
-    ReportedAddressIgnored: "a node ignores the addresses that its peers report for nodes that have moved",
+    JoinSettingIgnored: "a node that restarts does not look for its peers at the addresses of its `join` setting",
     NoRelay: "two nodes whose link is cut do not connect through a third one",
     PurgeTrustsClock: "a node purges campaigns by a clock that jumped while it was down",
     PastHistoryOverwritten: "the hours and days that leave a campaign's recent history replace the earlier ones",

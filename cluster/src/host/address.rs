@@ -121,9 +121,7 @@ pub(super) async fn find_peers(shared: Arc<Shared>, hints: Vec<String>) {
                     tracing::warn!(peer = failure.peer, why = failure.why, "a peer did not accept this node's address");
                 }
             }
-            if !mutant!(ReportedAddressIgnored) {
-                try_reported(&shared, reported).await;
-            }
+            try_reported(&shared, reported).await;
         }
         pause.sleep().await;
     }
@@ -168,7 +166,8 @@ fn guesses(shared: &Shared, hints: &[String]) -> BTreeSet<String> {
         return BTreeSet::new();
     }
     let known = unlinked.iter().flat_map(|node| shared.peers.possible_addresses(*node));
-    let mut guesses: BTreeSet<String> = known.chain(hints.iter().cloned()).collect();
+    let hints = hints.iter().filter(|_| !mutant!(JoinSettingIgnored));
+    let mut guesses: BTreeSet<String> = known.chain(hints.cloned()).collect();
     guesses.remove(&shared.member.address);
     for (_, address) in shared.peers.addresses().iter().filter(|(node, _)| !unlinked.contains(node)) {
         guesses.remove(address);
@@ -176,7 +175,8 @@ fn guesses(shared: &Shared, hints: &[String]) -> BTreeSet<String> {
     guesses
 }
 
-/// Tries the new addresses that other nodes have reported for the peers without a link.
+/// Tries the new addresses that other nodes have reported for the peers without a link. A relay would reach such a peer
+/// too, but nodes of feature level 3 do not relay.
 async fn try_reported(shared: &Shared, reported: Vec<PeerAddress>) {
     let (known, unlinked) = (shared.peers.addresses(), shared.peers.unlinked());
     let is_new =
