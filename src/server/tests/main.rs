@@ -10,7 +10,6 @@ mod guardrails;
 mod holders;
 mod leadership;
 mod lists;
-#[cfg(andante_mutants)]
 mod mutants;
 mod node;
 mod offers;

@@ -1,5 +1,7 @@
 //! Each seeded bug of the book makes one machine break an invariant. (Those of logs, actors and
 //! routers need a whole cluster.)
+//!
+//! Every build plays the scenarios without the bugs, so that they keep up with the book's commands.
 
 use std::sync::Arc;
 
@@ -62,7 +64,7 @@ impl Stage {
             (book.campaign(campaign_key("c")).unwrap().next_allowance, book.shard_time_ms() + 5_000)
         };
         let (campaign, holder) = (campaign_key("c"), Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 }));
-        let grant = proto::Grant { campaign, incarnation, number, n, holder, issue_until_ms };
+        let grant = proto::Grant { campaign, incarnation, number, n, holder, issue_until_ms, day: None };
         self.apply(Command::Tick(proto::Tick { grants: vec![grant], ..Default::default() }))
     }
 
@@ -77,7 +79,8 @@ impl Stage {
             listener: 1,
             ..proto::Outcome::default()
         };
-        let settle = proto::Settle { outcomes: vec![outcome], one_play: true, now_ms: 1, overflows: true };
+        let settle =
+            proto::Settle { outcomes: vec![outcome], one_play: true, now_ms: 1, overflows: true, ..Default::default() };
         self.apply(Command::Settle(settle)).outcomes().next().unwrap()
     }
 
@@ -183,6 +186,7 @@ fn each_bug_of_the_book_shows_once_it_is_chosen_and_only_then() {
     for (id, wrong) in WRONGS {
         assert!(!wrong(), "without {id}");
     }
+    #[cfg(andante_mutants)]
     for (id, wrong) in WRONGS {
         andante_machine::mutants::choose(id).unwrap();
         assert!(wrong(), "{id}");
