@@ -148,6 +148,28 @@ async fn a_majority_keeps_looking_for_a_moved_node_that_was_given_no_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_moved_node_finds_a_peer_at_the_address_that_a_third_node_reports() {
+    let mut five = Trio::start(true).await;
+    five.join().await;
+    five.join().await;
+    until("all nodes vote in the directory", || (0..5).all(|node| five.host(node).directory_voters().len() == 5)).await;
+    five.stop_all().await;
+    five.start_again(0).await;
+    five.start_again_at(1, vec![five.host(0).peer_addr().to_string()]).await;
+    let first = five.host(0).identity().node_id;
+    let reaches_first = async {
+        while !five.host(1).reports(soon()).await.get(&first).is_some_and(Result::is_ok) {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout_at(soon(), reaches_first).await.expect("the second node learns the address of the first");
+    // Two of five nodes cannot write their addresses into the directory, and the second can no longer relay to the first.
+    five.wires.isolate(0, [1]);
+    five.start_again_at(2, vec![five.host(1).peer_addr().to_string()]).await;
+    five.addresses_known(&[0, 1, 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_in_an_orderly_way_hands_over_first() {
     let mut trio = Trio::start(false).await;
     trio.host(0).submit(S0, add(1, 1), soon()).await.expect("applied");

@@ -1,4 +1,4 @@
-//! Up to three nodes of the toy machine in one process.
+//! A few nodes of the toy machine in one process.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ struct Node {
     host: Option<Host>,
 }
 
-/// Up to three nodes. Each start takes a new port.
+/// Three nodes, unless a test starts fewer or adds more. Each start takes a new port.
 pub(crate) struct Trio {
     /// Their network.
     pub(crate) wires: Arc<Wires>,

@@ -175,8 +175,8 @@ fn guesses(shared: &Shared, hints: &[String]) -> BTreeSet<String> {
     guesses
 }
 
-/// Tries the new addresses that other nodes have reported for the peers without a link. A relay would reach such a peer
-/// too, but nodes of feature level 3 do not relay.
+/// Tries the new addresses that other nodes have reported for the peers without a link. A relay is not enough, because
+/// the node that knows the address may be cut off from that peer, and nodes of feature level 3 do not relay.
 async fn try_reported(shared: &Shared, reported: Vec<PeerAddress>) {
     let (known, unlinked) = (shared.peers.addresses(), shared.peers.unlinked());
     let is_new =
