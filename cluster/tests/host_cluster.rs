@@ -1,4 +1,4 @@
-//! A cluster from one node to three, on in-memory stores and loopback: it grows by itself, survives the death of a
+//! A cluster of up to five nodes, on in-memory stores and loopback: it grows by itself, survives the death of a
 //! leader and new addresses, and every node serves every call.
 
 use std::{
@@ -162,8 +162,9 @@ async fn a_moved_node_finds_a_peer_at_the_address_that_a_third_node_reports() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout_at(soon(), reaches_first).await.expect("the second node learns the address of the first");
-    // Two of five nodes cannot write their addresses into the directory, and the second can no longer relay to the first.
+    tokio::time::timeout_at(soon(), reaches_first).await.expect("node 1 learns the address of node 0");
+    // Only two of the five nodes run, so the directory has no majority and still lists the old addresses. After this
+    // cut, node 1 cannot relay connections to node 0. Node 2 can then find node 0 only at the address that node 1 reports.
     five.wires.isolate(0, [1]);
     five.start_again_at(2, vec![five.host(1).peer_addr().to_string()]).await;
     five.addresses_known(&[0, 1, 2]).await;

@@ -15,7 +15,7 @@ use tokio::{
 };
 use tonic::service::Routes;
 
-use crate::toy::{add, env, factory, shards, soon, value};
+use crate::toy::{add, env, factory, knows_preferred_leaders, shards, soon, value};
 
 /// Longest wait for anything.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -106,19 +106,7 @@ impl Nodes {
 
     /// Each shard is led by its preferred leader, and every node knows it.
     pub(crate) async fn led_as_preferred(&self) -> Duration {
-        self.until("the preferred nodes lead", |nodes| {
-            let directory = nodes.directory();
-            nodes.hosts().all(|host| {
-                shards(host).all(|shard| {
-                    let leader = match *host.leadership(shard).borrow() {
-                        Leadership::Leader { .. } => Some(host.identity().node_id),
-                        Leadership::Follower { leader } => leader,
-                    };
-                    leader == directory.replicas[&shard].target.first().copied()
-                })
-            })
-        })
-        .await
+        self.until("the preferred nodes lead", |nodes| nodes.hosts().all(|host| knows_preferred_leaders(host))).await
     }
 
     pub(crate) fn led(&self) -> BTreeMap<NodeId, usize> {

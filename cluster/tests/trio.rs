@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tonic::service::Routes;
 
 use crate::{
-    toy::{add, all_lead, env, factory, shards, soon, until, value},
+    toy::{add, all_lead, env, factory, knows_preferred_leaders, shards, soon, until, value},
     wires::Wires,
 };
 
@@ -29,7 +29,7 @@ struct Node {
     host: Option<Host>,
 }
 
-/// Three nodes, unless a test starts fewer or adds more. Each start takes a new port.
+/// A test cluster, usually of three nodes. A node listens on a new port each time it starts.
 pub(crate) struct Trio {
     /// Their network.
     pub(crate) wires: Arc<Wires>,
@@ -68,12 +68,14 @@ impl Trio {
         trio
     }
 
-    /// A cluster of three, with all replicas in place.
+    /// A cluster of three, with all replicas in place and no transfer of leadership still to come.
     pub(crate) async fn start(secure: bool) -> Self {
         let mut trio = Self::start_one(secure).await;
         trio.join().await;
         trio.join().await;
         trio.settled().await;
+        let is_ready = |host: &Host| host.directory_voters().len() == 3 && knows_preferred_leaders(host);
+        until("the preferred nodes lead", || (0..3).all(|node| is_ready(trio.host(node)))).await;
         trio
     }
 

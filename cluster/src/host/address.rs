@@ -175,8 +175,10 @@ fn guesses(shared: &Shared, hints: &[String]) -> BTreeSet<String> {
     guesses
 }
 
-/// Tries the new addresses that other nodes have reported for the peers without a link. A relay is not enough, because
-/// the node that knows the address may be cut off from that peer, and nodes of feature level 3 do not relay.
+/// Connects to unreachable peers at the new addresses that other nodes have reported for them.
+///
+/// Asking the reporting node to relay the connection does not always work. That node may be unable to reach the peer
+/// itself, or it may run a release of feature level 3, which cannot relay.
 async fn try_reported(shared: &Shared, reported: Vec<PeerAddress>) {
     let (known, unlinked) = (shared.peers.addresses(), shared.peers.unlinked());
     let is_new =

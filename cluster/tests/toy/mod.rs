@@ -129,6 +129,18 @@ pub(crate) async fn leads(host: &Host, shard: ShardId) {
 }
 
 /// A deadline that no healthy test reaches.
+/// Whether this node sees every shard led by the node that the directory prefers.
+pub(crate) fn knows_preferred_leaders(host: &Host) -> bool {
+    let directory = host.directory().borrow().clone();
+    shards(host).all(|shard| {
+        let leader = match *host.leadership(shard).borrow() {
+            Leadership::Leader { .. } => Some(host.identity().node_id),
+            Leadership::Follower { leader } => leader,
+        };
+        directory.replicas.get(&shard).is_some_and(|replicas| leader == replicas.target.first().copied())
+    })
+}
+
 pub(crate) fn soon() -> Instant {
     Instant::now() + Duration::from_secs(60)
 }

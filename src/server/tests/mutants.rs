@@ -1,7 +1,8 @@
 //! Each seeded bug of the book makes one machine break an invariant. (Those of logs, actors and
 //! routers need a whole cluster.)
 //!
-//! Every build plays the scenarios without the bugs, so that they keep up with the book's commands.
+//! An ordinary build checks only that each scenario is correct without its bug, which also keeps this file compiling.
+//! A build with `ANDANTE_MUTANTS=1` then activates each bug and checks that its scenario fails.
 
 use std::sync::Arc;
 
