@@ -142,7 +142,7 @@ impl Client {
 /// use andante_client::{Client, v1};
 ///
 /// # async fn example(client: Client) -> Result<(), andante_client::CallError> {
-/// client.create_feed_reader(&v1::CreateFeedReaderRequest { name: "audit".into(), all_outcomes: false }).await?;
+/// client.create_feed_reader(&v1::CreateFeedReaderRequest { name: "audit".into(), ..Default::default() }).await?;
 /// let mut feed = client.read_feed(v1::ReadFeedRequest { reader: "audit".into(), ..Default::default() });
 /// while let Some(message) = feed.next().await? {
 ///     message.rows.iter().for_each(|row| println!("{} {}", row.campaign, row.amount_micros));

@@ -8087,6 +8087,9 @@ pub struct CreateFeedReaderRequest {
     /// Whether the reader also gets an OUTCOME row for every outcome that does not bill.
     #[prost(bool, tag = "2")]
     pub all_outcomes: bool,
+    /// Marks the reader as an exporter's, even if it exists already. The mark stays until the reader is deleted.
+    #[prost(bool, tag = "3")]
+    pub exported: bool,
 }
 /// The response of CreateFeedReader.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8158,6 +8161,9 @@ pub struct FeedReader {
     /// The acknowledged position in each shard, sorted by shard.
     #[prost(message, repeated, tag = "8")]
     pub cursors: ::prost::alloc::vec::Vec<FeedCursor>,
+    /// Whether an exporter stores its rows. Other programs must not acknowledge them, because the export would lack them.
+    #[prost(bool, tag = "9")]
+    pub exported: bool,
 }
 /// The request of SetFeedLimit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

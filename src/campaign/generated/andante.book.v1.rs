@@ -571,14 +571,14 @@ pub struct FeedCommand {
     /// The name of the reader. `limit_bytes` ignores it.
     #[prost(string, tag = "1")]
     pub reader: ::prost::alloc::string::String,
-    /// The id of the reader. `acknowledge` and `reserve` are refused if it has another one.
+    /// The id of the reader. `acknowledge`, `reserve` and `mark_exported` are refused if it has another one.
     #[prost(fixed64, tag = "2")]
     pub reader_id: u64,
     /// The proposer's time.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
     /// Exactly one.
-    #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8")]
+    #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8, 9")]
     pub action: ::core::option::Option<feed_command::Action>,
 }
 /// Nested message and enum types in `FeedCommand`.
@@ -601,6 +601,9 @@ pub mod feed_command {
         /// Sets the limit of the backlog.
         #[prost(uint64, tag = "8")]
         LimitBytes(u64),
+        /// Marks the reader as an exporter's. The value is ignored.
+        #[prost(bool, tag = "9")]
+        MarkExported(bool),
     }
 }
 /// The rows that a reader is about to store together. Feature level 4.
@@ -1297,6 +1300,9 @@ pub struct FeedReader {
     /// The batch that it has reserved.
     #[prost(message, optional, tag = "8")]
     pub batch: ::core::option::Option<FeedBatch>,
+    /// Whether an exporter stores its rows. Only shard 0 keeps this mark.
+    #[prost(bool, tag = "9")]
+    pub exported: bool,
 }
 /// Rows with consecutive positions. In the archive, the key is the first position. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]

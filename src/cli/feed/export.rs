@@ -16,8 +16,6 @@ use crate::{
     time,
 };
 
-/// The exporter's reader, unless `--reader` names another one.
-pub(super) const DEFAULT_READER: &str = "parquet";
 /// The time for the last files after a signal. Kubernetes kills a process after 30 seconds by default.
 const GRACE: Duration = Duration::from_secs(25);
 
@@ -44,7 +42,7 @@ pub(super) struct Args {
     #[command(flatten)]
     target_args: TargetArgs,
     /// The name of the reader. Each target needs its own.
-    #[arg(long, value_name = "NAME", default_value = DEFAULT_READER, value_parser = values::name)]
+    #[arg(long, value_name = "NAME", default_value = "parquet", value_parser = values::name)]
     reader: String,
     /// How often files are written, from 1s to 1d. They are written earlier if many rows are waiting.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = every)]

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::{export::DEFAULT_READER, until_forced_to_end, values};
+use super::{until_forced_to_end, values};
 use crate::{
     connect::Common,
     failure::{Failure, REFUSED},
@@ -29,8 +29,9 @@ Examples:
 
 Exit codes:
   0  The rows were printed, or the output was closed.
-  2  An option is invalid, or the reader is `parquet`, which is reserved for `andante feed run`.
+  2  An option is invalid.
   3  With --peek: there is no such reader.
+  4  The reader belongs to `andante feed run`, or it was created without --all-outcomes.
   5  A shard is unavailable. The rows that were printed have been acknowledged, if that was possible.";
 
 #[derive(Debug, clap::Args)]
@@ -52,13 +53,6 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(Args { reader, follow, peek, all_outcomes, common }: Args) -> anyhow::Result<()> {
-    if reader == DEFAULT_READER && !peek {
-        return Err(Failure::usage(format!(
-            "the reader {reader:?} is reserved for `andante feed run`, whose files would lack the rows that you read. \
-             Pass --peek to look at them, or choose another name"
-        ))
-        .into());
-    }
     let (client, output) = (common.client()?, Output::new(common.json));
     if !peek {
         create(&client, &reader, all_outcomes, output).await?;
@@ -82,10 +76,18 @@ pub(super) async fn run(Args { reader, follow, peek, all_outcomes, common }: Arg
 }
 
 async fn create(client: &Client, name: &str, all_outcomes: bool, output: Output) -> anyhow::Result<()> {
-    let response = client.create_feed_reader(&CreateFeedReaderRequest { name: name.to_owned(), all_outcomes }).await?;
+    let request = CreateFeedReaderRequest { name: name.to_owned(), all_outcomes, exported: false };
+    let response = client.create_feed_reader(&request).await?;
+    let reader = response.reader.unwrap_or_default();
     if response.created {
         output.note(created(name));
-    } else if all_outcomes && response.reader.is_some_and(|reader| !reader.all_outcomes) {
+    } else if reader.exported {
+        let why = format!(
+            "the reader {name:?} belongs to `andante feed run`, whose files would lack the rows that you read. Pass \
+             --peek to look at them, or choose another name"
+        );
+        return Err(Failure::new(REFUSED, why).into());
+    } else if all_outcomes && !reader.all_outcomes {
         let why = format!("the reader {name:?} was created without --all-outcomes. To get them, use a new reader");
         return Err(Failure::new(REFUSED, why).into());
     }

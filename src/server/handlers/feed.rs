@@ -158,8 +158,11 @@ async fn create(
     check_name(api, "name", name)?;
     api.node.listener_key(deadline).await?;
     let new_id = api.node.random_id();
-    let proto::FeedReader { id, all_outcomes, .. } =
+    let proto::FeedReader { id, all_outcomes, exported, .. } =
         apply(api, 0, (name, new_id), Action::Create(request.all_outcomes), deadline).await?;
+    if request.exported && !exported {
+        apply(api, 0, (name, id), Action::MarkExported(true), deadline).await?;
+    }
     let create = |shard| apply(api, shard, (name, id), Action::Create(all_outcomes), deadline);
     each(1..api.node.info().shards, |shard| async move {
         // A reader with another id is left over from a deletion that failed halfway.
@@ -218,6 +221,7 @@ async fn status(api: &Api, deadline: Instant) -> Result<v1::GetFeedStatusRespons
                 readers.insert(part.name.clone(), part);
                 continue;
             };
+            reader.exported |= part.exported;
             reader.lag_rows += part.lag_rows;
             reader.lag_ms = reader.lag_ms.max(part.lag_ms);
             reader.dropped_rows += part.dropped_rows;

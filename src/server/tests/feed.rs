@@ -48,7 +48,7 @@ async fn channel(served: &Served) -> Channel {
 
 async fn create_reader(client: &Client, name: &str) -> v1::CreateFeedReaderResponse {
     client
-        .create_feed_reader(&v1::CreateFeedReaderRequest { name: name.into(), all_outcomes: false })
+        .create_feed_reader(&v1::CreateFeedReaderRequest { name: name.into(), ..Default::default() })
         .await
         .expect("creates")
 }

@@ -64,7 +64,7 @@ pub(crate) struct Read {
 impl Reader {
     pub(crate) async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
         let (client, stop) = (Client::production(ClientConfig::new(cluster.addresses()))?, CancellationToken::new());
-        client.create_feed_reader(&CreateFeedReaderRequest { name: NAME.into(), all_outcomes: false }).await?;
+        client.create_feed_reader(&CreateFeedReaderRequest { name: NAME.into(), ..Default::default() }).await?;
         Ok(Self { task: tokio::spawn(follow(client, stop.clone())), stop })
     }
 

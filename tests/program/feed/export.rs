@@ -139,9 +139,6 @@ fn a_target_belongs_to_one_reader_and_a_reader_to_one_target() {
     plays.fails(4, "feed run elsewhere --once", "pass --adopt");
     plays.exits(0, "feed run elsewhere --once --adopt");
 
-    plays.fails(2, "feed read parquet", "reserved for `andante feed run`");
-    plays.exits(0, "feed read parquet --peek");
-
     // The opening rows of another reader take positions, but make no file.
     plays.exits(0, "feed read other");
     assert!(plays.reader("parquet").lag_rows > 0);
@@ -162,4 +159,19 @@ fn a_target_belongs_to_one_reader_and_a_reader_to_one_target() {
     plays.exits(0, "feed delete parquet --yes");
     plays.fails(4, "feed run export --once", "would count twice");
     plays.fails(4, "feed run elsewhere --once", "would count twice");
+}
+
+#[test]
+fn feed_read_takes_no_rows_from_an_exporters_reader() {
+    let plays = Plays::start(1, 2);
+    // The first reader has not exported a row yet, and the second one was created for another consumer.
+    plays.exits(0, "feed run first --once --reader warehouse");
+    plays.exits(0, "feed read adopted");
+    plays.exits(0, "feed run second --once --reader adopted --adopt");
+    let billed = plays.bill(CAMPAIGNS).len();
+    for name in ["warehouse", "adopted"] {
+        plays.fails(4, &format!("feed read {name}"), "belongs to `andante feed run`");
+        let rows = plays.lines(&format!("feed read {name} --peek"));
+        assert_eq!(rows.iter().filter(|row| row["kind"] == "billing").count(), billed, "{name}: {rows:?}");
+    }
 }

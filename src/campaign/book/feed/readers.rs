@@ -35,6 +35,10 @@ impl Book {
             (Some(_), Ok(at)) if readers[at].id != command.reader_id => {
                 return refused(Refusal::StaleRevision, "the cursor belongs to another reader or cluster");
             }
+            (Some(Action::MarkExported(_)), Ok(at)) => {
+                readers[at].exported = true;
+                Some(readers[at].clone())
+            }
             (Some(Action::Acknowledge(position)), Ok(at)) if *position <= next_position => {
                 let reader = &mut readers[at];
                 if *position > reader.position {
