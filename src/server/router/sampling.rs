@@ -1,7 +1,7 @@
 //! Makes the records of the decision log.
 
 use andante_api::v1::{self, BidRecord, ClaimRecord, DecisionReason, DecisionRecord};
-use andante_campaign::score::Intent;
+use andante_campaign::{merge::chance, score::Intent};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Router, decisions::Decided, score::Scoring};
@@ -41,7 +41,7 @@ impl Router {
             Intent::Preview => "preview",
         };
         let record = DecisionRecord {
-            decision_id: format!("{:016x}", query.seed),
+            decision_id: self.decision_id(query.seed),
             at_ms: query.now_ms,
             request_id: request.request_id.clone(),
             listener: String::new(),
@@ -77,6 +77,12 @@ impl Router {
             sequence,
         };
         self.topology.decisions.add(quote.listener, Record::Claim(record));
+    }
+
+    /// The id of a request. Its seed alone would repeat, because every node counts its requests from 0 at each start.
+    fn decision_id(&self, seed: u64) -> String {
+        let identity = self.topology.host.identity();
+        format!("{:016x}", chance(chance(seed, identity.node_id), identity.boot_id))
     }
 
     /// The allowance and the sequence number of a placement's token, or zeros.

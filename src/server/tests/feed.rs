@@ -1,8 +1,11 @@
 //! Late outcomes, reversals, the feed, the decision log and lift on running nodes.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use andante_api::v1::{
@@ -336,4 +339,23 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
     let group = Some(v1::LiftGroup { placements: 1, streams: 1 });
     assert_eq!((lift.promoted, lift.held_out, lift.estimate, lift.held_out_needed), (group, group, None, 99));
     assert!(client.lift(v1::GetLiftRequest { campaign: "b".into(), ..Default::default() }).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_requests_of_one_listener_have_different_ids_on_different_nodes() {
+    let trio = Trio::with(1, Settings::default()).await;
+    let api = trio.serve(0).await;
+    let mut log = client(api.addr).watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
+    assert_eq!(log.next().await.expect("starts"), v1::WatchDecisionsResponse::default());
+
+    // It is the first request of each node, so all of them have counted the same number of requests.
+    for node in 0..NODES {
+        trio.node(node).router().score(&request("a", 0), Instant::now() + TIMEOUT).await;
+    }
+    let mut ids = Vec::new();
+    while ids.len() < NODES {
+        let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
+        ids.extend(message.decisions.into_iter().map(|decision| decision.decision_id));
+    }
+    assert_eq!(BTreeSet::from_iter(&ids).len(), NODES, "{ids:?}");
 }
