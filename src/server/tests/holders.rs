@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use andante_api::v1::{OutcomeStatus, Placement, ScoreRequest};
+use andante_api::v1::{OutcomeStatus, Placement, ScoreRequest, ScoreResponse};
 use andante_campaign::{
     proto::{Spec, State},
+    score::SCATTER,
     token::campaign_key,
     version::Version,
 };
@@ -18,6 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 const SHARDS: u32 = 3;
 const CAMPAIGN: &str = "c1";
+/// No machine sends requests fast enough to spend this budget, so pacing never has to refuse one.
+const AMPLE_MICROS: u64 = 1 << 40;
 
 /// Three nodes with one campaign, and the leader of its shard.
 async fn start(change: impl Fn(&mut Spec)) -> (Trio, Position) {
@@ -49,26 +52,29 @@ fn asked(trio: &Trio, node: Position) -> u64 {
 
 /// Asks a node for a placement, once. The reply lacks no shard.
 async fn place(trio: &Trio, node: Position) -> Option<Placement> {
-    place_for(trio, node, &request(CAMPAIGN, 1)).await
+    score(trio, node, &request(CAMPAIGN, 1)).await.placements.pop()
 }
 
-async fn place_for(trio: &Trio, node: Position, request: &ScoreRequest) -> Option<Placement> {
+async fn score(trio: &Trio, node: Position, request: &ScoreRequest) -> ScoreResponse {
     let deadline = Instant::now() + Duration::from_secs(1);
     let reply = trio.node(node).router().score(request, deadline).await;
-    let coverage = reply.coverage.expect("coverage");
+    let coverage = reply.coverage.as_ref().expect("coverage");
     assert!(coverage.missing.is_empty() && coverage.shards_asked == 1, "{coverage:?}");
-    reply.placements.into_iter().next()
+    reply
 }
 
 /// Asks a node until it hands out tokens of its own, each time for another listener: frequency caps don't count it.
+/// A new campaign refuses half of the requests by chance, so this also waits until the node's pacing accepts all of them.
 async fn until_it_holds_some(trio: &Trio, node: Position) {
     let holds = async {
         let (mut in_a_row, mut listeners) = (0, 0..);
         while in_a_row < 5 {
             let before = asked(trio, node);
             let listener_id = format!("listener {node} {:?}", listeners.next());
-            let request = ScoreRequest { listener_id, ..request(CAMPAIGN, 1) };
-            let placed = place_for(trio, node, &request).await.is_some();
+            let request = ScoreRequest { listener_id, explain: true, ..request(CAMPAIGN, 1) };
+            let reply = score(trio, node, &request).await;
+            let accepts_all = reply.decisions.iter().any(|decision| decision.relevance_needed < 1.0 - SCATTER / 2.0);
+            let placed = accepts_all && !reply.placements.is_empty();
             in_a_row = if placed && asked(trio, node) == before { in_a_row + 1 } else { 0 };
             sleep(Duration::from_millis(5)).await;
         }
@@ -81,7 +87,7 @@ async fn a_node_answers_by_itself_and_every_token_bills_once() {
     // With a short hold time, an allowance could expire before a slow machine has renewed it.
     // The leader's cell suspends itself when a tick is two ticks late, so a busy machine needs long ticks.
     let trio = Trio::with(SHARDS, Settings { tick_ms: 1_000, ..Settings::default() }).await;
-    let (trio, leader) = with_campaign(trio, |spec| spec.hold_ms = 600_000).await;
+    let (trio, leader) = with_campaign(trio, |spec| (spec.hold_ms, spec.budget_micros) = (600_000, AMPLE_MICROS)).await;
     let other = (leader + 1) % NODES;
     for node in 0..NODES {
         until_it_holds_some(&trio, node).await;
@@ -176,7 +182,10 @@ async fn a_leader_that_is_cut_off_stops_by_itself_and_says_so() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
     const CAP: usize = 100;
-    let (trio, leader) = start(|spec| (spec.frequency_cap, spec.frequency_window_ms) = (CAP as u32, 3_600_000)).await;
+    let (trio, leader) = start(|spec| {
+        (spec.frequency_cap, spec.frequency_window_ms, spec.budget_micros) = (CAP as u32, 3_600_000, AMPLE_MICROS);
+    })
+    .await;
     let (one, other) = ((leader + 1) % NODES, (leader + 2) % NODES);
     until_it_holds_some(&trio, one).await;
     let mut tokens = Vec::new();
@@ -217,10 +226,10 @@ async fn a_node_that_stops_gives_back_what_it_holds() {
         let open = book.campaign(campaign_key(CAMPAIGN)).expect("it is there").open.values();
         open.filter(|allowance| allowance.holder.node_id == id).map(|allowance| allowance.outstanding()).sum::<u32>()
     };
-    let before = held(&trio);
+    let (before, placed) = (held(&trio), trio.node(other).metrics().placements.get());
     trio.stop(other).await;
-    trio.until("only what was handed out is reserved", |trio| held(trio) < 100).await;
-    assert!(before > 1_000, "{before}");
+    trio.until("only what was handed out is reserved", |trio| u64::from(held(trio)) <= placed).await;
+    assert!(before > 1_000 && u64::from(before) > placed, "{before} were held and {placed} placed");
 }
 
 /// The money that the campaign has reserved, according to this node's book.
