@@ -130,7 +130,8 @@ async fn nothing_stops_when_a_leader_dies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() {
-    let (trio, leader) = start(|_| {}).await;
+    // With a short hold time, the end of its allowance would stop a node before the leader's silence does.
+    let (trio, leader) = start(|spec| spec.hold_ms = 3_600_000).await;
     let (near, far) = ((leader + 1) % NODES, (leader + 2) % NODES);
     for node in [near, far] {
         until_it_holds_some(&trio, node).await;
