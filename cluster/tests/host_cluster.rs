@@ -1,5 +1,5 @@
-//! A cluster of up to five nodes, on in-memory stores and loopback: it grows by itself, survives the death of a
-//! leader and new addresses, and every node serves every call.
+//! Tests of clusters with up to five nodes, which use in-memory stores and loopback. They check that nodes can join,
+//! that the cluster survives a leader's crash and changes of address, and that any node can answer any call.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -68,7 +68,7 @@ impl Trio {
         trio
     }
 
-    /// A cluster of three, with all replicas in place and no transfer of leadership still to come.
+    /// Starts three nodes, and waits until every shard has all its replicas and is led by its preferred leader.
     pub(crate) async fn start(secure: bool) -> Self {
         let mut trio = Self::start_one(secure).await;
         trio.join().await;

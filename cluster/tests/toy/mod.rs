@@ -128,8 +128,7 @@ pub(crate) async fn leads(host: &Host, shard: ShardId) {
     leadership.wait_for(|now| matches!(now, Leadership::Leader { .. })).await.expect("the host runs");
 }
 
-/// A deadline that no healthy test reaches.
-/// Whether this node sees every shard led by the node that the directory prefers.
+/// Whether this node knows every shard's leader, and each of them is the preferred leader named in the directory.
 pub(crate) fn knows_preferred_leaders(host: &Host) -> bool {
     let directory = host.directory().borrow().clone();
     shards(host).all(|shard| {
@@ -141,6 +140,7 @@ pub(crate) fn knows_preferred_leaders(host: &Host) -> bool {
     })
 }
 
+/// A deadline that no healthy test reaches.
 pub(crate) fn soon() -> Instant {
     Instant::now() + Duration::from_secs(60)
 }

@@ -8087,7 +8087,8 @@ pub struct CreateFeedReaderRequest {
     /// Whether the reader also gets an OUTCOME row for every outcome that does not bill.
     #[prost(bool, tag = "2")]
     pub all_outcomes: bool,
-    /// Marks the reader as an exporter's, even if it exists already. The mark stays until the reader is deleted.
+    /// Set this if the caller is an exporter, such as `andante feed run`. It sets `FeedReader.exported`, even for a reader
+    /// that already exists. That flag stays set until the reader is deleted.
     #[prost(bool, tag = "3")]
     pub exported: bool,
 }
@@ -8161,7 +8162,8 @@ pub struct FeedReader {
     /// The acknowledged position in each shard, sorted by shard.
     #[prost(message, repeated, tag = "8")]
     pub cursors: ::prost::alloc::vec::Vec<FeedCursor>,
-    /// Whether an exporter stores its rows. Other programs must not acknowledge them, because the export would lack them.
+    /// Whether an exporter, such as `andante feed run`, uses this reader. No other program should acknowledge the reader's
+    /// rows, because they would then be missing from the exported files.
     #[prost(bool, tag = "9")]
     pub exported: bool,
 }
@@ -8665,7 +8667,7 @@ pub mod feed_service_client {
         /// Creates a reader. Its feed begins with an OPENING row for each campaign that has billed before. There can be eight
         /// readers.
         ///
-        /// Safe to repeat. An existing reader keeps its position and its options.
+        /// Safe to repeat. An existing reader keeps its position and its value of `all_outcomes`.
         pub async fn create_feed_reader(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateFeedReaderRequest>,
@@ -8902,7 +8904,7 @@ pub mod feed_service_server {
         /// Creates a reader. Its feed begins with an OPENING row for each campaign that has billed before. There can be eight
         /// readers.
         ///
-        /// Safe to repeat. An existing reader keeps its position and its options.
+        /// Safe to repeat. An existing reader keeps its position and its value of `all_outcomes`.
         async fn create_feed_reader(
             &self,
             request: tonic::Request<super::CreateFeedReaderRequest>,

@@ -601,7 +601,7 @@ pub mod feed_command {
         /// Sets the limit of the backlog.
         #[prost(uint64, tag = "8")]
         LimitBytes(u64),
-        /// Marks the reader as an exporter's. The value is ignored.
+        /// Sets the reader's flag `exported`. The value of this field is ignored.
         #[prost(bool, tag = "9")]
         MarkExported(bool),
     }
@@ -1300,7 +1300,7 @@ pub struct FeedReader {
     /// The batch that it has reserved.
     #[prost(message, optional, tag = "8")]
     pub batch: ::core::option::Option<FeedBatch>,
-    /// Whether an exporter stores its rows. Only shard 0 keeps this mark.
+    /// Whether an exporter uses this reader. The flag is set only in shard 0's copy of the reader.
     #[prost(bool, tag = "9")]
     pub exported: bool,
 }

@@ -31,7 +31,7 @@ Exit codes:
   0  The rows were printed, or the output was closed.
   2  An option is invalid.
   3  With --peek: there is no such reader.
-  4  The reader belongs to `andante feed run`, or it was created without --all-outcomes.
+  4  The reader belongs to `andante feed run`, or you gave --all-outcomes for a reader created without it.
   5  A shard is unavailable. The rows that were printed have been acknowledged, if that was possible.";
 
 #[derive(Debug, clap::Args)]

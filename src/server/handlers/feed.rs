@@ -213,6 +213,7 @@ async fn status(api: &Api, deadline: Instant) -> Result<v1::GetFeedStatusRespons
     let mut all =
         v1::GetFeedStatusResponse { currency: api.node.cluster_settings().currency.into(), ..Default::default() };
     let mut readers: BTreeMap<String, v1::FeedReader> = BTreeMap::new();
+    // Shard 0 comes first, so each reader's id and options are taken from that shard.
     for shard in each(0..api.node.info().shards, read).await? {
         all.backlog_bytes = all.backlog_bytes.max(shard.backlog_bytes);
         all.limit_bytes = all.limit_bytes.max(shard.limit_bytes);
@@ -221,7 +222,6 @@ async fn status(api: &Api, deadline: Instant) -> Result<v1::GetFeedStatusRespons
                 readers.insert(part.name.clone(), part);
                 continue;
             };
-            reader.exported |= part.exported;
             reader.lag_rows += part.lag_rows;
             reader.lag_ms = reader.lag_ms.max(part.lag_ms);
             reader.dropped_rows += part.dropped_rows;

@@ -79,7 +79,8 @@ impl Router {
         self.topology.decisions.add(quote.listener, Record::Claim(record));
     }
 
-    /// The id of a request. Its seed alone would repeat, because every node counts its requests from 0 at each start.
+    /// Returns a request's id for the decision log. The seed comes from the listener and from a counter that every node
+    /// starts at 0, so two requests can share it. The node's id and boot id are mixed in to tell such requests apart.
     fn decision_id(&self, seed: u64) -> String {
         let identity = self.topology.host.identity();
         format!("{:016x}", chance(chance(seed, identity.node_id), identity.boot_id))

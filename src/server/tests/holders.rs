@@ -63,8 +63,11 @@ async fn score(trio: &Trio, node: Position, request: &ScoreRequest) -> ScoreResp
     reply
 }
 
-/// Asks a node until it hands out tokens of its own, each time for another listener: frequency caps don't count it.
-/// A new campaign refuses half of the requests by chance, so this also waits until the node's pacing accepts all of them.
+/// Sends requests to a node until it issues tokens without calling another node. Each request uses a new listener, so
+/// that no frequency cap is reached.
+///
+/// A new campaign's pacing rejects about half of the requests at random. This function therefore also waits until the
+/// pacing threshold on the node is low enough to accept every request.
 async fn until_it_holds_some(trio: &Trio, node: Position) {
     let holds = async {
         let (mut in_a_row, mut listeners) = (0, 0..);
@@ -130,7 +133,8 @@ async fn nothing_stops_when_a_leader_dies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() {
-    // With a short hold time, the end of its allowance would stop a node before the leader's silence does.
+    // A long hold time gives long-lived allowances. The isolated node then stops issuing tokens because it cannot reach
+    // the leader, and not because its allowance has expired.
     let (trio, leader) = start(|spec| spec.hold_ms = 3_600_000).await;
     let (near, far) = ((leader + 1) % NODES, (leader + 2) % NODES);
     for node in [near, far] {

@@ -164,7 +164,7 @@ fn a_target_belongs_to_one_reader_and_a_reader_to_one_target() {
 #[test]
 fn feed_read_takes_no_rows_from_an_exporters_reader() {
     let plays = Plays::start(1, 2);
-    // The first reader has not exported a row yet, and the second one was created for another consumer.
+    // The exporter creates `warehouse` and writes no row. `adopted` is created by `feed read` and then taken over.
     plays.exits(0, "feed run first --once --reader warehouse");
     plays.exits(0, "feed read adopted");
     plays.exits(0, "feed run second --once --reader adopted --adopt");
