@@ -46,6 +46,7 @@
 //!   The directory also holds the currency, the blocked tracks, and access tokens that are bound to owners or can only read
 //!   ([`LABEL_ACCESS`]). It checks for itself that maintenance, a replication factor of five and transfers of its leadership wait for
 //!   this level.
+//! - **5** This level is not released yet, so its content may still change. The replicas of a shard compare their digests.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -64,7 +65,7 @@ use andante_campaign::{
 use andante_cluster::directory::Directory;
 
 /// Highest feature level that this program supports.
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 
 /// From this level on campaigns are deleted by a command after which the book still remembers their latest requests,
 /// the deletion included, and the outcomes of their tokens.

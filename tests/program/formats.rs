@@ -1,15 +1,38 @@
 //! The program opens the data of every released feature level. For each level, `tests/data/formats` has the data
-//! directory that its program left when it was killed at work, and what must be read from it. `make.sh` creates both.
+//! directory that its program left when it was killed at work, and what must be read from it. `make.sh` creates them.
 
-use std::path::Path;
+use std::{
+    path::{Path, PathBuf},
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use andante_server::feature::FEATURE_LEVEL;
-use andante_testkit::cluster::{Cluster, Setup};
-use serde_json::Value;
+use andante_testkit::cluster::{Cluster, Setup, until};
+use serde_json::{Value, json};
 
 /// The highest feature level that was released.
-const RELEASED_LEVEL: u32 = 3;
+const RELEASED_LEVEL: u32 = 4;
 const _: () = assert!(FEATURE_LEVEL <= RELEASED_LEVEL + 1, "a released level has no data directory here");
+
+fn sample_file(level: u32, extension: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/formats/level-{level}.{extension}"))
+}
+
+fn sample_json(level: u32, extension: &str) -> Value {
+    serde_json::from_slice(&std::fs::read(sample_file(level, extension)).expect("the sample has the file"))
+        .expect("JSON")
+}
+
+/// A single node with a copy of a level's data directory.
+fn setup(level: u32) -> Setup {
+    Setup { archive: Some(sample_file(level, "tar.gz")), ..Setup::new(env!("CARGO_BIN_EXE_andante"), 1, 2) }
+}
+
+/// Reports a stream, and returns the result.
+fn report(cluster: &Cluster, token: &Value, stream_ms: &str) -> Value {
+    let token = token.as_str().expect("a token");
+    cluster.json(0, &["outcome", token, "--kind", "stream", "--stream-ms", stream_ms])["results"][0].take()
+}
 
 /// Checks that `new` contains everything of `old`. `new` may have fields that later programs added.
 fn contains(new: &Value, old: &Value, path: &str) {
@@ -28,29 +51,41 @@ fn contains(new: &Value, old: &Value, path: &str) {
     }
 }
 
+/// The digests come from the program of each level. Those of level 1 come from the program of level 2.
+#[test]
+fn the_data_of_every_released_level_has_the_digests_that_the_released_programs_computed() {
+    for level in 1..=RELEASED_LEVEL {
+        let cluster = Cluster::stopped(setup(level));
+        let data_dir = cluster.members[0].data_dir.to_str().expect("text");
+        let digests = cluster.json(0, &["debug", "digest", "--data-dir", data_dir]);
+        contains(&digests, &sample_json(level, "digests.json"), &format!("level {level}"));
+    }
+}
+
 #[test]
 fn the_data_of_every_released_level_opens_and_can_be_used() {
     (1..=RELEASED_LEVEL).for_each(open_and_use);
 }
 
 fn open_and_use(level: u32) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/data/formats/level-{level}"));
-    let expected = std::fs::read(file.with_extension("json")).expect("the level's content is described");
-    let expected: Value = serde_json::from_slice(&expected).expect("JSON");
-    let setup = Setup::new(env!("CARGO_BIN_EXE_andante"), 1, 2).with_args(&["--set", "settings.skew_margin_ms=6000"]);
-    let setup = setup.with_args(&["--set", "settings.promoted_share=0.5"]);
-    let mut cluster = Cluster::start(Setup { archive: Some(file.with_extension("tar.gz")), ..setup });
+    let mut expected = sample_json(level, "json");
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("is after 1970").as_millis();
+    for campaign in expected["campaigns"]["campaigns"].as_array_mut().expect("a list") {
+        // The flights end a year after the sample was made.
+        let has_finished = campaign["spec"]["end_ms"].as_u64().is_some_and(|end_ms| u128::from(end_ms) <= now_ms);
+        if has_finished && campaign["state"] != "ENDED" {
+            campaign["phase"] = "FINISHED".into();
+        }
+    }
+    let configured = ["--set", "settings.skew_margin_ms=6000", "--set", "settings.promoted_share=0.5"];
+    let mut cluster = Cluster::start(setup(level).with_args(&configured));
     contains(&cluster.json(0, &["campaign", "list"]), &expected["campaigns"], &format!("level {level}"));
 
     // A token that was outstanding when the old program died bills once. A token that had billed does not bill again.
-    let report = |cluster: &Cluster, token: &str, stream_ms: &str| {
-        let token = expected[token].as_str().expect("a token");
-        cluster.json(0, &["outcome", token, "--kind", "stream", "--stream-ms", stream_ms])["results"][0]["status"]
-            .take()
-    };
-    assert_eq!(report(&cluster, "open_token", "60000"), "BILLED", "level {level}");
-    assert_eq!(report(&cluster, "open_token", "60000"), "DUPLICATE", "level {level}");
-    assert_eq!(report(&cluster, "settled_token", "60000"), "DUPLICATE", "level {level}");
+    let status = |cluster: &Cluster, token: &str, ms: &str| report(cluster, &expected[token], ms)["status"].take();
+    assert_eq!(status(&cluster, "open_token", "60000"), "BILLED", "level {level}");
+    assert_eq!(status(&cluster, "open_token", "60000"), "DUPLICATE", "level {level}");
+    assert_eq!(status(&cluster, "settled_token", "60000"), "DUPLICATE", "level {level}");
 
     // Level 1 has no cluster settings, so the cluster takes them from the node's configuration. From level 2 on the
     // stored settings apply, whatever the configuration says.
@@ -60,11 +95,94 @@ fn open_and_use(level: u32) {
     cluster.command(0, &["cluster", "settings", "--set", "skew_margin_ms=7000"]);
 
     // Old allowances follow the rules of the newest level, in which several reports of one play count as one.
-    assert_eq!(report(&cluster, "open_token", "10000"), "DUPLICATE", "level {level}");
+    assert_eq!(status(&cluster, "open_token", "10000"), "DUPLICATE", "level {level}");
     assert!(cluster.terminate(0).success());
-    // The cluster has taken over the node's promoted share.
+    // A cluster takes over the node's promoted share when it reaches level 4. From then on the sample has one.
     cluster.members[0].args.iter_mut().for_each(|arg| *arg = arg.replace("promoted_share=0.5", "promoted_share=0.9"));
     cluster.restart(0);
-    assert_eq!(cluster.json(0, &["cluster", "settings"])["promoted_share"], 0.5, "level {level}");
+    let promoted_share = if level < 4 { 0.5 } else { 0.75 };
+    assert_eq!(cluster.json(0, &["cluster", "settings"])["promoted_share"], promoted_share, "level {level}");
     assert_eq!(margin(&cluster), 7_000, "level {level}");
+}
+
+/// Parses the rows of a feed and sorts them, because the rows of different shards come in any order.
+fn feed_rows(lines: &[u8]) -> Vec<Value> {
+    let rows = serde_json::Deserializer::from_slice(lines).into_iter();
+    let mut rows: Vec<Value> = rows.map(|row| row.expect("JSON")).collect();
+    rows.sort_by_key(|row| (row["shard"].as_u64(), row["position"].as_u64()));
+    rows
+}
+
+#[test]
+fn data_from_level_4_on_keeps_its_reports_feed_late_plays_blocks_and_bound_tokens() {
+    for level in 4..=RELEASED_LEVEL {
+        let sample = sample_json(level, "json");
+        let mut cluster = Cluster::start(setup(level));
+        check_answers(&cluster, &sample);
+        check_feed(&cluster, level);
+        check_late_plays(&cluster, &sample);
+        check_block(&cluster);
+        assert!(cluster.terminate(0).success());
+        cluster.members[0].args = vec!["--auth".into(), "on".into()];
+        cluster.restart(0);
+        check_bound_token(&cluster, sample["bound_token"].as_str().expect("a token"));
+    }
+}
+
+/// Reports, lift, change logs, blocks and access tokens read as they did with the released program.
+fn check_answers(cluster: &Cluster, sample: &Value) {
+    for (line, answer) in sample["answers"].as_object().expect("answers by command") {
+        contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), answer, line);
+    }
+    let total = json!({"billed": 68, "spent_micros": 68_000, "reversed": 1, "credited_micros": 1_000, "held_out": 2});
+    contains(&cluster.json(0, &["report"])["total"], &total, "the report");
+    let capped = json!({
+        "spec": {"daily_cap_micros": 2_000_000_000_000_u64, "time_zone": "Europe/Stockholm"},
+        "ledger": {"billed": 3, "held_out": 2, "held_out_streams": 1},
+    });
+    contains(&cluster.json(0, &["campaign", "get", "capped"])["campaign"], &capped, "capped");
+    assert_eq!(report(cluster, &sample["held_out_token"], "60000")["status"], "DUPLICATE");
+}
+
+fn check_feed(cluster: &Cluster, level: u32) {
+    let rows = feed_rows(&cluster.command(0, &["feed", "read", "invoices", "--json"]).stdout);
+    let count = |kind: &str| rows.iter().filter(|row| row["kind"] == kind).count();
+    assert_eq!(["billing", "reversal", "change"].map(count), [68, 1, 12]);
+    let expected = feed_rows(&std::fs::read(sample_file(level, "feed.jsonl")).expect("the sample has a feed"));
+    contains(&rows.into(), &expected.into(), "the feed");
+}
+
+/// The allowance of these tokens is forgotten, so the answers come from the campaign's tail.
+fn check_late_plays(cluster: &Cluster, sample: &Value) {
+    for token in ["punctual_token", "late_token", "reversed_token"] {
+        assert_eq!(report(cluster, &sample[token], "60000")["status"], "DUPLICATE", "{token}");
+    }
+    let billed_late = json!({"status": "BILLED", "late": true, "billed_micros": 1_000});
+    contains(&report(cluster, &sample["unreported_token"], "60000"), &billed_late, "the unreported token");
+    for (token, status) in [("reversed_token", "DUPLICATE"), ("punctual_token", "REVERSED")] {
+        let reversed = cluster.json(0, &["reverse", sample[token].as_str().expect("a token"), "--reason", "fraud"]);
+        assert_eq!(reversed["results"][0]["status"], status, "{token}");
+    }
+    let ledger = json!({"billed": 4, "billed_late": 3, "reversed": 2, "credited_micros": 2_000, "expired": 0});
+    contains(&cluster.json(0, &["campaign", "get", "late"])["campaign"]["ledger"], &ledger, "late");
+}
+
+/// The stored block applies to a new campaign. The flights of the sample's own campaigns may have ended.
+fn check_block(cluster: &Cluster) {
+    let run = |line: &str| cluster.json(0, &line.split(' ').collect::<Vec<_>>());
+    run("campaign create new --owner label --track u-running,free --end +1h --budget 1000000.00 --price 0.01");
+    let score = "score --listener anna --market DE --candidate u-running:1,free:1 --offers";
+    let offers = until("an offer", || run(score)["offers"].as_array().filter(|offers| !offers.is_empty()).cloned());
+    assert_eq!(offers.iter().map(|offer| &offer["track_id"]).collect::<Vec<_>>(), ["free"]);
+}
+
+/// The token may only read, and only the campaigns of its owner.
+fn check_bound_token(cluster: &Cluster, token: &str) {
+    let listed = cluster.json(0, &["campaign", "list", "--token", token]);
+    contains(&listed["campaigns"], &json!([{"spec": {"name": "late", "owner": "indie"}}]), "the owner's campaigns");
+    for (command, campaign, reason) in [("get", "running", "NOT_FOUND"), ("resume", "late", "ROLE_NEEDED")] {
+        let refused = cluster.try_command(0, &["campaign", command, campaign, "--token", token, "--json"]);
+        let refused: Value = serde_json::from_slice(&refused.stderr).expect("an error as JSON");
+        assert_eq!(refused["error"]["reason"], reason, "{command} {campaign}");
+    }
 }

@@ -8,7 +8,7 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    process::Command,
+    process::{Command, Output},
 };
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
@@ -39,8 +39,11 @@ use crate::{
     failover::{Mode, Workload, restart_gracefully, workload},
 };
 
-/// The feature level and the commit of each released program that can form a cluster.
-const RELEASES: [(u32, &str); 2] = [(2, "0ab7525"), (3, "ab470e4")];
+/// The feature level and the commit of a released program.
+type Release = (u32, &'static str);
+const LEVEL_2: Release = (2, "0ab7525");
+const LEVEL_3: Release = (3, "ab470e4");
+const LEVEL_4: Release = (4, "7b7ca60");
 const AS_LEVEL_1: [&str; 2] = ["--feature-level", "1"];
 /// The exit code of a command that was refused.
 const REFUSED: i32 = 4;
@@ -183,11 +186,13 @@ const PLAYED: Play = (OutcomeKind::Stream, MIN_STREAM_MS);
 const SKIPPED_LATE: Play = (OutcomeKind::Skip, MIN_STREAM_MS);
 const SKIPPED_EARLY: Play = (OutcomeKind::Skip, 1_000);
 
-/// A ranker with a campaign of its own, which uses the features of level 4 before and after the cluster has them.
+/// A ranker with a campaign of its own, which uses offers and last reports during and after an upgrade.
 struct Ranker {
     /// One client for each node.
     clients: Vec<Client>,
     runtime: Runtime,
+    /// Whether the cluster supported offers before the upgrade.
+    had_offers: bool,
 }
 
 impl Ranker {
@@ -204,14 +209,15 @@ impl Ranker {
         let client = |address| mode.client(&runtime, vec![address], ScoreRetries::default());
         let clients: Vec<Client> = cluster.addresses().into_iter().map(client).collect();
         runtime.block_on(workload::import(&clients[0], [Self::spec()]));
-        Self { clients, runtime }
+        Self { clients, runtime, had_offers: level(cluster, 0) >= OFFERS }
     }
 
-    /// Gets a token from a request with a slot, in a cluster below level 4.
+    /// Gets a token from a request with a slot, before the cluster's level has risen.
     fn old_token(&self, node: usize) -> Vec<u8> {
         let score = || self.runtime.block_on(self.clients[node].score(workload::request([Self::CAMPAIGN], 1)));
         let token = until("a placement", || score().expect("scores").placements.pop()).token;
-        assert_eq!(token.len(), TOKEN_V1_BYTES, "every node can read the token");
+        let bytes = if self.had_offers { TOKEN_V2_BYTES } else { TOKEN_V1_BYTES };
+        assert_eq!(token.len(), bytes, "every node can read the token");
         token
     }
 
@@ -225,6 +231,15 @@ impl Ranker {
         Ok(self.runtime.block_on(self.clients[node].claim(request))?.results.remove(0))
     }
 
+    /// Gets an offer from one node and claims it on another.
+    fn claimed_token(&self, offering: usize, claiming: usize) -> Vec<u8> {
+        let offer = until("an offer", || self.offers(offering).expect("offers are supported").pop());
+        let claimed = self.claim(claiming, offer.quote).expect("claims are supported");
+        let token = claimed.placement.unwrap_or_else(|| panic!("{}", claimed.detail)).token;
+        assert_eq!(token.len(), TOKEN_V2_BYTES);
+        token
+    }
+
     /// Sends the last report of a play. A DUPLICATE that stems from a retry of this call counts as `expected`.
     #[track_caller]
     fn end_play(&self, node: usize, token: &[u8], (kind, stream_ms): Play, expected: OutcomeStatus) -> Reported {
@@ -235,8 +250,16 @@ impl Ranker {
         reported
     }
 
-    /// Uses a new node while old nodes remain. It bills two tokens.
+    /// Uses a new node while the next node is still old. It bills two tokens.
     fn use_mixed_cluster(&self, node: usize) {
+        if self.had_offers {
+            // Each program accepts the quotes and the tokens of the other.
+            let old = node + 1;
+            self.end_play(node, &self.claimed_token(node, old), PLAYED, OutcomeStatus::Billed);
+            self.end_play(old, &self.claimed_token(old, node), SKIPPED_LATE, OutcomeStatus::Billed);
+            self.end_play(node, &self.old_token(node), SKIPPED_EARLY, OutcomeStatus::Released);
+            return;
+        }
         for error in [self.offers(node).expect_err("no offers"), self.claim(node, vec![0]).expect_err("no claims")] {
             let CallError::Refused(status) = error else { panic!("{error}") };
             assert!(status.message().contains(&format!("level {OFFERS}")), "{status}");
@@ -251,13 +274,7 @@ impl Ranker {
 
     /// Uses offers in the upgraded cluster, and bills a token from before the upgrade.
     fn use_upgraded_cluster(&self, old_token: &[u8]) {
-        let new_token = || {
-            let offer = until("an offer", || self.offers(0).expect("offers are supported").pop());
-            let claimed = self.claim(1, offer.quote).expect("claims are supported");
-            let token = claimed.placement.unwrap_or_else(|| panic!("{}", claimed.detail)).token;
-            assert_eq!(token.len(), TOKEN_V2_BYTES);
-            token
-        };
+        let new_token = || self.claimed_token(0, 1);
         let price_micros = Self::spec().price_micros;
         for token in [old_token, &new_token()] {
             let reported = self.end_play(2, token, PLAYED, OutcomeStatus::Billed);
@@ -271,15 +288,19 @@ impl Ranker {
             (6, 6 * price_micros, 3),
             "{ledger:?}"
         );
-        // The token from before the upgrade names no track.
         let (group_by, campaign) = (vec![v1::ReportDimension::Track.into()], Self::spec().name);
         let report = self.clients[1].get_report(v1::GetReportRequest { group_by, campaign, ..Default::default() });
         let rows = self.runtime.block_on(report).expect("reports").rows;
         let rows: Vec<_> = rows.iter().map(|row| (row.kind(), row.figures.expect("figures").billed)).collect();
-        assert_eq!(
-            rows,
-            [(v1::ReportRowKind::Named, 1), (v1::ReportRowKind::Opening, 4), (v1::ReportRowKind::Unknown, 1)]
-        );
+        if self.had_offers {
+            assert_eq!(rows, [(v1::ReportRowKind::Named, 6)]);
+        } else {
+            // The token from before the upgrade names no track.
+            assert_eq!(
+                rows,
+                [(v1::ReportRowKind::Named, 1), (v1::ReportRowKind::Opening, 4), (v1::ReportRowKind::Unknown, 1)]
+            );
+        }
     }
 }
 
@@ -288,7 +309,7 @@ impl Ranker {
 /// Each replica's stored state must match a replay of its log by this program, although the released program wrote a
 /// part of that state. The replicas of a shard have the same log, so this holds them to the same state even if they
 /// were killed at different entries.
-fn assert_equal_replicas(mut cluster: Cluster) {
+fn assert_equal_replicas(cluster: &mut Cluster) {
     (0..3).for_each(|i| cluster.kill(i));
     let mut digests = BTreeMap::new();
     for member in &cluster.members {
@@ -306,44 +327,103 @@ fn assert_equal_replicas(mut cluster: Cluster) {
     }
 }
 
-#[test]
-fn each_released_program_is_replaced_node_by_node_without_a_failed_request() {
-    for (released_level, commit) in RELEASES {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        let test = format!("the upgrade from level {released_level}");
-        let Some(program) = or_skip(&test, unpack(commit, dir.path())) else { continue };
-        let mode = Mode { program, ..Mode::counted() };
-        let mut cluster = mode.start(3);
-        cluster.until_status("the released level", |status| status.feature_level == released_level);
-        let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
-        let ranker = Ranker::new(&cluster, &mode);
-        let old_token = ranker.old_token(0);
-        for i in 0..3 {
-            assert_eq!(level(&cluster, i), released_level, "node {i} is still old");
-            cluster.members[i].binary = env!("CARGO_BIN_EXE_andante").into();
-            restart_gracefully(&mut cluster, i, &mut load);
-            // The released command line works with the new node and with its neighbour, which is old at first.
-            for asked in [i, (i + 1) % 3] {
-                let listed = cluster.json(asked, &["campaign", "list"]);
-                assert_eq!(listed["campaigns"].as_array().map(Vec::len), Some(workload::CAMPAIGNS + 1), "{test}");
-            }
-            if i < 2 {
-                ranker.use_mixed_cluster(i);
-            }
-        }
-        until_raised(&cluster);
-        ranker.use_upgraded_cluster(&old_token);
-        // Allowances from the old level are still open, and their tokens bill at the new one.
-        load.run_one_phase();
-        load.finish();
-        assert_equal_replicas(cluster);
+/// Runs a command of this program against the first node. The cluster's own commands use the released program.
+fn new_command(cluster: &Cluster, args: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
+    command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).output().expect("runs")
+}
+
+/// Checks that this program verifies a backup that the released one made, and the other way round.
+fn exchange_backups(cluster: &Cluster) {
+    let [by_old, by_new] = ["by-old", "by-new"].map(|name| cluster.dir().join(name).display().to_string());
+    cluster.command(0, &["backup", "create", &by_old]);
+    for args in [["backup", "verify", &by_old], ["backup", "create", &by_new]] {
+        let output = new_command(cluster, &args);
+        assert!(output.status.success(), "{output:?}");
     }
+    cluster.command(0, &["backup", "verify", &by_new]);
+}
+
+/// Replaces a released program node by node, under a load of which no request may fail. If the upgrade is held, one
+/// node goes back to the released program before the upgrade is finalized.
+fn upgrade_from((released_level, commit): Release, is_held: bool) {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let test = format!("the upgrade from level {released_level}");
+    let Some(released) = or_skip(&test, unpack(commit, dir.path())) else { return };
+    let mode = Mode { program: released.clone(), ..Mode::counted() };
+    let mut cluster = mode.start(3);
+    cluster.until_status("the released level", |status| status.feature_level == released_level);
+    let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
+    let ranker = Ranker::new(&cluster, &mode);
+    let old_token = ranker.old_token(0);
+    let mut switch = |cluster: &mut Cluster, i: usize, to_new: bool| {
+        assert_eq!(level(cluster, i), released_level, "the level has not risen");
+        let member = &mut cluster.members[i];
+        member.binary = if to_new { env!("CARGO_BIN_EXE_andante").into() } else { released.clone() };
+        member.args = mode.setup(3).args;
+        member.args.extend((to_new && is_held).then(|| "--hold-upgrade".to_owned()));
+        restart_gracefully(cluster, i, &mut load);
+    };
+    for i in 0..3 {
+        switch(&mut cluster, i, true);
+        // The released command line works with the new node and with its neighbour, which is old at first.
+        for asked in [i, (i + 1) % 3] {
+            let listed = cluster.json(asked, &["campaign", "list"]);
+            assert_eq!(listed["campaigns"].as_array().map(Vec::len), Some(workload::CAMPAIGNS + 1), "{test}");
+        }
+        if i < 2 {
+            ranker.use_mixed_cluster(i);
+        }
+    }
+    if is_held {
+        assert!(new_command(&cluster, &["cluster", "finalize", "--dry-run"]).status.success());
+        exchange_backups(&cluster);
+        switch(&mut cluster, 1, false);
+        let refused = new_command(&cluster, &["cluster", "finalize"]);
+        assert_eq!(refused.status.code(), Some(REFUSED), "one node is old again");
+        switch(&mut cluster, 1, true);
+        let finalized = new_command(&cluster, &["cluster", "finalize"]);
+        assert!(finalized.status.success(), "{finalized:?}");
+    }
+    until_raised(&cluster);
+    ranker.use_upgraded_cluster(&old_token);
+    // Allowances from the old level are still open, and their tokens bill at the new one.
+    load.run_one_phase();
+    load.finish();
+    assert_equal_replicas(&mut cluster);
+
+    // The data directory is marked now, so the released program refuses it.
+    cluster.members[0].binary = released;
+    cluster.members[0].args.clear();
+    cluster.run(0);
+    assert!(!cluster.until_ended(0).success());
+    assert_names_both_levels(cluster.members[0].tail().lines().last().expect("an error"), released_level);
 }
 
 #[test]
-fn this_program_edits_an_export_of_a_released_cluster_and_says_what_that_cluster_lacks() {
+fn the_program_of_level_2_is_replaced_without_a_failed_request() {
+    upgrade_from(LEVEL_2, false);
+}
+
+#[test]
+fn the_program_of_level_4_is_replaced_without_a_failed_request() {
+    upgrade_from(LEVEL_4, false);
+}
+
+#[test]
+fn a_held_upgrade_from_level_3_can_go_back_until_it_is_finalized() {
+    upgrade_from(LEVEL_3, true);
+}
+
+#[test]
+fn a_held_upgrade_from_level_4_can_go_back_until_it_is_finalized() {
+    upgrade_from(LEVEL_4, true);
+}
+
+#[test]
+fn this_program_edits_an_export_of_a_cluster_of_level_3_and_says_what_that_cluster_lacks() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let (_, commit) = RELEASES[RELEASES.len() - 1];
+    let (_, commit) = LEVEL_3;
     let Some(released) = or_skip("an export of a released cluster", unpack(commit, dir.path())) else { return };
     let cluster = Cluster::start(Setup::new(released, 1, 1));
     let run = |line: &str| {
@@ -366,48 +446,4 @@ fn this_program_edits_an_export_of_a_released_cluster_and_says_what_that_cluster
     for line in ["lift c", "access rotate-keys --drop-old --yes", "campaign update c --late-window 7d"] {
         assert_eq!(run(line).0, Some(REFUSED), "{line}");
     }
-}
-
-#[test]
-fn a_held_upgrade_can_go_back_to_the_released_program_until_it_is_finalized() {
-    let (released_level, commit) = RELEASES[RELEASES.len() - 1];
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let Some(released) = or_skip("the held upgrade", unpack(commit, dir.path())) else { return };
-    let mode = Mode { program: released.clone(), ..Mode::counted() };
-    let mut cluster = mode.start(3);
-    cluster.until_status("the released level", |status| status.feature_level == released_level);
-    let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
-    let new = |cluster: &Cluster, args: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
-        command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).output().expect("runs")
-    };
-    let mut switch = |cluster: &mut Cluster, i: usize, to_new: bool| {
-        let member = &mut cluster.members[i];
-        member.binary = if to_new { env!("CARGO_BIN_EXE_andante").into() } else { released.clone() };
-        member.args = mode.setup(3).args;
-        member.args.extend(to_new.then(|| "--hold-upgrade".to_owned()));
-        restart_gracefully(cluster, i, &mut load);
-    };
-    (0..3).for_each(|i| switch(&mut cluster, i, true));
-    assert!(new(&cluster, &["cluster", "finalize", "--dry-run"]).status.success());
-    assert_eq!(level(&cluster, 0), released_level);
-
-    // The new program verifies a backup that the released one made, and the other way round.
-    let [by_old, by_new] = ["by-old", "by-new"].map(|name| dir.path().join(name).display().to_string());
-    cluster.command(0, &["backup", "create", &by_old]);
-    for args in [["backup", "verify", &by_old], ["backup", "create", &by_new]] {
-        let output = new(&cluster, &args);
-        assert!(output.status.success(), "{output:?}");
-    }
-    cluster.command(0, &["backup", "verify", &by_new]);
-
-    switch(&mut cluster, 1, false);
-    assert_eq!(new(&cluster, &["cluster", "finalize"]).status.code(), Some(REFUSED), "one node is old again");
-    switch(&mut cluster, 1, true);
-    let finalized = new(&cluster, &["cluster", "finalize"]);
-    assert!(finalized.status.success(), "{finalized:?}");
-    until_raised(&cluster);
-    load.run_one_phase();
-    load.finish();
-    assert_equal_replicas(cluster);
 }

@@ -1,62 +1,151 @@
 #!/usr/bin/env bash
-# Makes the fixture of a feature level: a node's data directory with something of every on-disk format in it, and what
-# must be read from it. Run once per level, with the program that was released with it:
+# Makes the sample of a feature level. Run it once for each level, with the program that was released with that level:
 #   tests/data/formats/make.sh PROGRAM LEVEL
+# It takes about a minute, needs curl and Python, and writes four files beside itself:
+#   level-N.tar.gz         a node's data directory, with records of every kind
+#   level-N.json           the tokens that the node issued, and its last answers to commands that only read
+#   level-N.feed.jsonl     the rows of its feed, which no reader has acknowledged
+#   level-N.digests.json   the digests of its shards
 set -euo pipefail
-program=$(realpath "$1") level=$2
-here=$(cd "$(dirname "$0")" && pwd)
-work=$(mktemp -d)
-trap 'kill -9 $node 2>/dev/null || true; rm -rf "$work"' EXIT
+program=$(realpath "$1")
+sample=$(cd "$(dirname "$0")" && pwd)/level-$2
+[ ! -e "$sample.tar.gz" ] || { echo "$sample.tar.gz exists, and a released sample must not change" >&2 && exit 1; }
+work=$(mktemp -d) node=
+trap '[ -z "$node" ] || kill -9 $node; rm -rf "$work"' EXIT
+cd "$work"
 export ANDANTE_ADDR=127.0.0.1:7490
 
+andante() { "$program" "$@" --json; }
+quietly() { andante "$@" >/dev/null; }
+
+# Prints the value of a Python expression, in which `it` is the JSON on standard input.
+pick() { python3 -c "import json, sys; it = json.load(sys.stdin); print($1)"; }
+
 start() {
-    # So few that logs are cut and snapshots written.
-    "$program" node --data-dir "$work/data" --grpc $ANDANTE_ADDR --http 127.0.0.1:7491 --shards 2 \
-        --set settings.snapshot_every_entries=20 >"$work/log" 2>&1 &
+    # With so few entries between snapshots, the sample has both snapshots and shortened logs.
+    "$program" node --data-dir data --grpc $ANDANTE_ADDR --http 127.0.0.1:7491 --peer 127.0.0.1:7492 --shards 2 \
+        --set settings.snapshot_every_entries=20 "$@" >log 2>&1 &
     node=$!
-    until curl -sf http://127.0.0.1:7491/readyz >/dev/null; do kill -0 $node; done
+    until curl -sf --noproxy '*' http://127.0.0.1:7491/readyz >/dev/null; do kill -0 $node && sleep 0.1; done
 }
 
-token() {
-    # The first requests only wake a campaign.
-    while :; do
-        t=$("$program" score --listener anna --surface radio --market DE --candidate "$1:1" --slots 1 --json |
-            python3 -c 'import json,sys; p=json.load(sys.stdin)["placements"]; print(p[0]["token"] if p else "")')
-        [ -z "$t" ] || { echo "$t"; return; }
+stop() {
+    kill "-$1" $node
+    wait $node 2>/dev/null || [ "$1" = KILL ]
+    node=
+}
+
+create() {
+    quietly campaign create "$1" --track "t-$1,u-$1" --end +365d --budget-micros 9000000000000000 --price-micros 1000 "${@:2}"
+}
+
+score() { andante score --listener anna --surface radio --market DE --candidate "t-$1:1" "${@:2}"; }
+
+# Repeats a command until it prints something. The first requests only wake a campaign.
+first_of() {
+    local printed
+    for _ in $(seq 300); do
+        printed=$("$@")
+        [ -z "$printed" ] || { echo "$printed" && return; }
+        sleep 0.2
     done
+    echo "no result from: $*" >&2 && return 1
 }
 
-stream() { "$program" outcome "$1" --kind stream --stream-ms 60000 --json >/dev/null; }
+try_slot() { score "$1" --slots 1 | pick '"".join(placement["token"] for placement in it["placements"])'; }
+try_offer() { score "$1" --offers --arm 7 | pick '"".join(offer["quote"] for offer in it["offers"])'; }
+slot() { first_of try_slot "$1"; }
+claim() { andante claim "$(first_of try_offer "$1")" "${@:2}" | pick 'it["results"][0]["placement"]["token"]'; }
+all_closed() { andante campaign get "$1" | pick '"" if it["campaign"]["ledger"]["open_allowances"] else "closed"'; }
+
+# Runs a command about one token, and checks the status in its answer. The status of a late play ends with _LATE.
+expect() {
+    local status
+    status=$(andante "${@:2}" | pick '"".join(r["status"] + ("_LATE" if r.get("late") else "") for r in it["results"])')
+    [ "$status" = "$1" ] || { echo "$status instead of $1 from: ${*:2}" >&2 && return 1; }
+}
+stream() { expect "$1" outcome "$2" --kind stream --stream-ms 60000; }
+
+# In the first run, allowances close and are forgotten soon, so that their tokens move to the campaign's tail.
+start --set settings.allowance_life_max_ms=10000
+quietly cluster settings --set currency=EUR --set promoted_share=0.75 --set close_grace_ms=1000 --set retry_window_ms=1000
+# The cluster keeps the feed's rows only for readers that exist.
+quietly feed read invoices
+create late --owner indie --hold-ms 10000 --late-window 35d
+punctual=$(claim late)
+stream BILLED "$punctual"
+late=$(claim late)
+reversed=$(claim late)
+unreported=$(claim late)
+quietly campaign pause late
+first_of all_closed late >/dev/null
+# No command shows that an allowance is forgotten. That takes the retry window and the skew margin, which are 6 seconds.
+sleep 10
+stream BILLED_LATE "$reversed"
+# A new leader closes nothing during its grace. With the longest one, a test finds the tokens as they are left here, even
+# years later.
+quietly cluster settings --set close_grace_ms=600000 --set retry_window_ms=600000
+stop TERM
 
 start
 for name in running paused ended; do
-    "$program" campaign create $name --owner label --label team=a --track "t-$name,u-$name" --end +365d \
-        --budget-micros 9000000000000000 --price-micros 1000 --hold-ms 3600000 --frequency-cap 200 --json >/dev/null
+    create $name --owner label --label team=a --hold-ms 3600000 --frequency-cap 200
 done
-for i in $(seq 30); do
-    stream "$(token t-running)"
-    stream "$(token t-paused)"
+for _ in $(seq 30); do
+    stream BILLED "$(slot running)"
+    stream BILLED "$(slot paused)"
 done
-open=$(token t-running)
-settled=$(token t-running)
-stream "$settled"
-"$program" campaign pause paused --json >/dev/null
-"$program" campaign end ended --json >/dev/null
-# From level 2 on a deletion leaves a record of its own.
-"$program" campaign create gone --owner label --track t-gone --end +365d --budget-micros 9000000 --price-micros 1000 \
-    --json >/dev/null
-"$program" campaign delete gone --request-id gone --json >/dev/null
-kill -TERM $node && wait $node
-# Once more, and this time it ends without any farewell: what it had said is in the log alone.
+open=$(slot running)
+settled=$(slot running)
+stream BILLED "$settled"
+quietly campaign pause paused
+quietly campaign end ended
+# A deletion leaves a record of its own.
+create gone --owner label
+quietly campaign delete gone --request-id gone
+
+create capped --owner label --display-name "Spring Single" --daily-cap 1000000.00 --time-zone Europe/Stockholm --hold-ms 3600000
+for _ in 1 2 3; do stream BILLED "$(claim capped --measures-lift)"; done
+held_out=$(claim capped --hold-out)
+stream RECORDED "$held_out"
+expect RECORDED outcome "$(claim capped --hold-out)" --kind skip --stream-ms 1000 --last
+quietly campaign update capped --daily-cap 2000000.00
+quietly campaign pause capped
+quietly track block u-running --reason "rights dispute"
+bound=$(andante access token create indie --role reader --owner indie | pick 'it["token"]')
+stop TERM
+
+# The last run ends with a crash, so its commands may be only in the log.
 start
-stream "$(token t-running)"
-"$program" campaign list --json >"$work/campaigns.json"
-kill -9 $node || true
-wait $node || true
-tar -C "$work" -czf "$here/level-$level.tar.gz" data
-python3 - "$work/campaigns.json" "$open" "$settled" >"$here/level-$level.json" <<'PY'
-import json, sys
-campaigns, open_token, settled_token = json.load(open(sys.argv[1])), sys.argv[2], sys.argv[3]
-json.dump({"open_token": open_token, "settled_token": settled_token, "campaigns": campaigns}, sys.stdout, indent=1)
+stream BILLED "$(slot running)"
+stream BILLED_LATE "$late"
+expect REVERSED reverse "$reversed" --reason fraud
+andante campaign list >campaigns.json
+andante feed read invoices --peek >"$sample.feed.jsonl"
+reads=(
+    "report --by day --campaign capped" "report --by campaign,track" "report --by arm" "lift capped"
+    "campaign changes capped" "track blocked" "access token list"
+)
+for i in "${!reads[@]}"; do
+    read -ra words <<<"${reads[i]}"
+    andante "${words[@]}" >"answer-$i.json"
+done
+stop KILL
+
+tar --owner=0 --group=0 --numeric-owner -czf "$sample.tar.gz" data
+andante debug digest --data-dir data >"$sample.digests.json"
+export open settled punctual late reversed unreported held_out bound
+python3 - "${reads[@]}" >"$sample.json" <<'PY'
+import json, os, sys
+
+names = ["open", "settled", "punctual", "late", "reversed", "unreported", "held_out", "bound"]
+content = {f"{name}_token": os.environ[name] for name in names}
+content["campaigns"] = json.load(open("campaigns.json"))
+for campaign in content["campaigns"]["campaigns"]:
+    if campaign["state"] == "ACTIVE":
+        # Its plan advances with the clock, and a node that opens the sample may grant it another allowance at once.
+        del campaign["planned_micros"], campaign["ledger"]["open_micros"], campaign["ledger"]["open_allowances"]
+content["answers"] = {command: json.load(open(f"answer-{i}.json")) for i, command in enumerate(sys.argv[1:])}
+print(json.dumps(content, indent=1))
 PY
-ls -l "$here"
+ls -l "$sample".*
