@@ -8,5 +8,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    andante_cli::main()
+    andante_cli::main(env!("SOURCE_COMMIT"))
 }

@@ -42,28 +42,24 @@ mod time;
 mod track;
 mod typed;
 mod upgrade;
+mod version;
 mod wording;
 
 use std::{ffi::OsString, io, process::ExitCode};
 
+use andante_server::feature::FEATURE_LEVEL;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use self::{failure::Failure, output::Output, wording::Wording};
 
 /// Andante scores promoted tracks for music recommendations and paces the budget of each campaign.
 #[derive(Debug, Parser)]
-#[command(name = "andante", version = VERSION, propagate_version = true, arg_required_else_help = true)]
+#[command(name = "andante", version, propagate_version = true, arg_required_else_help = true)]
 #[command(after_help = exit_code::help())]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 }
-
-const VERSION: &str = if andante_machine::mutants::BUILT_IN {
-    concat!(env!("CARGO_PKG_VERSION"), " WITH SEEDED BUGS, only for checking the tests")
-} else {
-    env!("CARGO_PKG_VERSION")
-};
 
 // One value per process: its size does not matter.
 #[allow(clippy::large_enum_variant)]
@@ -168,19 +164,34 @@ enum Command {
     Debug(debug::Args),
 }
 
-/// Parses the process's arguments and runs the command.
-pub fn main() -> ExitCode {
-    run(std::env::args_os())
+/// Parses the process's arguments and runs the command. `commit` is the one from which the program was built, or empty.
+pub fn main(commit: &'static str) -> ExitCode {
+    run(std::env::args_os(), commit)
 }
 
+/// All commands and their options, in a program that was built from this commit.
+pub fn command(commit: &str) -> clap::Command {
+    let mut version = version::describe(env!("CARGO_PKG_VERSION"), FEATURE_LEVEL, commit);
+    if andante_machine::mutants::BUILT_IN {
+        version.push_str(" WITH SEEDED BUGS, only for checking the tests");
+    }
+    // Clap takes only static text, and a process asks once.
+    Cli::command().version(&*version.leak())
+}
+
+#[cfg(test)]
 fn parse(args: impl IntoIterator<Item = OsString>) -> Result<(Cli, Wording), clap::Error> {
-    let matches = Cli::command().try_get_matches_from(args)?;
+    parse_as(Cli::command(), args)
+}
+
+fn parse_as(command: clap::Command, args: impl IntoIterator<Item = OsString>) -> Result<(Cli, Wording), clap::Error> {
+    let matches = command.try_get_matches_from(args)?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))?;
     Ok((cli, Wording::of_command(&Cli::command(), &matches)))
 }
 
-fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let (cli, wording) = match parse(args) {
+fn run(args: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
+    let (cli, wording) = match parse_as(command(commit), args) {
         Ok(parsed) => parsed,
         Err(error) => {
             // Help and version go to standard output, errors to standard error.
@@ -193,7 +204,7 @@ fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return output.failure(&Failure::other(format!("the runtime can't be started: {error}"))),
     };
-    let result = runtime.block_on(cli.command.run(&wording));
+    let result = runtime.block_on(cli.command.run(&wording, commit));
     // A blocked reader of standard input must not keep the process alive.
     runtime.shutdown_background();
     match result {
@@ -210,10 +221,10 @@ fn is_unread(error: &anyhow::Error) -> bool {
 }
 
 impl Command {
-    async fn run(self, wording: &Wording) -> anyhow::Result<ExitCode> {
+    async fn run(self, wording: &Wording, commit: &'static str) -> anyhow::Result<ExitCode> {
         // Boxed: the futures of whole commands are large, and there is one.
         match self {
-            Command::Node(args) => Box::pin(node::run(args)).await,
+            Command::Node(args) => Box::pin(node::run(args, commit)).await,
             Command::Campaign(args) => Box::pin(campaign::run(args, wording.clone())).await,
             Command::Report(args) => Box::pin(report::run(args)).await,
             Command::Lift(args) => Box::pin(lift::run(args)).await,

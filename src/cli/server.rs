@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use andante_cluster::env::{Clock as _, SystemClock};
 use clap::Subcommand;
 
-use super::{connect::Common, output::Output, time};
+use super::{connect::Common, output::Output, time, version};
 use andante_api::v1;
 
 /// Show a node's version, cluster and limits, or confirm its clock.
@@ -75,8 +75,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 fn describe(info: &v1::GetServerInfoResponse) -> String {
-    let v1::GetServerInfoResponse { version, cluster_id, incarnation, node_id, boot_id, shards, .. } = info;
+    let v1::GetServerInfoResponse { cluster_id, incarnation, node_id, boot_id, shards, .. } = info;
     let v1::GetServerInfoResponse { clock_trusted, now_ms, .. } = info;
+    let version = version::describe(&info.version, info.feature_level, &info.commit);
     let limits = info.limits.unwrap_or_default();
     let clock = if *clock_trusted {
         "trusted"

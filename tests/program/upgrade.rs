@@ -372,6 +372,8 @@ fn upgrade_from((released_level, commit): Release, is_held: bool) {
             assert_eq!(listed["campaigns"].as_array().map(Vec::len), Some(workload::CAMPAIGNS + 1), "{test}");
         }
         if i < 2 {
+            let version = |node: usize| cluster.json(node, &["server", "info"])["version"].take();
+            assert_ne!(version(i), version(i + 1), "an operator can tell the programs apart");
             ranker.use_mixed_cluster(i);
         }
     }

@@ -10232,6 +10232,13 @@ pub struct GetServerInfoResponse {
     /// The owners to which the caller's token is bound. Empty means all owners.
     #[prost(string, repeated, tag = "13")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The highest feature level that the node's program supports. During an upgrade, the cluster uses a lower one.
+    /// Programs below feature level 5 leave it 0.
+    #[prost(uint32, tag = "14")]
+    pub feature_level: u32,
+    /// The Git commit from which the node's program was built, in hexadecimal digits. It is empty if it is not known.
+    #[prost(string, tag = "15")]
+    pub commit: ::prost::alloc::string::String,
 }
 /// The limits that a node applies.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -50,7 +50,7 @@ use andante_server::{
 /// Signals within this time count as one, because some programs signal both a process and its group.
 const ONE_SIGNAL: Duration = Duration::from_millis(500);
 
-pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(args: Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     andante_machine::mutants::choose_for_node(std::env::var("ANDANTE_MUTANT").ok().as_deref())
         .map_err(anyhow::Error::msg)?;
     let output = Output::new(args.json);
@@ -76,7 +76,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     for warning in loaded.warnings.iter().filter(|_| logs_json) {
         tracing::warn!("{warning}");
     }
-    match serve(Env::production(), loaded, &args, output).await {
+    match serve(Env::production(), loaded, &args, commit, output).await {
         Err(error) if logs_json && tracing::enabled!(tracing::Level::ERROR) => {
             let failure = Failure::from(error);
             tracing::error!("{failure}");
@@ -141,7 +141,13 @@ fn why_it_cant_start(data_dir: &Path) -> String {
     format!("the node in {dir} can't start")
 }
 
-async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow::Result<ExitCode> {
+async fn serve(
+    env: Env,
+    loaded: Loaded,
+    args: &Args,
+    commit: &'static str,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     let set_keys = loaded.set_keys();
     let config = loaded.config;
     let logs_json = logs_json(&config, output);
@@ -157,6 +163,7 @@ async fn serve(env: Env, loaded: Loaded, args: &Args, output: Output) -> anyhow:
         set_keys,
         peers: peer_config(&config, forms)?,
         feature_level: args.feature_level,
+        commit,
         take_over: args.take_over,
         has_moved: args.moved,
         hold_upgrade: config.hold_upgrade,

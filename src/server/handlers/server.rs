@@ -30,6 +30,8 @@ impl v1::server_service_server::ServerService for ServerHandler {
             let info = api.node.info();
             Ok(v1::GetServerInfoResponse {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
+                feature_level: api.node.host().supported_level(),
+                commit: info.commit.to_owned(),
                 cluster_id: hexadecimal(&info.cluster_id),
                 incarnation: api.node.incarnation(),
                 node_id: info.node_id,

@@ -30,6 +30,8 @@ pub struct NodeConfig {
     /// Feature level of the node, at most [`FEATURE_LEVEL`]. With a lower one it behaves like an older program towards
     /// its cluster and its data directory.
     pub feature_level: u32,
+    /// The Git commit from which the program was built. It is empty if it is not known.
+    pub commit: &'static str,
     /// If `data_dir` has an old copy of the node's data, and the latest is lost: join as a new node in its place.
     pub take_over: bool,
     /// An operator confirms that the node no longer runs at its former address.
@@ -54,6 +56,7 @@ impl NodeConfig {
             set_keys: BTreeSet::new(),
             peers: PeerConfig::default(),
             feature_level: FEATURE_LEVEL,
+            commit: "",
             take_over: false,
             has_moved: false,
             hold_upgrade: false,

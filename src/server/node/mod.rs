@@ -79,6 +79,8 @@ pub struct NodeInfo {
     pub boot_id: u64,
     /// Number of shards.
     pub shards: u32,
+    /// The Git commit from which the program was built. It is empty if it is not known.
+    pub commit: &'static str,
 }
 
 /// Why a clock was not confirmed.

@@ -74,7 +74,7 @@ impl Node {
         let week_follower = market_weeks::follow(&host, weeks);
         let identity = host.identity();
         let (cluster_id, node_id, boot_id) = (identity.cluster_id, identity.node_id, identity.boot_id);
-        let info = NodeInfo { cluster_id, node_id, boot_id, shards: identity.shards };
+        let info = NodeInfo { cluster_id, node_id, boot_id, shards: identity.shards, commit: config.commit };
         let shards = (0..info.shards).map(|id| table.get(ShardId(id))).collect();
 
         let deadline = Instant::now() + START_TIMEOUT;
