@@ -11,7 +11,7 @@ use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 
 /// The highest feature level that was released.
-const RELEASED_LEVEL: u32 = 4;
+pub(crate) const RELEASED_LEVEL: u32 = 4;
 const _: () = assert!(FEATURE_LEVEL <= RELEASED_LEVEL + 1, "a released level has no data directory here");
 
 fn sample_file(level: u32, extension: &str) -> PathBuf {
@@ -35,7 +35,7 @@ fn report(cluster: &Cluster, token: &Value, stream_ms: &str) -> Value {
 }
 
 /// Checks that `new` contains everything of `old`. `new` may have fields that later programs added.
-fn contains(new: &Value, old: &Value, path: &str) {
+pub(crate) fn contains(new: &Value, old: &Value, path: &str) {
     match (new, old) {
         (Value::Object(new), Value::Object(old)) => {
             // An explanation describes one moment, and an etag only means something to the program that issued it.

@@ -38,6 +38,7 @@ mod pages;
 mod python;
 #[cfg(target_os = "linux")]
 mod recover;
+mod released;
 #[cfg(target_os = "linux")]
 mod runbook;
 #[cfg(target_os = "linux")]
