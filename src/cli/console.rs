@@ -37,7 +37,7 @@ use axum::{
 use tokio::sync::Semaphore;
 
 use self::problem::Problem;
-use crate::threads::Threads;
+use crate::shared::threads::Threads;
 
 /// Pages that a node renders at once. Further requests wait, so that visitors cannot crowd out the rankers.
 const PAGES_AT_ONCE: usize = 8;

@@ -1,56 +1,24 @@
-//! The command line.
+//! The command line and the web console. `commands` may import `console`, and both may import `shared`.
 
-mod access;
-mod backtest;
-mod backup;
-mod backup_schedule;
-mod bench;
-mod campaign;
-mod claim;
-mod cluster;
-mod cluster_settings;
-mod completions;
-mod connect;
+mod commands;
 mod console;
-mod debug;
-mod demo;
 #[cfg(test)]
 mod examples;
-pub mod exit_code;
-mod failure;
-mod feed;
-mod json;
-mod lift;
-mod look;
-mod man;
-mod market;
-mod node;
-mod operation;
-mod outcome;
-mod output;
-mod progress;
-mod recover;
-mod replay;
-mod report;
-mod reverse;
-mod score;
-mod server;
-mod spec_args;
-mod status;
-mod threads;
-mod time;
-mod track;
-mod typed;
-mod upgrade;
-mod version;
-mod wording;
+mod shared;
 
 use std::{ffi::OsString, io, process::ExitCode};
 
 use andante_server::feature::FEATURE_LEVEL;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use self::{failure::Failure, output::Output, wording::Wording};
+pub use self::shared::exit_code;
+use self::{
+    commands::{
+        access, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, lift, man, market,
+        node, outcome, replay, report, reverse, score, server, track,
+    },
+    shared::{failure::Failure, output::Output, version, wording::Wording},
+};
 
 /// Andante scores promoted tracks for music recommendations and paces the budget of each campaign.
 #[derive(Debug, Parser)]

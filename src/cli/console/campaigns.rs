@@ -21,7 +21,7 @@ use super::{
     problem::Problem,
     visit::Visit,
 };
-use crate::report::Report;
+use crate::shared::report::Report;
 
 /// The longest wait for one part of a page. The deadline of a report is two minutes, which is too long for that.
 const PART_MAX: Duration = Duration::from_secs(8);

@@ -14,7 +14,7 @@ use andante_client::Deadlines;
 use axum::routing::get;
 
 use super::{Routes, missing::within, problem::Problem, visit::Visit};
-use crate::operation;
+use crate::shared::operation;
 
 /// Each new status writes a probe to every shard, so all open pages of a node share one for this long. It is a little
 /// shorter than the time between two refreshes of a page.

@@ -25,7 +25,7 @@ use super::{
     problem::Problem,
     visit::{Answer, Visit},
 };
-use crate::{failure::Failure, json};
+use crate::shared::{failure::Failure, json};
 
 pub(super) fn routes() -> Routes {
     Routes::new()

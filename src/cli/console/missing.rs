@@ -10,7 +10,7 @@ use super::{
     text::sentence,
     visit::Visit,
 };
-use crate::failure::{Failure, UNAVAILABLE};
+use crate::shared::failure::{Failure, UNAVAILABLE};
 
 /// How long a call may take before the console checks whether the cluster can answer it at all.
 const CHECK_AFTER: Duration = Duration::from_secs(2);

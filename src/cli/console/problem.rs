@@ -12,7 +12,7 @@ use super::{
     text::sentence,
     visit::{Layout, json},
 };
-use crate::{
+use crate::shared::{
     exit_code::{NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE, USAGE},
     failure::Failure,
 };

@@ -22,10 +22,10 @@ use super::{
     text,
     visit::{Answer, Section, Visit},
 };
-use crate::{
+use crate::shared::{
     failure::Failure,
     look::counted,
-    score::{self, view::why_missing},
+    score::{self, why_missing},
     wording::{Wording, field_of},
 };
 
@@ -285,7 +285,7 @@ mod tests {
         #[derive(clap::Parser)]
         struct Score {
             #[command(flatten)]
-            args: score::Args,
+            args: crate::commands::score::Args,
         }
         let request = request("-t1:0.9\r\nspotify:track:x : 1.125\r\nt3:1e-7");
         assert!(request.dry_run && request.explain && !request.offers && request.slots == 0);

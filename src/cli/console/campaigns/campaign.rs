@@ -19,7 +19,6 @@ use super::{
     spend::{Flight, Panel},
 };
 use crate::{
-    campaign::{changes, explain},
     console::{
         chart::{Meter, Unit},
         fields::link,
@@ -28,9 +27,12 @@ use crate::{
         text, trial,
         visit::{Answer, Section, Visit},
     },
-    lift,
-    look::of_plan,
-    report::Report,
+    shared::{
+        campaign::{changes, condition},
+        lift,
+        look::of_plan,
+        report::Report,
+    },
 };
 
 /// The reports of the page, each with its title.
@@ -176,7 +178,7 @@ impl Delivery {
     fn new(explained: &ExplainCampaignResponse, phase: CampaignPhase, unit: Unit) -> Self {
         let ExplainCampaignResponse { budget_micros, settled_micros, planned_micros, projected_micros, .. } =
             *explained;
-        let title = |check: &DeliveryCheck| text::sentence(&explain::condition(check)).trim_end_matches('.').to_owned();
+        let title = |check: &DeliveryCheck| text::sentence(&condition(check)).trim_end_matches('.').to_owned();
         let (checked, unchecked): (Vec<&DeliveryCheck>, Vec<_>) =
             explained.checks.iter().partition(|check| check.result() != CheckResult::Unknown);
         let check = |check: &&DeliveryCheck| Check {
@@ -200,7 +202,7 @@ impl Delivery {
             verdict,
             tone,
             checks,
-            unchecked: unchecked.into_iter().map(explain::condition).collect(),
+            unchecked: unchecked.into_iter().map(condition).collect(),
             projected: unit.show_about(projected_micros),
             projected_share: of_plan(projected_micros, budget_micros),
             meter: Meter::projection(settled_micros, planned_micros, projected_micros, budget_micros),

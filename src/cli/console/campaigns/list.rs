@@ -8,7 +8,6 @@ use serde::Serialize;
 
 use super::row::Row;
 use crate::{
-    campaign::list::{Filter, State},
     console::{
         fields::Fields,
         missing::silent_shards,
@@ -16,8 +15,11 @@ use crate::{
         text,
         visit::{Answer, Section, Visit},
     },
-    failure::Failure,
-    typed,
+    shared::{
+        campaign::list::{Filter, State},
+        failure::Failure,
+        typed,
+    },
 };
 
 const PAGE_SIZE: u32 = 50;

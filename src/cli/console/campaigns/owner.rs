@@ -20,7 +20,6 @@ use super::{
     spend::{self, Panel},
 };
 use crate::{
-    campaign::sheet::cell::Dialect,
     console::{
         chart::Unit,
         fields::{Fields, link},
@@ -29,9 +28,12 @@ use crate::{
         text::{self, count, money},
         visit::{Answer, Section, Visit, json},
     },
-    look::of_plan,
-    report::{self, Report, due_micros},
-    typed,
+    shared::{
+        campaign::sheet::cell::Dialect,
+        look::of_plan,
+        report::{self, Report, due_micros},
+        typed,
+    },
 };
 
 const DEFAULT_PERIOD: &str = "this-month";

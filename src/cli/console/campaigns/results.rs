@@ -10,7 +10,7 @@ use crate::{
         chart::{Meter, Unit},
         text::count,
     },
-    report::group,
+    shared::report::group,
 };
 
 pub(super) struct Results {

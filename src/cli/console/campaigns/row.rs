@@ -4,13 +4,15 @@ use andante_api::v1::{Campaign, CampaignPhase};
 use andante_campaign::explain::LostReason;
 
 use crate::{
-    campaign::list::{progress, share_of_plan},
     console::{
         chart::{Meter, Unit},
         fields::link,
         text,
     },
-    look::of_plan,
+    shared::{
+        campaign::list::{progress, share_of_plan},
+        look::of_plan,
+    },
 };
 
 /// A campaign is behind if it has delivered less than this share of its plan, and is at least two plays short. The API

@@ -3,13 +3,15 @@
 use andante_api::v1::{BillableKind, Campaign, CampaignSpec};
 
 use crate::{
-    campaign::list::progress,
     console::{
         chart::Unit,
         text::{self, count},
     },
-    look::{counted, of_plan},
-    time::{length, window},
+    shared::{
+        campaign::list::progress,
+        look::{counted, of_plan},
+        time::{length, window},
+    },
 };
 
 /// The entries of a list that the page shows. The form has all of them.

@@ -8,12 +8,11 @@ use andante_server::calendar;
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 
 use crate::{
-    campaign::list::progress,
     console::{
         chart::{Chart, Frame, Point, Series, Shape, Unit},
         text,
     },
-    look::of_plan,
+    shared::{campaign::list::progress, look::of_plan},
 };
 
 /// A chart shows the rest of the flight once this share of it has passed. Earlier, the curves would be too small.

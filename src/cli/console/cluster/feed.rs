@@ -8,8 +8,10 @@ use tokio::{sync::Mutex, time::Instant};
 use super::{Badge, QUICK_CALL_MAX, STATUS_AGE_MAX_MS};
 use crate::{
     console::{missing::within, problem::Problem, text::count, visit::Visit},
-    look::{counted, mb},
-    time,
+    shared::{
+        look::{counted, mb},
+        time,
+    },
 };
 
 type Read = Result<GetFeedStatusResponse, Problem>;

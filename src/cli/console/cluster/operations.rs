@@ -13,13 +13,15 @@ use crate::{
         text::{self, sentence},
         visit::{Answer, Section, Visit},
     },
-    json,
-    look::mb,
-    operation::{
-        self, shard_name,
-        view::{OperationView, is_under_way, remark},
+    shared::{
+        json,
+        look::mb,
+        operation::{
+            self, shard_name,
+            view::{OperationView, is_under_way, remark},
+        },
+        time::roughly,
     },
-    time::roughly,
 };
 
 /// The most open operations for which the list asks the nodes how much they have copied.

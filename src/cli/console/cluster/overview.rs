@@ -22,9 +22,11 @@ use crate::{
         text::{self, count, sentence},
         visit::{Answer, Section, Visit},
     },
-    look::mb,
-    status::{self, Reach},
-    time,
+    shared::{
+        look::mb,
+        status::{self, Reach},
+        time,
+    },
 };
 
 const STATUS_COMMAND: &str = "andante cluster status";

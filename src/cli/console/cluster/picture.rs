@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use andante_api::v1::{GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus};
 use andante_cluster::placement::leaders::SUCCESSOR_LAG;
 
-use crate::{console::text::count, look::mb, operation::plan::PlannedStep};
+use crate::{
+    console::text::count,
+    shared::{look::mb, operation::plan::PlannedStep},
+};
 
 /// The number of lengths that the bar of a shard's load can have.
 const LOAD_STEPS: u64 = 5;

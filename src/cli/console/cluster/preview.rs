@@ -17,8 +17,10 @@ use crate::{
         text::{self, sentence},
         visit::{Answer, Section, Visit},
     },
-    operation::{self, plan::PlannedStep, shard_name},
-    typed,
+    shared::{
+        operation::{self, plan::PlannedStep, shard_name},
+        typed,
+    },
 };
 
 /// Each operation with its name in the query and its subcommand of `andante cluster`.

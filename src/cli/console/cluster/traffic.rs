@@ -2,7 +2,7 @@
 
 use andante_api::v1::{NodeStatus, RecentCalls};
 
-use crate::{console::text::count, time::roughly};
+use crate::{console::text::count, shared::time::roughly};
 
 /// The methods in the order of the table's columns.
 const METHODS: [&str; 3] = ["Score", "Claim", "Report"];

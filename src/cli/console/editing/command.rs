@@ -4,7 +4,10 @@ use andante_api::v1::CampaignSpec;
 use andante_files::value;
 
 use super::settings::Setting;
-use crate::{campaign::sheet::setting_text, console::text, time};
+use crate::{
+    console::text,
+    shared::{campaign::sheet::setting_text, time},
+};
 
 /// The arguments of `andante`, and the JSON for its standard input if options cannot express a list.
 #[derive(Debug)]

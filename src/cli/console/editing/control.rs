@@ -2,7 +2,10 @@
 
 use askama::Template;
 
-use crate::{console::text::sentence, failure::Failure, look::shortened};
+use crate::{
+    console::text::sentence,
+    shared::{failure::Failure, look::shortened},
+};
 
 /// How a value is entered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

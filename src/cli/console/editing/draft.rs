@@ -17,11 +17,15 @@ use super::{
     settings::{self, Group, Setting},
 };
 use crate::{
-    campaign::sheet::{id_of, may_be_same, read_setting},
     console::fields::Fields,
-    failure::Failure,
-    spec_args::tidy,
-    time,
+    shared::{
+        campaign::{
+            file::tidy,
+            sheet::{id_of, may_be_same, read_setting},
+        },
+        failure::Failure,
+        time,
+    },
 };
 
 /// The name of the hidden input with the campaign as it was.

@@ -22,14 +22,16 @@ use super::{
     settings::{self, Group, Setting},
 };
 use crate::{
-    connect::new_request_id,
     console::{
         fields::{Fields, link},
         problem::Problem,
         text,
         visit::{Answer, Section, Visit},
     },
-    failure::{Failure, NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
+    shared::{
+        connect::new_request_id,
+        failure::{Failure, NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
+    },
 };
 
 /// The title of a form and the addresses that it leads to.

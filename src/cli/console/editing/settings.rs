@@ -6,10 +6,12 @@ use jiff::{Timestamp, tz::TimeZone};
 
 use super::control::Input;
 use crate::{
-    campaign::sheet::setting_text,
     console::text,
-    look, time,
-    wording::{Wording, field_of},
+    shared::{
+        campaign::sheet::setting_text,
+        look, time,
+        wording::{Wording, field_of},
+    },
 };
 
 /// A list with more entries is only counted in a review.

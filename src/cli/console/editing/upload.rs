@@ -21,23 +21,25 @@ use super::{
     require, settings,
 };
 use crate::{
-    campaign::{
-        bulk, file,
-        import::{Checked, Imported, Options, Remark, carry_out},
-        sheet::Findings,
-    },
     console::{
         missing::{shard_outage, unless_down},
         problem::Problem,
         text,
         visit::{Answer, Section, Visit},
     },
-    failure::{Failure, NOT_FOUND, REFUSED},
-    json::Given,
-    look::shortened,
-    output::Output,
-    time,
-    wording::Wording,
+    shared::{
+        campaign::{
+            bulk, file,
+            import::{Checked, Imported, Options, Remark, carry_out},
+            sheet::Findings,
+        },
+        failure::{Failure, NOT_FOUND, REFUSED},
+        json::Given,
+        look::shortened,
+        output::Output,
+        time,
+        wording::Wording,
+    },
 };
 
 /// The most text that a compressed file or a workbook may have.

@@ -2,7 +2,7 @@ use andante_api::v1::BillableKind;
 use clap::Parser as _;
 
 use super::*;
-use crate::{json, spec_args::SpecArgs};
+use crate::{commands::spec_args::SpecArgs, shared::json};
 
 /// 2027-01-15T08:00:00Z.
 const NOW_MS: u64 = 1_800_000_000_000;

@@ -9,9 +9,11 @@ use axum::{
 use multer::{Constraints, Field, Multipart, SizeLimit};
 
 use crate::{
-    campaign::{import::Options, sheet::Reading},
     console::{editing::command::option, fields::Fields, problem::Problem},
-    typed,
+    shared::{
+        campaign::{import::Options, sheet::Reading},
+        typed,
+    },
 };
 
 /// The largest file. It holds several thousand campaigns.

@@ -1,0 +1,32 @@
+//! The commands, each with its options and its output. `lib.rs` lists them.
+
+pub(crate) mod access;
+pub(crate) mod backtest;
+pub(crate) mod backup;
+mod backup_schedule;
+pub(crate) mod bench;
+pub(crate) mod campaign;
+pub(crate) mod claim;
+pub(crate) mod cluster;
+mod cluster_settings;
+pub(crate) mod completions;
+pub(crate) mod debug;
+pub(crate) mod demo;
+pub(crate) mod feed;
+pub(crate) mod lift;
+pub(crate) mod man;
+pub(crate) mod market;
+pub(crate) mod node;
+mod operation;
+pub(crate) mod outcome;
+mod progress;
+mod recover;
+pub(crate) mod replay;
+pub(crate) mod report;
+pub(crate) mod reverse;
+pub(crate) mod score;
+pub(crate) mod server;
+pub(crate) mod spec_args;
+mod status;
+pub(crate) mod track;
+mod upgrade;

@@ -1,0 +1,125 @@
+//! `andante campaign explain`.
+
+use andante_api::v1::{CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, TrackQuality};
+
+use crate::shared::{
+    campaign::condition,
+    connect::Common,
+    look::{self, in_line, money},
+    output::Output,
+    typed,
+};
+
+/// The table shows this many of the worst tracks. `--json` has all of them.
+const TRACKS_SHOWN: usize = 10;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// The name of the campaign.
+    #[arg(value_parser = typed::text)]
+    name: String,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
+    let explained = args.common.client()?.explain_campaign(ExplainCampaignRequest { name: args.name }).await?;
+    output.result(&explained, describe)
+}
+
+fn describe(explained: &ExplainCampaignResponse) -> String {
+    let mut checks = look::table(["condition", "result", "finding"]);
+    for check in &explained.checks {
+        let result = match check.result() {
+            CheckResult::Passes => "ok",
+            CheckResult::Blocks => "BLOCKS",
+            CheckResult::Unknown | CheckResult::Unspecified => "-",
+        };
+        checks.add_row([&*condition(check), result, &in_line(&check.finding)]);
+    }
+    let mut lines = vec![checks.to_string()];
+    if !explained.tracks.is_empty() {
+        lines.push(tracks(&explained.tracks));
+    }
+    let ExplainCampaignResponse { budget_micros, settled_micros, planned_micros, projected_micros, .. } = *explained;
+    // The plan and the projection are estimates, so they get no more decimals than the exact amounts.
+    let plays = |count| explained.counts_plays.then(|| look::counted(count, "play"));
+    let amount = |micros| {
+        plays(micros).unwrap_or_else(|| look::money_in_column(micros, look::decimals([budget_micros, settled_micros])))
+    };
+    lines.push(format!("settled    {}, and the plan is at {}", amount(settled_micros), amount(planned_micros)));
+    let share = percent(projected_micros as f64 / budget_micros.max(1) as f64);
+    lines.push(format!(
+        "projected  {} of {} ({share}), if nothing changes",
+        amount(projected_micros),
+        plays(budget_micros).unwrap_or_else(|| money(budget_micros))
+    ));
+    match explained.checks.iter().find(|check| check.result() == CheckResult::Blocks) {
+        Some(first) => {
+            lines.push(format!("blocked    {}: {}", condition(first), in_line(&first.finding)));
+            lines.push(format!("advice     {}", in_line(&first.advice)));
+        }
+        None if explained.explanation.is_empty() => lines.push("verdict    nothing blocks the campaign".into()),
+        None => lines.push(format!("verdict    {}", in_line(&explained.explanation))),
+    }
+    lines.join("\n")
+}
+
+fn tracks(tracks: &[TrackQuality]) -> String {
+    let mut table = look::table(["track", "recent plays", "skipped", "usual", "quality", "held back"]);
+    for track in tracks.iter().take(TRACKS_SHOWN) {
+        table.add_row([
+            in_line(&track.track_id).into_owned(),
+            format!("{:.0}", track.plays),
+            percent(track.skip_share),
+            track.usual_skip_share.map_or_else(|| "-".to_owned(), percent),
+            format!("{:.2}", track.quality),
+            if track.held_back { "yes" } else { "no" }.to_owned(),
+        ]);
+    }
+    match tracks.len().saturating_sub(TRACKS_SHOWN) {
+        0 => table.to_string(),
+        more => format!("{table}\n--json also lists the other {}", look::counted(more as u64, "track")),
+    }
+}
+
+fn percent(share: f64) -> String {
+    format!("{:.0} %", share * 100.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_api::v1::{DeliveryCheck, DeliveryCondition};
+
+    use super::*;
+
+    #[test]
+    fn the_first_condition_that_blocks_is_repeated_with_its_advice() {
+        let check = |condition: DeliveryCondition, result: CheckResult, text: &str| DeliveryCheck {
+            condition: condition.into(),
+            result: result.into(),
+            finding: format!("Found {text}."),
+            advice: format!("Change {text}."),
+        };
+        let track = TrackQuality { track_id: "t\n1".into(), skip_share: 0.9, held_back: true, ..Default::default() };
+        let shown = describe(&ExplainCampaignResponse {
+            checks: vec![
+                check(DeliveryCondition::Active, CheckResult::Passes, "a"),
+                check(DeliveryCondition::TrackQuality, CheckResult::Blocks, "b"),
+                check(DeliveryCondition::EnoughTraffic, CheckResult::Blocks, "c"),
+            ],
+            budget_micros: 50_000_000,
+            settled_micros: 1_240_000,
+            planned_micros: 12_345_678,
+            projected_micros: 5_000_000,
+            tracks: vec![track; 11],
+            ..Default::default()
+        });
+        let end = "--json also lists the other 1 track
+settled    1.24, and the plan is at 12.34
+projected  5.00 of 50.00 (10 %), if nothing changes
+blocked    track quality: Found b.
+advice     Change b.";
+        assert!(shown.ends_with(end) && shown.contains("t\\u000a1") && shown.contains("90 %"), "{shown}");
+    }
+}

@@ -1,0 +1,117 @@
+//! `andante campaign import`.
+
+use std::{path::PathBuf, process::ExitCode};
+
+use super::warn;
+use crate::shared::{
+    campaign::{
+        file,
+        import::{Checked, Imported, Options, Remark, carry_out},
+    },
+    connect::Common,
+    exit_code::{PARTLY_DONE, REFUSED},
+    look::{bar, counted, in_line, shortened},
+    output::Output,
+    wording::Wording,
+};
+use andante_api::v1::ImportCampaignsResponse;
+
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct Args {
+    /// The Excel, CSV or JSON file, or `-` for standard input. `campaign export` shows the format.
+    file: PathBuf,
+    #[command(flatten)]
+    options: Options,
+    /// Show what would happen without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
+    let (given, read) = (args.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns read"));
+    let checked = tokio::task::spawn_blocking(move || Checked::read(&given.file, &given.options, &read)).await??;
+    let (wording, lines) = (wording.with_file(&checked.findings.file_names), checked.lines.clone());
+    if checked.is_cut {
+        file::warn_of_cut(lines.len(), output);
+    }
+    let imported = carry_out(&args.common.client()?, checked, args.dry_run, output).await?;
+    warn(output, &wording, &imported.warnings);
+    output.result(&imported, |imported| describe(imported, &lines, &wording))?;
+    let changed = if args.dry_run { 0 } else { imported.result.created + imported.result.updated };
+    Ok(match (imported.result.failed, changed) {
+        (0, _) => ExitCode::SUCCESS,
+        (_, 0) => ExitCode::from(REFUSED),
+        _ => ExitCode::from(PARTLY_DONE),
+    })
+}
+
+fn describe(imported: &Imported, file_lines: &[u64], wording: &Wording) -> String {
+    let Imported { result, skipped, kept, dry_run, .. } = imported;
+    let ImportCampaignsResponse { created, unchanged, failed, failures, updated, changes, kept_newer } = result;
+    let updated = if *updated > 0 { format!(", {updated} updated") } else { String::new() };
+    let skipped_count = if skipped.is_empty() { String::new() } else { format!(", {} skipped", skipped.len()) };
+    let mut lines = vec![format!("{created} created{updated}, {unchanged} unchanged, {failed} failed{skipped_count}")];
+    if *dry_run {
+        lines[0] = format!("dry run: {}; nothing was changed", lines[0]);
+    }
+    let line = |Remark { index, name, text }: &Remark| {
+        let line = file_lines.get(*index as usize).copied().unwrap_or_default();
+        format!("  line {line}, {}: {}", in_line(&shortened(name)), in_line(text))
+    };
+    let [first @ .., of_kept] = imported.remarks(wording);
+    lines.extend(first.iter().flatten().map(line));
+    for (count, told, what) in [(*failed, failures.len(), "failed"), (result.updated, changes.len(), "updated")] {
+        if count > told as u64 {
+            lines.push(format!("  and {} more {what}", count - told as u64));
+        }
+    }
+    if *kept_newer > 0 {
+        lines.push(format!("{} kept settings that were changed after the export", counted(*kept_newer, "campaign")));
+        lines.extend(of_kept.iter().map(line));
+        if let more @ 1.. = kept_newer.saturating_sub(kept.len() as u64)
+            && !kept.is_empty()
+        {
+            lines.push(format!("  and {more} more"));
+        }
+    }
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared::campaign::import::Skipped;
+    use andante_api::v1::{FieldChange, ImportChange, ImportFailure};
+
+    #[test]
+    fn the_summary_tells_lines_of_the_file() {
+        let change = FieldChange { field: "budget_micros".into(), before: "5000000".into(), after: "6000000".into() };
+        let result = ImportCampaignsResponse {
+            created: 2,
+            unchanged: 1,
+            failed: 2,
+            failures: vec![ImportFailure { index: 0, name: "x".into(), reason: "no".into() }],
+            updated: 1,
+            changes: vec![ImportChange { index: 1, name: "y".into(), changes: vec![change] }],
+            kept_newer: 0,
+        };
+        let skipped = vec![Skipped { index: 2, name: "z".into(), reason: "it was skipped".into() }];
+        let describe = |imported: &Imported, lines: &[u64]| describe(imported, lines, &Wording::default());
+        let places = [7, 9, 12];
+        let mut imported = Imported { result, skipped, ..Default::default() };
+        insta::assert_snapshot!(describe(&imported, &places), @"
+        2 created, 1 updated, 1 unchanged, 2 failed, 1 skipped
+          line 7, x: no
+          line 9, y: budget 5.00 -> 6.00
+          line 12, z: it was skipped
+          and 1 more failed
+        ");
+        imported.dry_run = true;
+        assert!(describe(&imported, &places).starts_with("dry run: 2 created, 1 updated"));
+        let result = ImportCampaignsResponse { created: 2, ..Default::default() };
+        let plain = Imported { result, ..Default::default() };
+        assert_eq!(describe(&plain, &[]), "2 created, 0 unchanged, 0 failed");
+    }
+}

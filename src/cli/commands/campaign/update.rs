@@ -1,0 +1,216 @@
+//! `andante campaign update`.
+
+mod lists;
+
+use std::process::ExitCode;
+
+use tonic_types::StatusExt as _;
+
+use self::lists::{Edits, ListArgs};
+use super::{
+    NO_NAME,
+    bulk::{self, Done, Targets},
+    describe, say_notes, warn,
+};
+use crate::{
+    commands::spec_args::{Settings, SpecArgs},
+    shared::{
+        campaign::{changes, import, older},
+        connect::Common,
+        failure::{Failure, REFUSED},
+        output::Output,
+        wording::Wording,
+    },
+};
+use andante_api::{
+    reason,
+    v1::{self, CampaignState, FieldChange},
+};
+use andante_client::{CallError, Client};
+
+/// Tries of a change of lists while others change the same campaign.
+const TRIES: u32 = 5;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    #[command(flatten)]
+    targets: Targets,
+    #[command(flatten)]
+    spec: SpecArgs,
+    #[command(flatten)]
+    lists: ListArgs,
+    /// Apply every value of an exported file, even if the setting has changed in the cluster since the export. Without
+    /// this option, only the values that you edited are applied.
+    #[arg(long, requires = "file")]
+    overwrite: bool,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+/// What is to change, in whichever campaign.
+#[derive(Debug, Clone)]
+struct Change {
+    settings: Settings,
+    edits: Edits,
+    etag: String,
+    request_id: String,
+    wording: Wording,
+}
+
+pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
+    let Args { targets, spec, lists, overwrite, common } = args;
+    let names = targets.named()?;
+    let is_one = names.len() < 2 && !targets.has_selector();
+    lists.check(&spec)?;
+    let mut settings = spec.read()?;
+    lists.clear(&mut settings);
+    settings.base.take_if(|_| overwrite);
+    let wording = wording.with_file(&settings.file_names);
+    let (etag, request_id) = (targets.etag.clone(), targets.request_id.clone());
+    let mut change = Change { settings, edits: lists.edits()?, etag, request_id, wording: wording.clone() };
+    if change.settings.fields.is_empty() && change.edits.is_empty() {
+        return Err(Failure::usage("there is nothing to change. Give at least one setting, such as --budget").into());
+    }
+    if targets.has_selector() {
+        of_no_other(&change.settings.spec.name)?;
+    }
+    let client = common.client()?;
+    say_notes(&client, &change.settings, output).await?;
+    let names = if targets.has_selector() {
+        targets.selected(&client, &[CampaignState::Active, CampaignState::Paused], output).await?
+    } else {
+        let in_file = &change.settings.spec.name;
+        match names.len() {
+            0 => vec![name_of_one(None, in_file)?],
+            _ => names.into_iter().map(|name| name_of_one(Some(name), in_file)).collect::<Result<Vec<_>, _>>()?,
+        }
+    };
+    let Settings { spec, fields, file_names, .. } = &mut change.settings;
+    if !file_names.is_empty() && older::has_defaults(spec, fields) && older::is_older(&client, names.iter()).await? {
+        older::omit_defaults(spec, fields);
+    }
+    if is_one && !targets.dry_run {
+        let (updated, notes) = change.make(&client, &names[0]).await?;
+        warn(output, &wording, &notes);
+        warn(output, &wording, &updated.warnings);
+        output.result(&updated, |updated| {
+            let mut lines: Vec<String> = updated.campaign.iter().map(describe).collect();
+            lines.extend(changes::lines(&updated.changes).iter().map(|line| format!("changed        {line}")));
+            lines.join("\n")
+        })?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let dry_run = targets.dry_run;
+    let act = move |name: String| {
+        let (client, change) = (client.clone(), change.clone());
+        async move {
+            let changes = if dry_run {
+                change.check(&client, &name).await?
+            } else {
+                change.make(&client, &name).await?.0.changes
+            };
+            let lines = changes::lines(&changes);
+            let result = if lines.is_empty() { "unchanged".to_owned() } else { lines.join("; ") };
+            anyhow::Ok(Done { result, is_change: !lines.is_empty() })
+        }
+    };
+    bulk::run(names, dry_run, &wording, output, act).await
+}
+
+/// The name on the command line or in the file. Settings of one campaign don't replace another's by mistake.
+fn name_of_one(typed: Option<String>, in_file: &str) -> Result<String, Failure> {
+    match typed {
+        Some(name) if !in_file.is_empty() && name != in_file => {
+            Err(Failure::usage(format!("the file names the campaign {in_file:?}, not {name:?}")))
+        }
+        Some(name) => Ok(name),
+        None if !in_file.is_empty() => Ok(in_file.to_owned()),
+        None => Err(Failure::usage(NO_NAME)),
+    }
+}
+
+/// The settings of one campaign must not become those of many by mistake.
+fn of_no_other(in_file: &str) -> Result<(), Failure> {
+    match in_file {
+        "" => Ok(()),
+        name => Err(Failure::usage(format!(
+            "the file has the settings of {name:?}, and this command would copy them to other campaigns. If you want \
+             that, use a JSON file without a name. To give each campaign its own settings, use `andante campaign \
+             import --update`"
+        ))),
+    }
+}
+
+impl Change {
+    /// The request for a campaign, and what is to be removed from its lists but is not there.
+    async fn request(&self, client: &Client, name: &str) -> anyhow::Result<(v1::UpdateCampaignRequest, Vec<String>)> {
+        let Settings { mut spec, fields: mut paths, base, .. } = self.settings.clone();
+        let (mut etag, mut notes) = (self.etag.clone(), Vec::new());
+        if !self.edits.is_empty() {
+            let campaign = client.get_campaign(name).await?;
+            let current = campaign.spec.unwrap_or_default();
+            notes = self.edits.apply(&current, &mut spec, &mut paths).map_err(|why| Failure::new(REFUSED, why))?;
+            if etag.is_empty() {
+                etag = campaign.etag;
+            }
+        }
+        spec.name = name.to_owned();
+        let update_mask = Some(prost_types::FieldMask { paths });
+        let request_id = self.request_id.clone();
+        Ok((v1::UpdateCampaignRequest { request_id, spec: Some(spec), update_mask, etag, base }, notes))
+    }
+
+    /// Makes it. A change of lists is made from what is there: again, if that has changed meanwhile.
+    async fn make(&self, client: &Client, name: &str) -> anyhow::Result<(v1::UpdateCampaignResponse, Vec<String>)> {
+        let may_repeat = !self.edits.is_empty() && self.etag.is_empty();
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            let (request, notes) = self.request(client, name).await?;
+            match client.update_campaign(request).await {
+                Err(error) if may_repeat && tries < TRIES && is_stale(&error) => {}
+                answered => return Ok((answered.map_err(|error| Failure::from(error).worded(&self.wording))?, notes)),
+            }
+        }
+    }
+
+    /// What it would change.
+    async fn check(&self, client: &Client, name: &str) -> anyhow::Result<Vec<FieldChange>> {
+        // An import would create a campaign that is not there.
+        client.get_campaign(name).await?;
+        let (request, _) = self.request(client, name).await?;
+        let campaign = v1::ImportCampaignsRequest {
+            spec: request.spec,
+            given: request.update_mask,
+            update: true,
+            base: request.base,
+        };
+        let mut result = import::check(client, vec![campaign]).await?;
+        match result.failures.pop() {
+            Some(failure) => Err(Failure::new(REFUSED, self.wording.text(&failure.reason)).into()),
+            None => Ok(result.changes.pop().map_or_else(Vec::new, |change| change.changes)),
+        }
+    }
+}
+
+fn is_stale(error: &CallError) -> bool {
+    let details = error.status().map(|status| status.get_error_details());
+    details.is_some_and(|details| details.error_info().is_some_and(|info| info.reason == reason::STALE_ETAG))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_of_another_campaign_are_refused() {
+        assert_eq!(name_of_one(Some("a".into()), "a"), Ok("a".to_owned()));
+        assert_eq!(name_of_one(Some("a".into()), ""), Ok("a".to_owned()));
+        assert_eq!(name_of_one(None, "a"), Ok("a".to_owned()));
+        let error = name_of_one(Some("c".into()), "other").unwrap_err().to_string();
+        assert_eq!(error, "the file names the campaign \"other\", not \"c\"");
+        assert!(name_of_one(None, "").is_err());
+        assert_eq!(of_no_other(""), Ok(()));
+        assert!(of_no_other("a").unwrap_err().to_string().contains("the settings of \"a\""));
+    }
+}

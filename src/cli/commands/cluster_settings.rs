@@ -1,0 +1,236 @@
+//! `andante cluster settings`.
+
+use std::process::ExitCode;
+
+use serde::Serialize;
+
+use crate::shared::{connect::Common, failure::Failure, look, output::Output, typed};
+use andante_api::v1;
+use andante_files::value::decimal;
+use andante_server::settings::{ClusterSettings, Currency};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Change a setting on all nodes, such as `skew_margin_ms=8000`, `late_window_ms=7d` or `currency=EUR`. Repeat the
+    /// option to change several settings at once. If one value is invalid, none is changed.
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
+    set: Vec<(&'static str, Value)>,
+    /// Show the settings that would result, without changing anything.
+    #[arg(long, requires = "set")]
+    dry_run: bool,
+    /// Change the settings only if their version is still this etag, which --json shows. By default the version is not
+    /// checked.
+    #[arg(long, requires = "set", conflicts_with = "dry_run", default_value = "", hide_default_value = true)]
+    etag: String,
+    #[command(flatten)]
+    pub(crate) common: Common,
+}
+
+/// The new value of a setting.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Value {
+    /// A length of time or a share. The server checks its limits.
+    Number(f64),
+    Currency(Currency),
+}
+
+impl Value {
+    fn apply(self, key: &str, settings: &mut ClusterSettings) {
+        match self {
+            Self::Number(number) => _ = settings.set(key, number),
+            Self::Currency(currency) => settings.currency = currency,
+        }
+    }
+}
+
+/// A known key with its value.
+fn pair(text: &str) -> Result<(&'static str, Value), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as skew_margin_ms=8000")?;
+    // A node's configuration has them in a section.
+    let key = key.trim();
+    let key = key.strip_prefix("settings.").unwrap_or(key);
+    let keys: Vec<&str> = ClusterSettings::MEANINGS.iter().map(|(key, _)| *key).collect();
+    let key = keys.iter().copied().find(|known| *known == key);
+    let key = key.ok_or_else(|| format!("unknown key. The cluster settings are {}", keys.join(", ")))?;
+    let value = value.trim();
+    let value = match key {
+        "currency" => Currency::try_from(value.to_owned()).map(Value::Currency).map_err(str::to_owned),
+        "late_window_ms" => typed::late_window(value).map(|ms| Value::Number(ms as f64)),
+        _ if key.ends_with("_ms") => typed::milliseconds(value).map(|ms| Value::Number(ms as f64)),
+        _ => decimal(value).map(Value::Number),
+    };
+    Ok((key, value.map_err(|why| format!("{key}: {why}"))?))
+}
+
+#[derive(Debug, Serialize)]
+struct Shown {
+    #[serde(flatten)]
+    settings: ClusterSettings,
+    etag: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    would_be: Option<ClusterSettings>,
+}
+
+impl Shown {
+    fn new(settings: Option<v1::ClusterSettings>, etag: String) -> Self {
+        Shown { settings: settings.unwrap_or_default().into(), etag, would_be: None }
+    }
+
+    /// With the settings after a change.
+    fn with(self, set: &[(&'static str, Value)]) -> anyhow::Result<Self> {
+        let mut then = self.settings;
+        for (key, value) in set {
+            value.apply(key, &mut then);
+        }
+        let problems = then.problems();
+        if !problems.is_empty() {
+            let violations =
+                problems.into_iter().map(|problem| (format!("settings.{}", problem.field), problem.reason));
+            return Err(Failure::invalid(violations.collect()).into());
+        }
+        Ok(Shown { would_be: Some(then), ..self })
+    }
+}
+
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let output = Output::new(args.common.json);
+    let request = change(&args.set, args.etag)?;
+    let client = args.common.client()?;
+    let shown = match request {
+        Some(request) if !args.dry_run => {
+            let changed = client.update_cluster_settings(request).await?;
+            Shown::new(changed.settings, changed.etag)
+        }
+        trial => {
+            let read = client.cluster_settings().await?;
+            let shown = Shown::new(read.settings, read.etag);
+            if trial.is_some() { shown.with(&args.set)? } else { shown }
+        }
+    };
+    output.result(&shown, describe)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The change that the flags ask for; `None`: none.
+fn change(set: &[(&'static str, Value)], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
+    if set.is_empty() {
+        return Ok(None);
+    }
+    let mut new = ClusterSettings::default();
+    let mut paths = Vec::new();
+    for (key, value) in set {
+        if paths.iter().any(|path| path == key) {
+            return Err(Failure::usage(format!("--set: {key} is given twice")).into());
+        }
+        paths.push((*key).to_owned());
+        value.apply(key, &mut new);
+    }
+    Ok(Some(v1::UpdateClusterSettingsRequest {
+        settings: Some(new.into()),
+        update_mask: Some(prost_types::FieldMask { paths }),
+        etag,
+    }))
+}
+
+fn describe(shown: &Shown) -> String {
+    let mut table = look::table(["setting", "value", "meaning"]);
+    let texts = |settings: ClusterSettings| {
+        let currency = Some(String::from(settings.currency)).filter(|code| !code.is_empty());
+        settings
+            .fields()
+            .map(|(_, value)| value.to_string())
+            .into_iter()
+            .chain([currency.unwrap_or_else(|| "not named".into())])
+    };
+    let fields =
+        texts(shown.settings).zip(texts(shown.would_be.unwrap_or(shown.settings))).zip(ClusterSettings::MEANINGS);
+    for ((value, then), &(key, meaning)) in fields {
+        let value = if value == then { value } else { format!("{value}, would be {then}") };
+        table.add_row([key, &value, meaning]);
+    }
+    table.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_settings_are_one_change() {
+        let set: Vec<_> = ["close_grace_ms=0", "skew_margin_ms=8000"].map(|text| pair(text).expect("is right")).into();
+        let request = change(&set, "7".into()).expect("is right").expect("changes something");
+        assert_eq!(request.etag, "7");
+        assert_eq!(request.update_mask.expect("names fields").paths, ["close_grace_ms", "skew_margin_ms"]);
+        let settings = request.settings.expect("has values");
+        assert_eq!((settings.close_grace_ms, settings.skew_margin_ms), (0, 8_000));
+        assert!(change(&[], String::new()).expect("nothing is right").is_none());
+    }
+
+    #[test]
+    fn a_setting_is_known_by_its_key_in_the_configuration_too() {
+        for text in ["heal_after_ms=9000", "heal_after_ms = 9000", "settings.heal_after_ms=9000", "heal_after_ms=9s"] {
+            assert_eq!(pair(text), Ok(("heal_after_ms", Value::Number(9_000.0))), "{text}");
+        }
+        assert_eq!(pair("promoted_share=0,2"), Ok(("promoted_share", Value::Number(0.2))));
+    }
+
+    #[test]
+    fn a_wrong_pair_is_refused_with_the_reason() {
+        for (text, why) in [
+            ("skew_margin_ms", "KEY=VALUE"),
+            ("tick_ms=5", "The cluster settings are skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms"),
+            ("settings.tick_ms=5", "unknown key"),
+            ("skew_margin_ms=soon", "skew_margin_ms: \"soon\" is not a whole number"),
+            ("currency=€", "currency: must be a code of three letters"),
+            ("skew_margin_ms=-1", "skew_margin_ms: "),
+        ] {
+            let error = pair(text).expect_err("is wrong");
+            assert!(error.contains(why), "{text}: {error}");
+        }
+        let twice =
+            change(&[("close_grace_ms", Value::Number(1.0)), ("close_grace_ms", Value::Number(2.0))], String::new())
+                .expect_err("is wrong")
+                .to_string();
+        assert_eq!(twice, "--set: close_grace_ms is given twice");
+    }
+
+    #[test]
+    fn a_dry_run_shows_the_new_settings_or_why_they_are_refused() {
+        let shown =
+            || Shown::new(Some(v1::ClusterSettings { skew_margin_ms: 5_000, ..Default::default() }), "7".into());
+        let refused =
+            shown().with(&[("skew_margin_ms", Value::Number(1.0))]).expect_err("retry_window_ms is 0").to_string();
+        let expected = "the request is invalid\n  settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is \
+                        1 ms\n  settings.retry_window_ms: must be from 1000 ms to 86400000 ms, but is 0 ms";
+        assert_eq!(refused, expected);
+        let text = describe(
+            &shown()
+                .with(&[("skew_margin_ms", Value::Number(8_000.0)), ("retry_window_ms", Value::Number(1_000.0))])
+                .expect("is right"),
+        );
+        assert!(text.contains("5000, would be 8000") && text.contains("0, would be 1000"), "{text}");
+    }
+
+    #[test]
+    fn people_and_scripts_see_every_value() {
+        let settings = v1::ClusterSettings {
+            skew_margin_ms: 8_000,
+            close_grace_ms: 0,
+            retry_window_ms: 600_000,
+            heal_after_ms: 0,
+            promoted_share: Some(0.25),
+            skip_margin: None,
+            currency: "EUR".into(),
+            late_window_ms: 86_400_000,
+        };
+        let shown = Shown::new(Some(settings), "7".into());
+        let text = describe(&shown);
+        assert!(text.contains("8000") && text.contains("retry_window_ms"), "{text}");
+        let json = serde_json::to_value(&shown).expect("serializes");
+        let expected = serde_json::json!({
+            "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
+            "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7"
+        });
+        assert_eq!(json, expected);
+    }
+}

@@ -1,0 +1,356 @@
+//! `andante outcome`.
+
+use std::{io::Cursor, path::PathBuf, process::ExitCode};
+
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use crate::shared::{
+    connect::Common,
+    failure::{Failure, REFUSED, UNAVAILABLE, UNKNOWN_FATE},
+    input::read_bounded,
+    json,
+    look::{counted, money},
+    output::Output,
+    typed,
+};
+use andante_api::{
+    json::token_from_text,
+    v1::{OutcomeEvent, OutcomeKind, OutcomeStatus},
+};
+use andante_files::{
+    json::{Document, Node},
+    table::Table,
+    value,
+};
+
+/// Largest file of events.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Shorter streams are rare: perhaps their length was told in seconds.
+const SHORT_MS: u64 = 1_000;
+
+/// Options of `andante outcome`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  andante outcome TOKEN --kind stream --stream-ms 3m --last
+  andante outcome TOKEN --kind skip --stream-ms 12s --last
+  andante outcome TOKEN --kind not-used
+  andante outcome --file events.csv")]
+pub(crate) struct Args {
+    /// The tokens of the placements, as printed by `andante claim` or `andante score --slots`. Required unless --file
+    /// is given.
+    #[arg(required_unless_present = "file", value_name = "TOKEN")]
+    tokens: Vec<String>,
+    /// What happened to the placements. Required unless --file is given.
+    #[arg(long, value_enum, ignore_case = true, required_unless_present = "file")]
+    kind: Option<OutcomeKind>,
+    /// How long the track was played, in milliseconds or with a unit such as 3m. Required with --kind stream and
+    /// with --last.
+    #[arg(long, value_parser = typed::milliseconds, required_if_eq("kind", "stream"))]
+    stream_ms: Option<u64>,
+    /// Mark this as the last report of the play, with --stream-ms as its total length. If the play does not bill, its
+    /// money is freed at once.
+    #[arg(long)]
+    last: bool,
+    /// Read the outcomes from a JSON or CSV file with the fields token, kind, stream_ms and last. Use `-` for standard
+    /// input.
+    #[arg(long, short, conflicts_with_all = ["tokens", "kind", "stream_ms", "last"])]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) common: Common,
+}
+
+#[derive(Debug, Serialize)]
+struct Reported {
+    results: Vec<Answer>,
+}
+
+#[derive(Debug, Serialize)]
+struct Answer {
+    status: OutcomeStatus,
+    detail: String,
+    billed_micros: u64,
+    late: bool,
+}
+
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let output = Output::new(args.common.json);
+    let events = args.events()?;
+    let short: Vec<Option<u64>> = events.iter().map(short_ms).collect();
+    let reported = args.common.client()?.report(events).await?;
+    if reported.is_empty() {
+        output.note("the file contains no outcomes");
+    }
+    let exit = reported.iter().map(|result| exit_code(result.status)).max().unwrap_or(0);
+    let is_recorded = |status: OutcomeStatus| status == OutcomeStatus::Recorded;
+    let doubtful = reported.iter().zip(short).find_map(|(result, short)| short.filter(|_| is_recorded(result.status)));
+    let billed_micros = reported.iter().fold(0_u64, |sum, result| sum.saturating_add(result.billed_micros));
+    let [billed_late, unfunded] = [OutcomeStatus::Billed, OutcomeStatus::RefusedClosed]
+        .map(|status| reported.iter().filter(|result| result.late && result.status == status).count() as u64);
+    let results = reported
+        .into_iter()
+        .map(|r| Answer { status: r.status, detail: r.detail, billed_micros: r.billed_micros, late: r.late })
+        .collect();
+    output.result(&Reported { results }, |reported| {
+        let line = |result: &Answer| json::status_line(result.status, &result.detail);
+        reported.results.iter().map(line).collect::<Vec<_>>().join("\n")
+    })?;
+    // The amount is a note, because scripts compare standard output with BILLED.
+    if billed_micros > 0 {
+        output.note(format_args!("billed {}", money(billed_micros)));
+    }
+    if billed_late > 0 {
+        output.note(format_args!("{} billed late, after the hold time", counted(billed_late, "play")));
+    }
+    if unfunded > 0 {
+        let plays = counted(unfunded, "late play");
+        output.note(format_args!("{plays} counted as unfunded, because the budget or the daily cap had no money left"));
+    }
+    if let Some(ms) = doubtful {
+        output.note(format_args!(
+            "a stream of {ms} milliseconds was too short to be billed. If you meant seconds, report it again with {} ms",
+            ms * 1_000
+        ));
+    }
+    Ok(ExitCode::from(exit))
+}
+
+/// The length of a stream that is doubtfully short.
+fn short_ms(event: &OutcomeEvent) -> Option<u64> {
+    (event.kind() == OutcomeKind::Stream && (1..SHORT_MS).contains(&event.stream_ms)).then_some(event.stream_ms)
+}
+
+impl Args {
+    fn events(&self) -> anyhow::Result<Vec<OutcomeEvent>> {
+        let events: Result<Vec<_>, String> = match (&self.file, self.kind) {
+            (Some(path), _) => {
+                read_events(read_bounded(path, FILE_BYTES_MAX)?).map_err(|why| format!("{}: {why}", path.display()))
+            }
+            (None, Some(kind)) if self.stream_ms.is_none() && needs_length(kind, self.last) => {
+                Err("--last needs the play's total length. Add --stream-ms".to_owned())
+            }
+            (None, Some(kind)) => {
+                let (kind, stream_ms) = (kind.into(), self.stream_ms.unwrap_or(0));
+                let event = |token| OutcomeEvent { token, kind, stream_ms, last: self.last };
+                let tokens = typed_tokens(&self.tokens).map_err(Failure::usage)?;
+                tokens.iter().map(|token| token_from_text(token).map(event)).collect()
+            }
+            (None, None) => Err("--kind is missing".to_owned()),
+        };
+        events.map_err(|e| Failure::usage(e).into())
+    }
+}
+
+/// Whether an event is judged by its length. Without one it would count as a short play, which does not bill a stream.
+fn needs_length(kind: OutcomeKind, last: bool) -> bool {
+    kind == OutcomeKind::Stream || (last && kind != OutcomeKind::NotUsed)
+}
+
+/// Tokens of the command line: `jq` leaves the quotes of JSON, and a variable that is not set leaves nothing.
+fn typed_tokens(typed: &[String]) -> Result<Vec<String>, String> {
+    let tokens = typed.iter().flat_map(|tokens| value::list(tokens));
+    let tokens: Vec<String> = tokens.map(|token| token.trim_matches('"').to_owned()).collect();
+    if tokens.iter().all(String::is_empty) {
+        return Err("the token is empty, so nothing was reported".to_owned());
+    }
+    Ok(tokens)
+}
+
+/// Events as JSON in any layout, or as a table with a column for each field.
+fn read_events(text: String) -> Result<Vec<OutcomeEvent>, String> {
+    if !matches!(text.trim_start().chars().next(), Some('{' | '[') | None) {
+        return read_table(text);
+    }
+    let document = Document::new(&text);
+    let mut events = Vec::new();
+    for node in document.values()? {
+        // The contract's request has its events in a list.
+        let listed = node.members()?.into_iter().find(|(name, _)| name == "events");
+        let nodes = listed.map_or_else(|| Ok(vec![node]), |(_, list)| list.items())?;
+        for node in nodes {
+            events.push(read_event(node)?);
+        }
+    }
+    Ok(events)
+}
+
+fn read_table(text: String) -> Result<Vec<OutcomeEvent>, String> {
+    let table = Table::new(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
+    let header = table.header().to_vec();
+    let mut events = Vec::new();
+    for row in table {
+        let row = row.map_err(|error| error.to_string())?;
+        // Some programs number the rows in a column without a name.
+        let cells = header.iter().cloned().zip(row.fields);
+        let cells = cells.filter(|(name, cell)| !name.is_empty() && !cell.is_empty());
+        let record: Map<String, Value> = cells.map(|(name, cell)| cell_to_json(name, cell)).collect();
+        let record = Value::Object(record).to_string();
+        let document = Document::at_line(row.line, &record);
+        for node in document.values()? {
+            events.push(read_event(node)?);
+        }
+    }
+    Ok(events)
+}
+
+/// Every cell is text, but `last` must be a JSON boolean. A cell that is not recognised gets the usual error later.
+fn cell_to_json(column: String, cell: String) -> (String, Value) {
+    let is_flag = column.trim().eq_ignore_ascii_case("last");
+    let value = match cell.trim().to_lowercase().as_str() {
+        "true" | "yes" | "1" | "1.0" if is_flag => true.into(),
+        "false" | "no" | "0" | "0.0" if is_flag => false.into(),
+        _ => cell.into(),
+    };
+    (column, value)
+}
+
+fn read_event(node: Node<'_>) -> Result<OutcomeEvent, String> {
+    let (event, given): (OutcomeEvent, _) = json::record("OutcomeEvent", node)?;
+    if needs_length(event.kind(), event.last) && !given.iter().any(|field| field == "stream_ms") {
+        let line = node.line();
+        return Err(format!("line {line}, stream_ms: the value is missing. Write the stream's length, like 187000"));
+    }
+    Ok(event)
+}
+
+/// The highest code of a report's results is the command's.
+fn exit_code(status: OutcomeStatus) -> u8 {
+    match status {
+        OutcomeStatus::Billed | OutcomeStatus::Recorded | OutcomeStatus::Duplicate | OutcomeStatus::Released => 0,
+        OutcomeStatus::RefusedClosed
+        | OutcomeStatus::ClosedUnknown
+        | OutcomeStatus::InvalidToken
+        | OutcomeStatus::UnknownCampaign
+        | OutcomeStatus::InvalidEvent => REFUSED,
+        OutcomeStatus::Unavailable => UNAVAILABLE,
+        OutcomeStatus::Unknown | OutcomeStatus::Unspecified => UNKNOWN_FATE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use andante_files::text;
+
+    const PLAIN: &str = r#"{"token": "-_8AAQ", "kind": "STREAM", "stream_ms": 187000}"#;
+    const TABLE: &str = "token,kind,stream_ms\n-_8AAQ,STREAM,187000\n";
+
+    fn event(kind: OutcomeKind, stream_ms: u64) -> OutcomeEvent {
+        OutcomeEvent { token: vec![0xfb, 0xff, 0, 1], kind: kind.into(), stream_ms, last: false }
+    }
+
+    fn read(bytes: &[u8]) -> Result<Vec<OutcomeEvent>, String> {
+        read_events(text::decode(bytes)?)
+    }
+
+    #[test]
+    fn an_event_is_the_same_however_it_is_saved() {
+        let mut variants = json::tests::saved(PLAIN);
+        let texts = [
+            ("request", format!("{{\"events\": [{PLAIN}]}}")),
+            ("camelCase", PLAIN.replace("stream_ms", "streamMs")),
+            ("name of the contract", PLAIN.replace("\"STREAM\"", "\"OUTCOME_KIND_STREAM\"")),
+            ("name of the flag", PLAIN.replace("\"STREAM\"", "\"stream\"")),
+            ("standard base64", PLAIN.replace("-_8AAQ", "+/8AAQ==")),
+            ("length as text", PLAIN.replace("187000", "\"187000\"")),
+            ("length of pandas", PLAIN.replace("187000", "187000.0")),
+            ("table", TABLE.to_owned()),
+            ("table of Windows", format!("\u{feff}{}", TABLE.replace('\n', "\r\n"))),
+            ("table with semicolons", TABLE.replace(',', ";")),
+            ("table with tabs", TABLE.replace(',', "\t")),
+            ("table with quotes", "\"token\",\"kind\",\"stream_ms\"\n\"-_8AAQ\",\"STREAM\",\"187000\"".to_owned()),
+            ("table in another order", "Stream ms,Kind,Token\n187000,stream,-_8AAQ\n".to_owned()),
+            ("table with empty rows", format!("{TABLE},,\n\n,,\n")),
+            ("table of pandas", ",token,kind,stream_ms\n0,-_8AAQ,STREAM,187000.0\n".to_owned()),
+        ];
+        variants.extend(texts.map(|(variant, text)| (variant, text.into_bytes())));
+        assert!(variants.len() >= 25);
+        for (variant, bytes) in variants {
+            assert_eq!(read(&bytes), Ok(vec![event(OutcomeKind::Stream, 187_000)]), "{variant}");
+        }
+    }
+
+    #[test]
+    fn many_events_keep_their_order() {
+        let not_used = r#"{"token": "-_8AAQ", "kind": "not-used"}"#;
+        for text in
+            [format!("{PLAIN}\n\n{not_used}\n"), format!("[{PLAIN}, {not_used}]"), format!("{TABLE}-_8AAQ,Not used,\n")]
+        {
+            let expected = vec![event(OutcomeKind::Stream, 187_000), event(OutcomeKind::NotUsed, 0)];
+            assert_eq!(read(text.as_bytes()), Ok(expected), "{text}");
+        }
+        assert_eq!(read(b"\n"), Ok(vec![]));
+    }
+
+    #[test]
+    fn a_last_report_is_read_from_json_and_from_tables() {
+        let table = |cell: &str| format!("token,kind,stream_ms,Last\n-_8AAQ,STREAM,187000,{cell}\n");
+        for (text, last) in [
+            (PLAIN.replace('}', ", \"last\": true}"), true),
+            (PLAIN.replace('}', ", \"last\": null}"), false),
+            (table("TRUE"), true),
+            (table("1"), true),
+            (table("False"), false),
+            (table("0"), false),
+            (table(""), false),
+        ] {
+            let expected = OutcomeEvent { last, ..event(OutcomeKind::Stream, 187_000) };
+            assert_eq!(read(text.as_bytes()), Ok(vec![expected]), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_event_is_refused_with_line_and_field() {
+        let without_length = PLAIN.replace(", \"stream_ms\": 187000", "");
+        for (text, expected) in [
+            (
+                format!("{PLAIN}\n{without_length}"),
+                "line 2, stream_ms: the value is missing. Write the stream's length",
+            ),
+            (format!("{TABLE}-_8AAQ,STREAM,\n"), "line 3, stream_ms: the value is missing"),
+            ("token,kind,last\nAQID,SKIP,true\n".to_owned(), "line 2, stream_ms: the value is missing"),
+            ("token,kind,last\nAQID,SKIP,maybe\n".to_owned(), "line 2, last: \"maybe\" has the wrong type"),
+            (format!("{TABLE}-_8AAQ,BOUGHT,\n"), "line 3, kind: \"BOUGHT\" is unknown. Write one of IMPRESSION, "),
+            (format!("{TABLE}-_8AAQ,SKIP\n"), "line 3: expected 3 fields as in the header, got 2"),
+            (format!("{TABLE},SKIP,\n"), "line 3, token: the value is missing"),
+            ("token,kind,seconds\nAQID,STREAM,187\n".to_owned(), "line 2: unknown field `seconds`"),
+            (r#"{"token": "AQID"}"#.to_owned(), "line 1, kind: the value is missing. Write one of"),
+            (
+                r#"{"token": "AQID", "kind": "UNSPECIFIED"}"#.to_owned(),
+                "line 1, kind: the value is missing. Write one of",
+            ),
+            (r#"{"token": "!", "kind": "SKIP"}"#.to_owned(), "line 1: \"!\" is not a token"),
+            (PLAIN.replace("187000", "\"3:07\""), "line 1, stream_ms: \"3:07\" is not a whole number"),
+            (PLAIN.replace("187000", "187.5"), "line 1, stream_ms: 187.5 is not a whole number"),
+        ] {
+            let error = read(text.as_bytes()).expect_err(&text);
+            assert!(error.starts_with(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn typed_tokens_lose_their_quotes_and_are_never_nothing() {
+        let typed = |text: &str| typed_tokens(&[text.to_owned()]);
+        assert_eq!(typed("\"-_8AAQ\", AQID"), Ok(vec!["-_8AAQ".to_owned(), "AQID".to_owned()]));
+        for empty in ["", " ", "\"\""] {
+            assert!(typed(empty).is_err(), "{empty:?}");
+        }
+    }
+
+    #[test]
+    fn lengths_that_may_be_seconds_are_noticed() {
+        assert_eq!(short_ms(&event(OutcomeKind::Stream, 187)), Some(187));
+        for (kind, ms) in [(OutcomeKind::Stream, 187_000), (OutcomeKind::Stream, 0), (OutcomeKind::Skip, 187)] {
+            assert_eq!(short_ms(&event(kind, ms)), None, "{kind:?} {ms}");
+        }
+    }
+
+    #[test]
+    fn the_exit_code_says_whether_to_repeat() {
+        assert_eq!(exit_code(OutcomeStatus::Billed), 0);
+        assert_eq!(exit_code(OutcomeStatus::Duplicate), 0);
+        assert_eq!(exit_code(OutcomeStatus::InvalidToken), REFUSED);
+        assert_eq!(exit_code(OutcomeStatus::Unavailable), UNAVAILABLE);
+        assert_eq!(exit_code(OutcomeStatus::Unknown), UNKNOWN_FATE);
+    }
+}

@@ -1,0 +1,17 @@
+//! Campaigns in files, lists and words.
+
+pub(crate) mod bulk;
+pub(crate) mod changes;
+pub(crate) mod file;
+pub(crate) mod import;
+pub(crate) mod list;
+pub(crate) mod older;
+pub(crate) mod sheet;
+
+use super::json;
+use andante_api::v1::DeliveryCheck;
+
+/// The name of the condition that a check of `campaign explain` is about.
+pub(crate) fn condition(check: &DeliveryCheck) -> String {
+    json::name(check.condition()).to_lowercase().replace('_', " ")
+}

@@ -1,0 +1,199 @@
+//! Files with campaigns: JSON in any layout, or a table. Which one it is, the content says.
+
+use std::{collections::HashSet, path::Path};
+
+use andante_api::v1::CampaignSpec;
+use andante_client::Client;
+use andante_files::{json::Document, sheet::Sheet, value};
+
+use super::sheet::{self, Findings, Reading};
+use crate::shared::{
+    failure::{Failure, NOT_FOUND},
+    input::unread,
+    json::{self, Given},
+    output::Output,
+};
+
+/// Largest file with names: millions of them.
+const NAMES_BYTES_MAX: u64 = 64 << 20;
+
+/// Hands over each campaign of a file, or of standard input for `-`, even if a later one is wrong. Only the text stays
+/// in memory.
+pub(crate) fn each(
+    path: &Path,
+    bytes_max: u64,
+    reading: &Reading,
+    take: impl FnMut(Given),
+) -> anyhow::Result<Findings> {
+    let sheet = andante_files::sheet::read(path, bytes_max, reading.sheet.as_deref()).map_err(unread)?;
+    each_of(sheet, path, reading, take)
+}
+
+/// Like [`each`], for a file that has been read. `path` only names it in errors.
+pub(crate) fn each_of(
+    Sheet { text, note }: Sheet,
+    path: &Path,
+    reading: &Reading,
+    take: impl FnMut(Given),
+) -> anyhow::Result<Findings> {
+    let mut findings = Findings::default();
+    note.iter().for_each(|note| findings.note("file", 0, || note.clone()));
+    let tidied = |campaign: Result<Given, String>| {
+        let mut campaign = campaign?;
+        tidy(&mut campaign.spec).map_err(|why| format!("line {}, {why}", campaign.line))?;
+        if campaign.spec.time_zone.is_empty() && !campaign.fields.iter().any(|field| field == "time_zone") {
+            campaign.spec.time_zone = reading.time_zone.clone().unwrap_or_default();
+        }
+        Ok(campaign)
+    };
+    let read = if is_table(&text) {
+        sheet::campaigns(text, reading, &mut findings).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+    } else {
+        findings.file_names = json::setting_names();
+        let document = Document::new(&text);
+        json::campaigns(&document).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+    };
+    // The cause may be the sheet or the encoding that was chosen.
+    read.map_err(|why| wrong(path, &note.iter().fold(why, |why, note| format!("{why}\nnote: {note}"))))?;
+    Ok(findings)
+}
+
+/// Makes equal what means the same: markets have capitals, surfaces have none, and no restriction is `all`.
+///
+/// # Errors
+/// `all` stands beside other entries: the campaign would promote where nobody wants it.
+pub(crate) fn tidy(spec: &mut CampaignSpec) -> Result<(), String> {
+    spec.markets.iter_mut().for_each(|market| market.make_ascii_uppercase());
+    spec.surfaces.iter_mut().for_each(|surface| surface.make_ascii_lowercase());
+    for (field, list) in [("markets", &mut spec.markets), ("surfaces", &mut spec.surfaces)] {
+        if !list.iter().any(|entry| entry.eq_ignore_ascii_case("all")) {
+            continue;
+        }
+        if let Some(other) = list.iter().find(|entry| !entry.eq_ignore_ascii_case("all")) {
+            return Err(format!(
+                "{field}: `all` and {other:?} contradict each other. Write either `all` or a list of {field}"
+            ));
+        }
+        list.clear();
+    }
+    Ok(())
+}
+
+/// Returns what was skipped or interpreted in a file, after checking that its amounts are in the cluster's currency.
+pub(crate) async fn notes(client: &Client, findings: &Findings) -> anyhow::Result<Vec<String>> {
+    let mut notes = findings.notes();
+    let Some(sign) = &findings.currency else { return Ok(notes) };
+    match client.server_info().await?.currency.as_str() {
+        "" => {
+            notes.push(format!("the amounts are in {sign}. The cluster has no named currency, so this was not checked"))
+        }
+        currency if sheet::may_be_same(sign, currency) => {
+            notes.push(format!("the amounts in {sign} were read as {currency}"))
+        }
+        currency => {
+            let why = format!(
+                "the file's amounts are in {sign}, but the cluster's currency is {currency}. Convert them first"
+            );
+            return Err(Failure::usage(why).into());
+        }
+    }
+    Ok(notes)
+}
+
+/// Says that a file has only so many campaigns of a list: whoever copies a cluster with it would lose the others.
+pub(crate) fn warn_of_cut(campaigns: usize, output: Output) {
+    output.note(format_args!("warning: {}", why_cut(campaigns)));
+}
+
+/// The warning of [`warn_of_cut`].
+pub(crate) fn why_cut(campaigns: usize) -> String {
+    format!(
+        "the file is incomplete, because `campaign list` stopped at its limit of {campaigns}. Use `campaign export` \
+         to get all campaigns"
+    )
+}
+
+/// The names of campaigns in a file: one a line, or those of a file with campaigns. Each once, at least one.
+pub(crate) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> {
+    let text = andante_files::sheet::read(path, NAMES_BYTES_MAX, None).map_err(unread)?.text;
+    let read = if !is_table(&text) {
+        json::read_campaigns(&text).map(|campaigns| {
+            if campaigns.iter().any(|campaign| campaign.is_cut) {
+                warn_of_cut(campaigns.len(), output);
+            }
+            campaigns.into_iter().map(|campaign| campaign.spec.name).collect()
+        })
+    } else if text.contains([',', ';', '\t', '"']) {
+        sheet::names(text)
+    } else {
+        let lines = text.lines().enumerate().filter(|(i, line)| *i > 0 || !sheet::is_header_of_names(line));
+        Ok(lines.map(|(_, line)| value::clean(line)).collect())
+    };
+    let mut names: Vec<String> = read.map_err(|why| wrong(path, &why))?;
+    let mut seen = HashSet::new();
+    names.retain(|name| !name.is_empty() && seen.insert(name.clone()));
+    if names.is_empty() {
+        return Err(Failure::new(NOT_FOUND, format!("{} contains no campaign names", path.display())).into());
+    }
+    Ok(names)
+}
+
+fn wrong(path: &Path, why: &str) -> Failure {
+    let lines: Vec<_> = why.lines().map(crate::shared::look::shortened).collect();
+    Failure::usage(format!("{}: {}", path.display(), lines.join("\n")))
+}
+
+/// An empty file is one of JSON lines: without any campaign.
+fn is_table(text: &str) -> bool {
+    !matches!(text.trim_start().chars().next(), Some('{' | '[') | None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(name: &str, text: &str) -> (tempfile::TempDir, std::path::PathBuf) {
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join(name);
+        std::fs::write(&path, text).expect("writes");
+        (dir, path)
+    }
+
+    fn read(path: &Path) -> anyhow::Result<Vec<Given>> {
+        let mut campaigns = Vec::new();
+        each(path, 1_000, &Reading::default(), |campaign| campaigns.push(campaign)).map(|_| campaigns)
+    }
+
+    #[test]
+    fn the_content_says_what_a_file_is() {
+        for text in ["name,markets\nc,se;no\n", "{\"name\": \"c\", \"markets\": [\"SE\", \"NO\"]}"] {
+            let (_dir, path) = file("campaigns.txt", text);
+            let campaigns = read(&path).expect("reads");
+            assert_eq!(campaigns[0].spec.markets, ["SE", "NO"], "{text}");
+        }
+        let (_dir, path) = file("campaigns.txt", "name,markets\nc,all\nd,all; se\n");
+        let error = read(&path).expect_err("contradicts itself").to_string();
+        assert!(error.contains("line 3, markets: `all` and \"SE\" contradict each other"), "{error}");
+        let (_dir, path) = file("empty.csv", "\n");
+        assert!(read(&path).expect("reads").is_empty());
+    }
+
+    #[test]
+    fn names_are_read_from_whatever_holds_them() {
+        for text in [
+            "a\nb\n",
+            "\u{feff}a\r\n b \r\n\r\na\r\n",
+            "name\na\nb\n",
+            "Campaign,Budget\na,what?\nb,\n",
+            "{\"name\": \"a\"}\n{\"name\": \"b\"}\n",
+        ] {
+            let (_dir, path) = file("names", text);
+            assert_eq!(names(&path, Output::new(true)).expect("reads"), ["a", "b"], "{text}");
+        }
+        let (_dir, path) = file("names", "\n");
+        assert_eq!(Failure::from(names(&path, Output::new(true)).expect_err("there are none")).exit, NOT_FOUND);
+        // The cells of a table without names may be those of other campaigns.
+        let (_dir, path) = file("names", "a,b\nc,d\n");
+        assert!(names(&path, Output::new(true)).is_err());
+    }
+}

@@ -1,0 +1,206 @@
+//! The file of an import, read and checked as a whole before anything is sent.
+
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    hash::{BuildHasher as _, RandomState},
+    path::Path,
+};
+
+use indicatif::ProgressBar;
+use prost::Message as _;
+
+use super::{Imported, Options, Skipped, WARNINGS_MAX, fail, spool::Spool};
+use crate::shared::{
+    campaign::{file, sheet::Findings},
+    json::{self, Given},
+    time,
+};
+use andante_api::v1::{CampaignState, ImportCampaignsRequest, ImportFailure};
+use andante_server::handlers;
+
+/// Largest file: a million campaigns with some tracks.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+
+/// What a file shows of a campaign beside its settings. An import cannot carry that over to a new campaign.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Past {
+    Paused,
+    /// The rest of its budget pays for no delivery.
+    UsedUp,
+    PartlySpent,
+}
+
+/// The campaigns of a file. Memory keeps a few numbers of each.
+#[derive(Default)]
+pub(crate) struct Checked {
+    /// Those about which nothing need be asked.
+    pub(super) imported: Imported,
+    /// The others.
+    pub(super) spool: Spool,
+    /// The line of each.
+    pub(crate) lines: Vec<u64>,
+    /// Position and name of those to send whose past matters if they do not exist.
+    pub(super) pasts: Vec<(u64, String, Past)>,
+    /// What is probably meant otherwise; the first of it.
+    pub(super) doubts: Vec<String>,
+    /// The file is a list that was cut.
+    pub(crate) is_cut: bool,
+    pub(crate) findings: Findings,
+    /// By the hash of a name: the line of its first campaign, and the hash of its settings.
+    firsts: HashMap<u64, (u64, u64)>,
+    hasher: RandomState,
+}
+
+impl Checked {
+    pub(crate) fn read(path: &Path, options: &Options, progress: &ProgressBar) -> anyhow::Result<Self> {
+        let (mut checked, mut kept, now_ms) = (Self::default(), Ok(()), time::now_ms());
+        let read = file::each(path, FILE_BYTES_MAX, &options.reading, |campaign| {
+            progress.inc(1);
+            if kept.is_ok() {
+                kept = checked.add(campaign, options, now_ms, |_| ());
+            }
+        });
+        progress.finish_and_clear();
+        let findings = read?;
+        kept.map(|()| Self { findings, ..checked })
+    }
+
+    /// What a list tells as over is never revived, and of two campaigns with one name only the first counts.
+    /// `amend` may change the request that is sent for the campaign.
+    pub(crate) fn add(
+        &mut self,
+        campaign: Given,
+        options: &Options,
+        now_ms: u64,
+        amend: impl FnOnce(&mut ImportCampaignsRequest),
+    ) -> anyhow::Result<()> {
+        let (index, line) = (self.lines.len() as u64, campaign.line);
+        self.lines.push(line);
+        self.is_cut |= campaign.is_cut;
+        if let Some(reason) = why_over(&campaign, now_ms) {
+            self.imported.skipped.push(Skipped { index, name: campaign.spec.name, reason });
+            return Ok(());
+        }
+        let (name, settings) = (&campaign.spec.name, self.hasher.hash_one(campaign.spec.encode_to_vec()));
+        match self.firsts.entry(self.hasher.hash_one(name)) {
+            Entry::Occupied(first) if !name.is_empty() => {
+                let (first_line, first_settings) = *first.get();
+                if settings == first_settings {
+                    self.imported.result.unchanged += 1;
+                } else {
+                    let reason = format!("line {first_line} has the same name but different settings");
+                    fail(&mut self.imported.result, ImportFailure { index, name: campaign.spec.name, reason });
+                }
+                return Ok(());
+            }
+            first => {
+                first.or_insert((line, settings));
+            }
+        }
+        let past = match campaign.spent() {
+            _ if campaign.state == Some(CampaignState::Paused) => Some(Past::Paused),
+            [0, ..] => None,
+            [spent, budget, price] if spent.saturating_add(price) > budget => Some(Past::UsedUp),
+            _ => Some(Past::PartlySpent),
+        };
+        self.pasts.extend(past.map(|past| (index, name.clone(), past)));
+        if let room @ 1.. = WARNINGS_MAX - self.doubts.len() {
+            let doubts = handlers::doubts(&campaign.spec, now_ms).into_iter().take(room);
+            self.doubts.extend(doubts.map(|why| format!("line {line}, {name}: {why}")));
+        }
+        let mut request = request(campaign, options);
+        amend(&mut request);
+        self.spool.push(index, &request)
+    }
+}
+
+fn why_over(campaign: &Given, now_ms: u64) -> Option<String> {
+    match campaign.state? {
+        state @ (CampaignState::Ended | CampaignState::Deleting) => {
+            Some(format!("the campaign is {} in the file, so it was skipped", json::name(state)))
+        }
+        _ => (1..=now_ms)
+            .contains(&campaign.spec.end_ms)
+            .then(|| "the campaign's end time has passed, so it was skipped".to_owned()),
+    }
+}
+
+fn request(campaign: Given, options: &Options) -> ImportCampaignsRequest {
+    let mut paths: Vec<String> = campaign.fields.into_iter().filter(|field| field != "name").collect();
+    // An empty mask would mean that all settings are given.
+    if paths.is_empty() {
+        paths.push("name".to_owned());
+    }
+    let (given, base) = (Some(prost_types::FieldMask { paths }), campaign.base.filter(|_| !options.overwrite));
+    ImportCampaignsRequest { spec: Some(campaign.spec), given, update: options.update, base }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+    use andante_api::v1::CampaignSpec;
+
+    fn given(line: u64, name: &str, budget_micros: u64, state: Option<CampaignState>) -> Given {
+        let spec = CampaignSpec { name: name.into(), budget_micros, end_ms: 1_000, ..Default::default() };
+        let fields = vec!["budget_micros".to_owned(), "name".to_owned()];
+        Given { spec, fields, line, state, ..Given::default() }
+    }
+
+    fn checked(campaigns: impl IntoIterator<Item = Given>, now_ms: u64) -> Checked {
+        let mut checked = Checked::default();
+        for campaign in campaigns {
+            checked.add(campaign, &Options::default(), now_ms, |_| ()).expect("is kept");
+        }
+        checked
+    }
+
+    fn sent(spool: Spool) -> Vec<u64> {
+        spool.read(HashSet::new()).and_then(|mut parts| parts.next(super::super::SENT_AT_ONCE)).expect("reads").indexes
+    }
+
+    #[test]
+    fn what_is_over_and_what_comes_twice_is_not_sent() {
+        let active = Some(CampaignState::Active);
+        let campaigns = [
+            given(2, "a", 5, active),
+            given(3, "b", 5, Some(CampaignState::Ended)),
+            given(4, "a", 5, active),
+            given(5, "a", 6, active),
+            given(7, "c", 5, Some(CampaignState::Paused)),
+            given(8, "d", 5, None),
+        ];
+        let Checked { imported, spool, pasts, .. } = checked(campaigns.clone(), 999);
+        assert_eq!((sent(spool), pasts), (vec![0, 4, 5], vec![(4, "c".to_owned(), Past::Paused)]));
+        let reason = "the campaign is ENDED in the file, so it was skipped".to_owned();
+        assert_eq!(imported.skipped, [Skipped { index: 1, name: "b".into(), reason }]);
+        assert_eq!((imported.result.unchanged, imported.result.failed), (1, 1));
+        assert_eq!(imported.result.failures[0].reason, "line 2 has the same name but different settings");
+        // Of a flight that is over somebody who writes a file is told by the server.
+        let Checked { imported, spool, lines, .. } = checked(campaigns, 1_000);
+        assert_eq!((imported.skipped.len(), sent(spool), lines[5]), (5, vec![5], 8));
+    }
+
+    #[test]
+    fn units_for_micros_are_told_with_their_line() {
+        let campaign = |number: u64| {
+            let mut campaign = given(3 + number, &format!("c{number}"), 500, None);
+            let spec = &mut campaign.spec;
+            (spec.owner, spec.track_ids, spec.price_micros, spec.end_ms) =
+                ("o".into(), vec!["t".into()], 2, 90_000_000);
+            campaign
+        };
+        let warnings = checked((0..20).map(campaign), 1_000).doubts;
+        assert!(warnings[0].starts_with("line 3, c0: `budget_micros` is only 500 micros"), "{warnings:?}");
+        assert_eq!(warnings.len(), WARNINGS_MAX);
+    }
+
+    #[test]
+    fn the_name_is_only_given_where_nothing_else_is() {
+        let sent = request(given(1, "a", 5, None), &Options::default());
+        assert_eq!(sent.given.expect("a mask").paths, ["budget_micros"]);
+        let sent = request(Given { fields: vec!["name".to_owned()], ..given(1, "a", 0, None) }, &Options::default());
+        assert_eq!(sent.given.expect("a mask").paths, ["name"], "none would stand for all settings");
+    }
+}

@@ -1,0 +1,71 @@
+//! Campaigns as a table: a form that spreadsheets open, and whose cells they save as they were.
+//!
+//! An empty cell says nothing: the default in a new campaign, no change in one that exists. `all` stands for every
+//! market or surface, `none` for no labels.
+//!
+//! `write` makes the rows of an export, and `read` reads the tables of people and programs. `column` knows the headers,
+//! and `cell`, `amount`, `date` and `list` know the values.
+
+mod amount;
+pub(crate) mod cell;
+mod column;
+mod date;
+mod list;
+mod read;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use std::collections::BTreeMap;
+
+pub(crate) use self::{
+    amount::may_be_same,
+    read::{campaigns, id_of, is_header_of_names, names, read_setting},
+    write::{header, row, setting_text},
+};
+use crate::shared::{typed, wording::FileNames};
+
+/// How to read a file of campaigns.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct Reading {
+    /// The time zone of the dates and times in a table that name none, such as Europe/Stockholm. New campaigns also get
+    /// it as their time zone. A column `time_zone` overrides it.
+    #[arg(long, value_name = "ZONE", value_parser = typed::time_zone)]
+    pub(crate) time_zone: Option<String>,
+    /// Columns of a table to leave out. Columns for notes and comments are left out anyway.
+    #[arg(long = "ignore-column", value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) ignored: Vec<String>,
+    /// The sheet of a workbook to read. Default: the first one.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) sheet: Option<String>,
+}
+
+/// What was found out about a file beside its campaigns.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Findings {
+    /// What the file calls the settings.
+    pub(crate) file_names: FileNames,
+    /// The sign or code of the currency that the file names.
+    pub(crate) currency: Option<String>,
+    /// For each kind of thing that was skipped or interpreted, the first case and the number of further ones.
+    notes: BTreeMap<&'static str, (u64, String, u64)>,
+}
+
+impl Findings {
+    /// Records that something was skipped or interpreted on a line, or in the whole file if `line` is 0.
+    pub(crate) fn note(&mut self, kind: &'static str, line: u64, what: impl FnOnce() -> String) {
+        self.notes.entry(kind).and_modify(|(.., more)| *more += 1).or_insert_with(|| (line, what(), 0));
+    }
+
+    /// What was skipped or interpreted, as sentences in the order of the file.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let mut notes: Vec<&(u64, String, u64)> = self.notes.values().collect();
+        notes.sort();
+        let sentence = |(line, what, more): &(u64, String, u64)| {
+            let place = if *line == 0 { String::new() } else { format!("line {line}: ") };
+            let more = if *more == 0 { String::new() } else { format!(" (and {more} more like it)") };
+            crate::shared::look::shortened(&format!("{place}{what}{more}")).into_owned()
+        };
+        notes.into_iter().map(sentence).collect()
+    }
+}

@@ -1,0 +1,409 @@
+//! Reads the campaigns of a table, as exports have them and as people plan them.
+//!
+//! Everything that is skipped or interpreted goes into the [`Findings`]. A value that could mean two things is refused,
+//! unless other cells of its column show which one the writer means.
+
+use std::{cell::OnceCell, io::Cursor, sync::Arc};
+
+use andante_api::v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState};
+use andante_campaign::{
+    limits::{DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX, TRACKS_MAX},
+    spec::is_name,
+    token::campaign_key,
+};
+use andante_files::{
+    table::{Row, Table},
+    value,
+};
+use clap::ValueEnum;
+
+use super::{
+    Findings, Reading, amount, cell,
+    column::{Column, SETTINGS, columns},
+    date, list,
+};
+use crate::shared::{json::Given, look::money, time, typed};
+
+/// The header is looked for among this many lines.
+const TITLE_LINES_MAX: usize = 30;
+/// A longer line is not the header. It could take long to compare its cells with the names of the columns.
+const HEADER_BYTES_MAX: usize = 16 << 10;
+/// The first word of a row with sums, in the languages of the largest music markets.
+const TOTAL_WORDS: [&str; 12] =
+    ["total", "totals", "subtotal", "grand", "sum", "summa", "summe", "gesamt", "totale", "totaal", "totalt", "合計"];
+/// What people write into a cell to say that it has no value.
+const DASHES: [&str; 4] = ["-", "–", "—", "n/a"];
+
+/// A text that several readers share.
+#[derive(Clone)]
+struct Shared(Arc<String>);
+
+impl AsRef<[u8]> for Shared {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+impl Shared {
+    fn table(&self) -> Result<Table, String> {
+        Table::new(Box::new(Cursor::new(self.clone()))).map_err(|error| error.to_string())
+    }
+}
+
+/// The notation that the unambiguous cells of a table agree on.
+struct Notation {
+    /// The decimal mark of each column.
+    decimal_marks: Vec<Option<char>>,
+    /// Whether the dates have the day before the month.
+    is_day_first: Option<bool>,
+}
+
+struct Reader<'a> {
+    text: Shared,
+    reading: &'a Reading,
+    columns: Vec<Column>,
+    /// The names of the columns, for messages.
+    names: Vec<String>,
+    /// Finding it takes a second pass over the table, so that happens only for an ambiguous cell.
+    notation: OnceCell<Notation>,
+    findings: &'a mut Findings,
+}
+
+/// The campaigns of a table. An error names the line and the column.
+pub(crate) fn campaigns<'a>(
+    text: String,
+    reading: &'a Reading,
+    findings: &'a mut Findings,
+) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
+    let text = Shared(Arc::new(without_title(text, findings)));
+    let table = text.table()?;
+    let columns = columns(table.header(), reading)?;
+    let shown = |(name, at): (&String, usize)| if name.is_empty() { format!("column {at}") } else { name.clone() };
+    let names: Vec<String> = table.header().iter().zip(1..).map(shown).collect();
+    findings.file_names = Vec::from(SETTINGS.map(|(usual, field)| {
+        let present = columns.iter().position(|column| column.setting() == Some(field));
+        (field.to_owned(), present.map_or(usual, |at| &names[at]).to_owned())
+    }));
+    let skipped: Vec<&String> =
+        names.iter().zip(&columns).filter(|(_, c)| **c == Column::Skipped).map(|(name, _)| name).collect();
+    if !skipped.is_empty() {
+        findings.note("columns", 0, || format!("the columns {skipped:?} were left out"));
+    }
+    let mut reader = Reader { text, reading, columns, names, notation: OnceCell::new(), findings };
+    for sign in table.header().iter().filter_map(|name| Column::with_currency(name)?.1) {
+        reader.expect_currency(sign)?;
+    }
+    Ok(table.filter_map(move |row| row.map_err(|error| error.to_string()).and_then(|row| reader.row(&row)).transpose()))
+}
+
+/// Reads one setting like a cell that has no neighbours. Dates are in the time zone of `spec`. Returns the sign or code
+/// of the currency, if the text has one.
+pub(crate) fn read_setting(field: &'static str, text: &str, spec: &mut CampaignSpec) -> Result<Option<String>, String> {
+    let mut findings = Findings::default();
+    let mut reader = Reader {
+        text: Shared(Arc::default()),
+        reading: &Reading::default(),
+        columns: vec![Column::Setting(field)],
+        names: vec![field.to_owned()],
+        notation: OnceCell::from(Notation { decimal_marks: vec![None], is_day_first: None }),
+        findings: &mut findings,
+    };
+    let mut given = Given { spec: std::mem::take(spec), ..Given::default() };
+    let taken = reader.take(0, text, &mut given);
+    *spec = given.spec;
+    taken.map(|()| findings.currency)
+}
+
+/// The names in a table; what else it holds is not looked at.
+pub(crate) fn names(text: String) -> Result<Vec<String>, String> {
+    let table = Shared(Arc::new(without_title(text, &mut Findings::default()))).table()?;
+    let is_name = |header: &String| Column::of(header) == Some(Column::Setting("name"));
+    let missing = "the table has no column \"name\". Add one, or write one name per line";
+    let at = table.header().iter().position(is_name).ok_or(missing)?;
+    let columns: Vec<Column> = table.header().iter().map(|name| Column::of(name).unwrap_or(Column::Skipped)).collect();
+    let rows: Vec<Row> = table.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
+    let named = rows.iter().filter(|row| !row.fields[at].is_empty() && !is_total(row, &columns));
+    named
+        .map(|row| Ok(id_of(&cell::read(&row.fields[at]).map_err(|why| format!("line {}: {why}", row.line))?)))
+        .collect()
+}
+
+/// Whether a line is the header of a table with names alone.
+pub(crate) fn is_header_of_names(line: &str) -> bool {
+    Column::of(&line.trim().to_lowercase().replace([' ', '-'], "_")) == Some(Column::Setting("name"))
+}
+
+/// Empties the lines above the header, which is the line with the most known columns. The line numbers stay the same.
+fn without_title(mut text: String, findings: &mut Findings) -> String {
+    let known = |line: &str| {
+        let line = Some(line).filter(|line| line.len() <= HEADER_BYTES_MAX)?;
+        let table = Table::new(Box::new(Cursor::new(line.to_owned()))).ok()?;
+        let known = table.header().iter().filter_map(|name| Column::with_currency(name)?.0.setting());
+        Some(known.count()).filter(|count| *count > 1)
+    };
+    let lines: Vec<&str> = text.split_inclusive('\n').take(TITLE_LINES_MAX).collect();
+    let header = (0..lines.len()).rev().max_by_key(|at| known(lines[*at])).unwrap_or(0);
+    let is_title = |line: &&str| line.contains(char::is_alphanumeric) && !line.to_lowercase().contains("sep=");
+    if lines[..header].iter().any(is_title) {
+        let title_bytes: usize = lines[..header].iter().map(|line| line.len()).sum();
+        findings
+            .note("title", 0, || format!("the header is on line {}, so the lines above it were skipped", header + 1));
+        text.replace_range(..title_bytes, &"\n".repeat(header));
+    }
+    text
+}
+
+/// Whether a row holds sums. It begins with a word such as `Total`, and has nothing that only a campaign has. In a
+/// table without tracks, `Total Recall` could be a campaign, so the cell must have no other words.
+fn is_total(row: &Row, columns: &[Column]) -> bool {
+    let mut cells =
+        row.fields.iter().zip(columns).filter(|(cell, _)| !cell.is_empty() && !DASHES.contains(&cell.as_str()));
+    let first = cells.next().map(|(cell, _)| cell.to_lowercase()).unwrap_or_default();
+    let is_of_campaign =
+        |column: Column| column.is_time() || matches!(column, Column::Setting("track_ids") | Column::Version);
+    let mut words = first.split([' ', ':']).filter(|word| !word.is_empty()).map(|word| TOTAL_WORDS.contains(&word));
+    words.next() == Some(true)
+        && (columns.contains(&Column::Setting("track_ids")) || words.all(|is_total| is_total))
+        && !cells.any(|(_, column)| is_of_campaign(*column))
+}
+
+/// The name of a campaign that a table calls by this name or title. A hash keeps titles apart that a name cannot spell.
+pub(crate) fn id_of(title: &str) -> String {
+    if is_name(title) {
+        return title.to_owned();
+    }
+    let (mut slug, is_lossy) = value::slug(title);
+    if is_lossy || !is_name(&slug) {
+        let hash = format!("{:08x}", campaign_key(&title.to_lowercase()) >> 32);
+        slug.truncate(NAME_BYTES_MAX - hash.len() - 1);
+        slug = format!("{}-{hash}", if slug.is_empty() { "campaign" } else { slug.trim_end_matches('-') });
+    }
+    slug
+}
+
+impl Reader<'_> {
+    /// The campaign of a row, or `None` for a row with sums.
+    fn row(&mut self, row: &Row) -> Result<Option<Given>, String> {
+        if is_total(row, &self.columns) {
+            self.findings.note("totals", row.line, || "the row with totals was skipped".into());
+            return Ok(None);
+        }
+        let mut given = Given { line: row.line, ..Given::default() };
+        given.spec.time_zone = self.reading.time_zone.clone().unwrap_or_default();
+        // The time zone comes first, because the dates depend on it.
+        let mut order: Vec<usize> = (0..self.columns.len()).filter(|at| self.columns[*at] != Column::Skipped).collect();
+        order.sort_by_key(|at| self.columns[*at] != Column::Setting("time_zone"));
+        for at in order.into_iter().filter(|at| !row.fields[*at].is_empty()) {
+            if DASHES.contains(&row.fields[at].to_lowercase().as_str()) {
+                self.findings.note("dash", row.line, || format!("{:?} was read as an empty cell", row.fields[at]));
+                continue;
+            }
+            let taken = cell::read(&row.fields[at]).and_then(|cell| self.take(at, &cell, &mut given));
+            taken.map_err(|why| format!("line {}, {}: {why}", row.line, self.names[at]))?;
+            given.fields.extend(self.columns[at].setting().map(str::to_owned));
+        }
+        let title = std::mem::take(&mut given.spec.name);
+        match title.len() {
+            0 => return Err(format!("line {}, name: the value is missing. Every row needs a name", row.line)),
+            1..=DISPLAY_NAME_BYTES_MAX => given.spec.name = id_of(&title),
+            _ => return Err(format!("line {}, name: must be at most {DISPLAY_NAME_BYTES_MAX} bytes long", row.line)),
+        }
+        if given.spec.name != title {
+            self.findings.note("title as name", row.line, || format!("{title:?} has the name {}", given.spec.name));
+            if given.spec.display_name.is_empty() {
+                given.spec.display_name = title;
+                given.fields.push("display_name".into());
+            }
+        }
+        given.fields.sort();
+        Ok(Some(given))
+    }
+
+    /// Takes the cell of the column at this position into a campaign.
+    fn take(&mut self, at: usize, cell: &str, given: &mut Given) -> Result<(), String> {
+        let (line, spec) = (given.line, &mut given.spec);
+        match self.columns[at] {
+            Column::Setting("name") => spec.name = value::clean(cell),
+            Column::Setting("display_name") => spec.display_name = value::clean(cell),
+            Column::Setting("owner") => spec.owner = value::clean(cell),
+            Column::Setting("track_ids") => spec.track_ids = self.tracks(line, cell)?,
+            Column::Setting("markets") => spec.markets = self.targets(line, cell)?,
+            Column::Setting("surfaces") => spec.surfaces = self.targets(line, cell)?,
+            Column::Setting("time_zone") => spec.time_zone = typed::time_zone(cell)?,
+            Column::Setting("start_ms") => spec.start_ms = self.time(line, cell, &spec.time_zone, false)?,
+            Column::Setting("end_ms") => spec.end_ms = self.time(line, cell, &spec.time_zone, true)?,
+            Column::Utc("start_ms") => spec.start_ms = self.time(line, cell, "UTC", false)?,
+            Column::Utc(_) => spec.end_ms = self.time(line, cell, "UTC", true)?,
+            Column::Setting("budget_micros") => spec.budget_micros = self.money(line, at, cell)?,
+            Column::Setting("price_micros") => spec.price_micros = self.money(line, at, cell)?,
+            Column::Setting("daily_cap_micros") if cell.eq_ignore_ascii_case("none") => {}
+            Column::Setting("daily_cap_micros") => spec.daily_cap_micros = self.money(line, at, cell)?,
+            Column::Micros("budget_micros") => spec.budget_micros = value::micros(cell)?,
+            Column::Micros("price_micros") => spec.price_micros = value::micros(cell)?,
+            Column::Micros(_) => spec.daily_cap_micros = value::micros(cell)?,
+            Column::Setting("goal_plays") => spec.goal_plays = value::whole(&self.unambiguous(line, at, cell))?,
+            Column::Setting("daily_cap_plays") => {
+                spec.daily_cap_plays = value::whole(&self.unambiguous(line, at, cell))?
+            }
+            Column::Setting("billable") => {
+                let wrong = |_| format!("{cell:?} is not STREAM or IMPRESSION");
+                spec.billable = named::<BillableKind>(cell, "billable_kind_").map_err(wrong)?.into();
+            }
+            Column::Setting("min_stream_ms") => spec.min_stream_ms = typed::milliseconds(cell)?,
+            Column::Setting("hold_ms") => spec.hold_ms = typed::milliseconds(cell)?,
+            Column::Setting("late_window_ms") => spec.late_window_ms = Some(typed::late_window(cell)?),
+            Column::LateDays => {
+                let with_unit = value::whole(cell).map_or_else(|_| cell.to_owned(), |days| format!("{days}d"));
+                spec.late_window_ms = Some(typed::late_window(&with_unit)?);
+            }
+            Column::Setting("relevance_floor") => spec.relevance_floor = value::decimal(cell)?,
+            Column::Setting("relative_floor") => spec.relative_floor = value::decimal(cell)?,
+            Column::Setting("boost_cap") => spec.boost_cap = value::decimal(cell)?,
+            Column::Setting("frequency_cap") => spec.frequency_cap = typed::count(cell)?,
+            Column::Setting("frequency_window_ms") => spec.frequency_window_ms = typed::milliseconds(cell)?,
+            Column::Setting("expected_billable_share") => spec.expected_billable_share = value::decimal(cell)?,
+            Column::Setting(_) => spec.labels = list::labels(cell)?,
+            Column::State => {
+                let unknown = |_| format!("{cell:?} is not a state. Write ACTIVE, PAUSED, ENDED or DELETING");
+                given.state = Some(named::<CampaignState>(cell, "campaign_state_").map_err(unknown)?);
+            }
+            // These cells are not settings, and a spreadsheet may have reformatted them. The larger reading is the
+            // safer one.
+            Column::Settled => {
+                let (number, _) = amount::split(cell);
+                given.settled_micros =
+                    value::money(number).or_else(|_| value::money(&number.replace([',', '.'], ""))).unwrap_or(0);
+            }
+            Column::SettledMicros => given.settled_micros = value::whole(cell).unwrap_or(0),
+            Column::Billed => {
+                given.billed = value::whole(cell).or_else(|_| value::whole(&cell.replace([',', '.'], ""))).unwrap_or(0)
+            }
+            Column::Version => given.base = Some(version(cell)?),
+            Column::Nameless => return Err("this column has no name in the header".to_owned()),
+            Column::Told | Column::Skipped => {}
+        }
+        Ok(())
+    }
+
+    fn tracks(&mut self, line: u64, cell: &str) -> Result<Vec<String>, String> {
+        let (tracks, was_split) = list::tracks(cell)?;
+        if tracks.len() > TRACKS_MAX {
+            return Err(format!("must have at most {TRACKS_MAX} entries, but has {}", tracks.len()));
+        }
+        if was_split {
+            self.findings.note("tracks", line, || format!("{cell:?} was read as the tracks {tracks:?}"));
+        }
+        Ok(tracks)
+    }
+
+    /// The markets or the surfaces of a cell.
+    fn targets(&mut self, line: u64, cell: &str) -> Result<Vec<String>, String> {
+        if list::means_all(cell) {
+            self.findings.note("all", line, || format!("{cell:?} was read as all"));
+            return Ok(Vec::new());
+        }
+        list::entries(&if cell.starts_with('[') { cell.to_owned() } else { cell.replace('|', ";") })
+    }
+
+    fn time(&mut self, line: u64, cell: &str, zone: &str, is_end: bool) -> Result<u64, String> {
+        let read = date::read(cell, zone, is_end, || self.notation().is_day_first)?;
+        let shown = || time::show(read.at_ms);
+        if read.is_order_inferred {
+            let why = "the other dates have day and month in that order";
+            self.findings.note("order", line, || format!("{cell:?} was read as {}, because {why}", shown()));
+        }
+        if read.is_day && is_end {
+            self.findings
+                .note("last day", line, || format!("{cell:?} is the last day, so the flight ends at {}", shown()));
+        }
+        Ok(read.at_ms)
+    }
+
+    fn money(&mut self, line: u64, at: usize, cell: &str) -> Result<u64, String> {
+        let (number, sign) = amount::split(cell);
+        sign.map(|sign| self.expect_currency(sign)).transpose()?;
+        typed::money(&self.unambiguous(line, at, number))
+    }
+
+    fn expect_currency(&mut self, sign: String) -> Result<(), String> {
+        match self.findings.currency.get_or_insert_with(|| sign.clone()) {
+            first if amount::may_be_same(first, &sign) => Ok(()),
+            first => {
+                Err(format!("this amount is in {sign}, but an earlier one is in {first}. A cluster has one currency"))
+            }
+        }
+    }
+
+    /// Rewrites a number such as `5,000` if its column shows what the mark means.
+    fn unambiguous(&mut self, line: u64, at: usize, number: &str) -> String {
+        let marks = value::doubtful_mark(number).and_then(|mark| Some((mark, self.notation().decimal_marks[at]?)));
+        let Some((mark, decimal_mark)) = marks else { return number.to_owned() };
+        let plain = if mark == decimal_mark { format!("{number}0") } else { number.replace(mark, "") };
+        let shown = || {
+            if self.columns[at].is_amount() { value::money(&plain).map_or(plain.clone(), money) } else { plain.clone() }
+        };
+        let what = format!("{number:?} was read as {}, in the notation of the rest of its column", shown());
+        self.findings.note("thousands", line, || what);
+        plain
+    }
+
+    fn notation(&self) -> &Notation {
+        self.notation.get_or_init(|| {
+            let mut marks = vec![Agreement::default(); self.columns.len()];
+            let mut is_day_first = Agreement::default();
+            for row in self.text.table().into_iter().flatten().flatten() {
+                for ((cell, column), marks) in row.fields.iter().zip(&self.columns).zip(&mut marks) {
+                    if column.is_time() {
+                        is_day_first.add(date::is_day_first(cell));
+                    } else if column.is_amount() {
+                        marks.add(value::decimal_mark(amount::split(cell).0));
+                    } else {
+                        // A number of plays has no decimals, so the mark in `2,500` separates thousands.
+                        let grouping = value::doubtful_mark(cell).filter(|_| !cell.ends_with("000"));
+                        marks.add(
+                            grouping
+                                .map(|mark| if mark == ',' { '.' } else { ',' })
+                                .or_else(|| value::decimal_mark(cell)),
+                        );
+                    }
+                }
+            }
+            Notation {
+                decimal_marks: marks.into_iter().map(Agreement::value).collect(),
+                is_day_first: is_day_first.value(),
+            }
+        })
+    }
+}
+
+/// The value that all cells show, if some show one and none shows another.
+#[derive(Clone, Copy, Default)]
+struct Agreement<T> {
+    first: Option<T>,
+    is_broken: bool,
+}
+
+impl<T: Copy + PartialEq> Agreement<T> {
+    fn add(&mut self, shown: Option<T>) {
+        self.is_broken |= shown.is_some_and(|shown| *self.first.get_or_insert(shown) != shown);
+    }
+
+    fn value(self) -> Option<T> {
+        self.first.filter(|_| !self.is_broken)
+    }
+}
+
+/// Reads a cell such as `v3-17@1798331048123`.
+fn version(cell: &str) -> Result<BaseVersion, String> {
+    let parts = cell.strip_prefix(['v', 'V']).and_then(|version| version.split_once('@'));
+    let version = parts.and_then(|(etag, created_ms)| Some((etag.to_owned(), created_ms.parse().ok()?)));
+    let (etag, created_ms) =
+        version.ok_or_else(|| format!("{cell:?} is not what an export wrote. Restore or empty the cell"))?;
+    Ok(BaseVersion { etag, created_ms, overrides: Vec::new() })
+}
+
+/// A value of an enum by its name, with or without what the contract has before it, in any case.
+fn named<E: ValueEnum>(cell: &str, prefix: &str) -> Result<E, String> {
+    let name = cell.to_lowercase();
+    E::from_str(name.strip_prefix(prefix).unwrap_or(&name), true)
+}
