@@ -1,11 +1,11 @@
 //! The web console, which every node serves on its client port.
 //!
-//! The console is a client like the commands, and shares their parsers and wording. Each request gets a client of its
+//! The console is a client like the commands, and uses the same parsers and wording. Each request gets a client of its
 //! own with the visitor's token, so the API decides what a visitor may see and do. Only the feed's status is shared
 //! between visitors, for a few seconds and after a check of their roles. Nothing runs between requests.
 //!
 //! - [`guard`] checks every request, passes it to the console's own threads, and sets the security headers.
-//! - [`visit`] gives a handler its client, and puts its page into the layout. [`problem`] shows failures.
+//! - [`visit`] gives a handler its client, and puts its page into the [`layout`]. [`problem`] shows failures.
 //! - [`missing`] limits the wait for a cluster that does not answer, and names the parts that a page lacks.
 //! - [`fields`] reads queries and forms. [`text`] formats values and commands.
 //! - The other modules have the pages. Their templates are in `templates`, and escape every value.
@@ -16,6 +16,7 @@ mod cluster;
 mod editing;
 mod fields;
 mod guard;
+mod layout;
 mod login;
 mod missing;
 mod problem;
@@ -41,6 +42,9 @@ use crate::shared::threads::Threads;
 
 /// Pages that a node renders at once. Further requests wait, so that visitors cannot crowd out the rankers.
 const PAGES_AT_ONCE: usize = 8;
+
+/// The client needs an address, although every address leads to this node.
+const OWN_URL: &str = "http://localhost:1";
 
 /// The files that pages refer to, each with its path and type.
 const ASSETS: [(&str, &str, &str); 4] = [

@@ -3,9 +3,10 @@
 //! - Time, threads, sockets and randomness come only from `cluster/env/`. A simulated run must depend on nothing but its
 //!   seed; one forgotten call would make runs differ, which is found weeks later.
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
+//! - No modules of the command line import each other, at any depth.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
@@ -185,6 +186,33 @@ fn modules_import_only_lower_layers() {
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
+#[test]
+fn no_modules_of_the_command_line_import_each_other() {
+    let (folder, mut files) = (root().join("src/cli"), Vec::new());
+    sources(&folder, &mut files);
+    // An import counts for the two modules at which the paths of the importer and the imported item part.
+    let mut imports = BTreeSet::new();
+    for file in files {
+        let name = file.strip_prefix(&folder).expect("below the folder").with_extension("");
+        let module: Vec<&str> = name.iter().filter_map(|part| part.to_str()).filter(|part| *part != "mod").collect();
+        let code = without_tests_and_comments(&fs::read_to_string(&file).expect("a source is readable"));
+        for used in used_paths(&module, &code) {
+            if let Some(at) = module.iter().zip(&used).position(|(own, used)| own != used) {
+                imports.insert((module[..=at].join("::"), used[..=at].join("::")));
+            }
+        }
+    }
+    assert!(imports.contains(&("console".into(), "shared".into())), "the sources moved: {imports:?}");
+    // An import is not part of a cycle if its target imports nothing or nothing imports its source.
+    let is_loose = |(from, to): &&(String, String), all: &BTreeSet<(String, String)>| {
+        !all.iter().any(|other| other.0 == *to) || !all.iter().any(|other| other.1 == *from)
+    };
+    while let Some(loose) = imports.iter().find(|import| is_loose(import, &imports)).cloned() {
+        imports.remove(&loose);
+    }
+    assert!(imports.is_empty(), "these imports form cycles: {imports:?}");
+}
+
 /// Cargo compiles only the test files that a `mod` line names. A file without one would silently never run.
 #[test]
 fn every_file_of_tests_is_a_module_of_its_binary() {
@@ -234,6 +262,11 @@ fn root() -> &'static Path {
 
 /// The top-level names of its crate that the code of a module uses.
 fn used_modules(module: &[&str], code: &str) -> Vec<String> {
+    used_paths(module, code).into_iter().filter_map(|path| path.into_iter().next()).collect()
+}
+
+/// The paths within its crate that the code of a module uses, each from the crate's root.
+fn used_paths(module: &[&str], code: &str) -> Vec<Vec<String>> {
     let mut paths = Vec::new();
     imports(code, &mut paths);
     let in_code = code.lines().filter(|line| !line.trim_start().starts_with("use ")).flat_map(|line| {
@@ -241,7 +274,7 @@ fn used_modules(module: &[&str], code: &str) -> Vec<String> {
         uses.map(|(at, _)| line[at..].split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)).next())
     });
     paths.extend(in_code.flatten().map(str::to_owned));
-    let top = |path: &String| {
+    let from_root = |path: &String| {
         let mut parts = path.split("::").peekable();
         let mut base = module.len();
         if parts.next_if_eq(&"crate").is_some() {
@@ -252,10 +285,9 @@ fn used_modules(module: &[&str], code: &str) -> Vec<String> {
         while parts.next_if_eq(&"super").is_some() {
             base = base.checked_sub(1)?;
         }
-        let name = if base > 0 { module[0] } else { parts.next()? };
-        Some(name.to_owned())
+        Some(module[..base].iter().map(|part| (*part).to_owned()).chain(parts.map(str::to_owned)).collect())
     };
-    paths.iter().filter_map(top).collect()
+    paths.iter().filter_map(from_root).collect()
 }
 
 fn sources(folder: &Path, to: &mut Vec<PathBuf>) {
@@ -275,9 +307,10 @@ fn sources(folder: &Path, to: &mut Vec<PathBuf>) {
     }
 }
 
-/// Test modules are at the end of their files.
+/// Inline test modules are at the end of their files. A line such as `mod tests;` can be anywhere.
 fn without_tests_and_comments(code: &str) -> String {
-    let end = code.find("#[cfg(test)]\nmod ").unwrap_or(code.len());
+    let is_inline = |at: &usize| code[*at..].lines().nth(1).is_some_and(|line| line.ends_with('{'));
+    let end = code.match_indices("#[cfg(test)]\nmod ").map(|(at, _)| at).find(is_inline).unwrap_or(code.len());
     code[..end].lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
 }
 

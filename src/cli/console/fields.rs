@@ -1,16 +1,6 @@
 //! The fields of a query or a form.
 
-use axum::{
-    body::to_bytes,
-    extract::{FromRequest, Request},
-    http::{StatusCode, Uri},
-};
-
-use super::problem::Problem;
-
-/// The largest form without a file. An edit sends a campaign twice, as it was and as it was typed, and both copies
-/// must fit even with the most tracks.
-const FORM_BYTES_MAX: usize = 2 << 20;
+use axum::http::Uri;
 
 /// Names and values, in the order in which they were sent. As a handler's last argument, it is the form in the body.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,13 +9,6 @@ pub(super) struct Fields(pub(super) Vec<(String, String)>);
 impl Fields {
     pub(super) fn parse(encoded: &[u8]) -> Self {
         Self(form_urlencoded::parse(encoded).into_owned().collect())
-    }
-
-    /// Reads the form in a request's body.
-    pub(super) async fn read(request: Request, bytes_max: usize) -> Result<Self, Problem> {
-        let too_large = format!("The form was cut off or is larger than {} KiB.", bytes_max >> 10);
-        let body = to_bytes(request.into_body(), bytes_max).await;
-        Ok(Self::parse(&body.map_err(|_| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_large))?))
     }
 
     pub(super) fn of_query(uri: &Uri) -> Self {
@@ -54,14 +37,6 @@ impl Fields {
             query if query.is_empty() => path.to_owned(),
             query => format!("{path}?{query}"),
         }
-    }
-}
-
-impl<S: Sync> FromRequest<S> for Fields {
-    type Rejection = Problem;
-
-    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        Self::read(request, FORM_BYTES_MAX).await
     }
 }
 

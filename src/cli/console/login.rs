@@ -6,10 +6,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::{
     extract::{Request, State},
-    http::{
-        HeaderMap, StatusCode, Uri,
-        header::{AUTHORIZATION, COOKIE, SET_COOKIE},
-    },
+    http::{StatusCode, Uri, header::SET_COOKIE},
     response::{IntoResponse as _, Redirect, Response},
     routing::{get, post},
 };
@@ -17,7 +14,8 @@ use axum::{
 use super::{
     Console, Protection, Routes,
     fields::Fields,
-    visit::{Answer, Layout, Visit, connect},
+    layout::Layout,
+    visit::{Answer, Visit, connect, cookie_name, read_form},
 };
 
 /// Anybody can send the login form, so it must be small. It has a token and the address of a page.
@@ -35,20 +33,6 @@ pub(super) fn routes() -> Routes {
         .route("/", get(async |visit: Visit| Redirect::to(visit.home())))
         .route("/login", get(ask).post(log_in))
         .route("/logout", post(log_out))
-}
-
-/// The token of a request. A script sends it as it does to the API.
-pub(super) fn token<'a>(protection: &Protection, headers: &'a HeaderMap) -> Option<&'a str> {
-    let values = |name| headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-    let bearer = values(AUTHORIZATION).find_map(|value| value.strip_prefix("Bearer "));
-    let mut cookies = values(COOKIE).flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    let cookie = cookies.find(|(name, _)| *name == cookie_name(protection)).map(|(_, token)| token);
-    bearer.or(cookie).filter(|_| protection.needs_token)
-}
-
-/// With the prefix, a browser accepts the cookie only from this host and over TLS.
-fn cookie_name(protection: &Protection) -> &'static str {
-    if protection.has_tls { "__Host-andante" } else { "andante" }
 }
 
 /// An empty token removes the cookie.
@@ -75,7 +59,7 @@ async fn ask(State(console): State<Arc<Console>>, uri: Uri) -> Response {
 }
 
 async fn log_in(State(console): State<Arc<Console>>, request: Request) -> Answer {
-    let form = Fields::read(request, FORM_BYTES_MAX).await?;
+    let form = read_form(request, FORM_BYTES_MAX).await?;
     if !console.protection.needs_token {
         return Ok(Redirect::to(next(&form)).into_response());
     }

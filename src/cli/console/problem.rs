@@ -9,8 +9,8 @@ use axum::{
 
 use super::{
     fields::link,
+    layout::{Layout, json},
     text::sentence,
-    visit::{Layout, json},
 };
 use crate::shared::{
     exit_code::{NOT_FOUND, REFUSED, UNAVAILABLE, UNKNOWN_FATE, USAGE},

@@ -2,7 +2,7 @@
 
 use jiff::{Timestamp, tz::TimeZone};
 
-use super::visit::OWN_URL;
+use super::OWN_URL;
 
 /// A count with thousands separators, such as `12,345`.
 pub(super) fn count(number: u64) -> String {

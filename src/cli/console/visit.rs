@@ -1,4 +1,4 @@
-//! One request of a visitor, and the layout around its page.
+//! One request of a visitor.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -9,43 +9,37 @@ use andante_api::v1::{Campaign, GetServerInfoResponse, Role};
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use askama::Template;
 use axum::{
-    extract::FromRequestParts,
-    http::{StatusCode, header::CONTENT_TYPE, request::Parts},
-    response::{Html, IntoResponse, Response},
+    body::to_bytes,
+    extract::{FromRequest, FromRequestParts, Request},
+    http::{
+        HeaderMap, StatusCode,
+        header::{AUTHORIZATION, COOKIE},
+        request::Parts,
+    },
+    response::{IntoResponse, Response},
 };
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Console, fields::Fields, login, problem::Problem};
+pub(super) use super::layout::Section;
+use super::{
+    Console, OWN_URL, Protection,
+    fields::Fields,
+    layout::{Layout, SECTIONS, json},
+    problem::Problem,
+};
 
 /// The default deadline of a call to the API.
 const CALL_MAX: Duration = Duration::from_secs(10);
 /// The deadline for reading one campaign. It is long enough for its shard to elect a new leader.
 const LOOKUP_MAX: Duration = Duration::from_secs(4);
-/// The client needs an address, although every address leads to this node.
-pub(super) const OWN_URL: &str = "http://localhost:1";
+
+/// The largest form without a file. An edit sends a campaign twice, as it was and as it was typed, and both copies
+/// must fit even with the most tracks.
+const FORM_BYTES_MAX: usize = 2 << 20;
 
 /// What a handler returns.
 pub(super) type Answer = Result<Response, Problem>;
-
-/// The parts of the console, as the navigation lists them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Section {
-    Campaigns,
-    Owners,
-    Trial,
-    Cluster,
-    Operations,
-}
-
-/// Each section with its title, its path and the role that it needs.
-const SECTIONS: [(Section, &str, &str, Role); 5] = [
-    (Section::Campaigns, "Campaigns", "/campaigns", Role::Reader),
-    (Section::Owners, "Owners", "/owners", Role::Reader),
-    (Section::Trial, "Try a request", "/try", Role::Score),
-    (Section::Cluster, "Cluster", "/cluster", Role::Operator),
-    (Section::Operations, "Operations", "/operations", Role::Operator),
-];
 
 /// Tells the guard who the visitor is once the token has been checked, so that an error page has the navigation too.
 #[derive(Clone, Default)]
@@ -68,13 +62,42 @@ impl FromRequestParts<Arc<Console>> for Visit {
 
     async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Self, Problem> {
         let _place = Arc::clone(&console.places).acquire_owned().await.expect("the semaphore is never closed");
-        let token = login::token(&console.protection, &request.headers);
+        let token = token(&console.protection, &request.headers);
         let (client, info) = connect(console, token).await?;
         if let Some(Identified(visitor)) = request.extensions.get::<Identified>() {
             visitor.get_or_init(|| info.clone());
         }
         let (query, path) = (Fields::of_query(&request.uri), request.uri.path().to_owned());
         Ok(Self { client, info, query, path, is_repeatable: request.method.is_safe(), _place })
+    }
+}
+
+/// The token of a request. A script sends it as it does to the API.
+pub(super) fn token<'a>(protection: &Protection, headers: &'a HeaderMap) -> Option<&'a str> {
+    let values = |name| headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    let bearer = values(AUTHORIZATION).find_map(|value| value.strip_prefix("Bearer "));
+    let mut cookies = values(COOKIE).flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    let cookie = cookies.find(|(name, _)| *name == cookie_name(protection)).map(|(_, token)| token);
+    bearer.or(cookie).filter(|_| protection.needs_token)
+}
+
+/// With the prefix, a browser accepts the cookie only from this host and over TLS.
+pub(super) fn cookie_name(protection: &Protection) -> &'static str {
+    if protection.has_tls { "__Host-andante" } else { "andante" }
+}
+
+/// Reads the form in a request's body.
+pub(super) async fn read_form(request: Request, bytes_max: usize) -> Result<Fields, Problem> {
+    let too_large = format!("The form was cut off or is larger than {} KiB.", bytes_max >> 10);
+    let body = to_bytes(request.into_body(), bytes_max).await;
+    Ok(Fields::parse(&body.map_err(|_| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_large))?))
+}
+
+impl<S: Sync> FromRequest<S> for Fields {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        read_form(request, FORM_BYTES_MAX).await
     }
 }
 
@@ -134,59 +157,9 @@ impl Visit {
         if self.query.wants_json() {
             return json(data);
         }
-        Layout {
-            json_link: self.is_repeatable.then(|| self.query.with("format", "json").link(&self.path)),
-            is_live,
-            ..Layout::new(title, page, Some(&self.info), Some(current))
-        }
-        .into_response()
+        let mut layout = Layout::new(title, page, Some(&self.info), Some(current));
+        layout.json_link = self.is_repeatable.then(|| self.query.with("format", "json").link(&self.path));
+        layout.is_live = is_live;
+        layout.into_response()
     }
-}
-
-struct Tab {
-    title: &'static str,
-    path: &'static str,
-    is_current: bool,
-}
-
-/// What surrounds every page.
-#[derive(Template)]
-#[template(path = "layout.html")]
-pub(super) struct Layout<'a> {
-    title: &'a str,
-    content: String,
-    tabs: Vec<Tab>,
-    json_link: Option<String>,
-    info: Option<&'a GetServerInfoResponse>,
-    is_live: bool,
-}
-
-impl<'a> Layout<'a> {
-    /// The navigation lists the sections that the visitor may use. It is empty for a visitor who is not known.
-    pub(super) fn new(
-        title: &'a str,
-        page: &impl Template,
-        info: Option<&'a GetServerInfoResponse>,
-        current: Option<Section>,
-    ) -> Self {
-        let is_offered = |role: Role| info.is_some_and(|info| info.roles.contains(&role.into()));
-        let offered = SECTIONS.into_iter().filter(|(.., role)| is_offered(*role));
-        let tabs = offered.map(|(section, title, path, _)| Tab { title, path, is_current: Some(section) == current });
-        Self { title, content: render(page), tabs: tabs.collect(), json_link: None, info, is_live: false }
-    }
-}
-
-impl IntoResponse for Layout<'_> {
-    fn into_response(self) -> Response {
-        Html(render(&self)).into_response()
-    }
-}
-
-fn render(template: &impl Template) -> String {
-    template.render().expect("a template failed to write to a string")
-}
-
-pub(super) fn json(data: &impl Serialize) -> Response {
-    let text = serde_json::to_string_pretty(data).expect("a page's data cannot be written as JSON");
-    ([(CONTENT_TYPE, "application/json")], text + "\n").into_response()
 }

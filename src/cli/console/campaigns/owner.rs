@@ -23,10 +23,11 @@ use crate::{
     console::{
         chart::Unit,
         fields::{Fields, link},
+        layout::json,
         missing::{Missing, within},
         problem::Problem,
         text::{self, count, money},
-        visit::{Answer, Section, Visit, json},
+        visit::{Answer, Section, Visit},
     },
     shared::{
         campaign::sheet::cell::Dialect,

@@ -1,0 +1,76 @@
+//! What surrounds every page, and the JSON that can replace it.
+
+use andante_api::v1::{GetServerInfoResponse, Role};
+use askama::Template;
+use axum::{
+    http::header::CONTENT_TYPE,
+    response::{Html, IntoResponse, Response},
+};
+use serde::Serialize;
+
+/// The parts of the console, as the navigation lists them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Section {
+    Campaigns,
+    Owners,
+    Trial,
+    Cluster,
+    Operations,
+}
+
+/// Each section with its title, its path and the role that it needs.
+pub(super) const SECTIONS: [(Section, &str, &str, Role); 5] = [
+    (Section::Campaigns, "Campaigns", "/campaigns", Role::Reader),
+    (Section::Owners, "Owners", "/owners", Role::Reader),
+    (Section::Trial, "Try a request", "/try", Role::Score),
+    (Section::Cluster, "Cluster", "/cluster", Role::Operator),
+    (Section::Operations, "Operations", "/operations", Role::Operator),
+];
+
+struct Tab {
+    title: &'static str,
+    path: &'static str,
+    is_current: bool,
+}
+
+/// What surrounds every page.
+#[derive(Template)]
+#[template(path = "layout.html")]
+pub(super) struct Layout<'a> {
+    title: &'a str,
+    content: String,
+    tabs: Vec<Tab>,
+    pub(super) json_link: Option<String>,
+    info: Option<&'a GetServerInfoResponse>,
+    pub(super) is_live: bool,
+}
+
+impl<'a> Layout<'a> {
+    /// The navigation lists the sections that the visitor may use. It is empty for a visitor who is not known.
+    pub(super) fn new(
+        title: &'a str,
+        page: &impl Template,
+        info: Option<&'a GetServerInfoResponse>,
+        current: Option<Section>,
+    ) -> Self {
+        let is_offered = |role: Role| info.is_some_and(|info| info.roles.contains(&role.into()));
+        let offered = SECTIONS.into_iter().filter(|(.., role)| is_offered(*role));
+        let tabs = offered.map(|(section, title, path, _)| Tab { title, path, is_current: Some(section) == current });
+        Self { title, content: render(page), tabs: tabs.collect(), json_link: None, info, is_live: false }
+    }
+}
+
+impl IntoResponse for Layout<'_> {
+    fn into_response(self) -> Response {
+        Html(render(&self)).into_response()
+    }
+}
+
+fn render(template: &impl Template) -> String {
+    template.render().expect("a template failed to write to a string")
+}
+
+pub(super) fn json(data: &impl Serialize) -> Response {
+    let text = serde_json::to_string_pretty(data).expect("a page's data cannot be written as JSON");
+    ([(CONTENT_TYPE, "application/json")], text + "\n").into_response()
+}
