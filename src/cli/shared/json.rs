@@ -15,7 +15,7 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let rules = Rules {
         required: &["Candidate.track_id", "Candidate.relevance", "OutcomeEvent.token", "OutcomeEvent.kind"],
         moments: &["start_ms", "end_ms"],
-        moment: time::parse,
+        moment: time::parse_at,
     };
     Schema::new(v1::FILE_DESCRIPTOR_SET, rules).expect("the contract was encoded by its generator")
 });
@@ -69,9 +69,9 @@ pub(crate) fn status_line(status: impl Serialize, detail: &str) -> String {
     if detail.is_empty() { name(status) } else { format!("{}: {detail}", name(status)) }
 }
 
-/// Reads a record as this message, with the names of the fields that it gives.
+/// Reads a record of a command's file as this message, with the names of the fields that it gives.
 pub(crate) fn record<T: DeserializeOwned>(message: &str, node: Node<'_>) -> Result<(T, Vec<String>), String> {
-    SCHEMA.read(&full_name(message), node).map_err(String::from)
+    SCHEMA.read(&full_name(message), node, time::command_ms()).map_err(String::from)
 }
 
 /// What a JSON file calls the settings of a campaign: the names of the API.
@@ -111,19 +111,21 @@ pub(crate) fn each<T>(
 /// All [`campaigns`] of a text.
 pub(crate) fn read_campaigns(text: &str) -> Result<Vec<Given>, String> {
     let document = Document::new(text);
-    all(campaigns(&document)?)
+    all(campaigns(&document, time::command_ms())?)
 }
 
 /// Campaigns in any layout: an object, an array, one per line or over many lines; settings alone, or with what
 /// `get --json`, `list --json` and the requests of the contract have around them. An error names line and field.
 pub(crate) fn campaigns<'a>(
     document: &'a Document<'a>,
+    now_ms: u64,
 ) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
     let mut found = Vec::new();
     document.values()?.into_iter().try_for_each(|node| add(node, &AROUND, &mut found))?;
-    Ok(found.into_iter().map(|Found { node, around }| {
+    Ok(found.into_iter().map(move |Found { node, around }| {
         let line = node.line();
-        record("CampaignSpec", node).map(|(spec, fields)| Given { spec, fields, line, ..around })
+        let (spec, fields) = SCHEMA.read(&full_name("CampaignSpec"), node, now_ms)?;
+        Ok(Given { spec, fields, line, ..around })
     }))
 }
 

@@ -1,6 +1,6 @@
 //! Times as people write them.
 
-use std::{cell::Cell, sync::LazyLock};
+use std::sync::LazyLock;
 
 use andante_cluster::env::{Clock as _, SystemClock};
 use jiff::{Span, SpanRelativeTo, Timestamp, fmt::temporal::DateTimeParser, tz::Disambiguation};
@@ -8,31 +8,21 @@ use jiff::{Span, SpanRelativeTo, Timestamp, fmt::temporal::DateTimeParser, tz::D
 /// Times in RFC 3339 and RFC 9557. A local time that comes twice or never is refused, not guessed.
 static TIMES: DateTimeParser = DateTimeParser::new().disambiguation(Disambiguation::Reject);
 
-/// Where offsets begin, once for all times of a command: `+30d` is the same in each row of a file.
-static BEGUN_MS: LazyLock<u64> = LazyLock::new(now_ms);
-
-thread_local! {
-    /// Replaces [`BEGUN_MS`] during [`counting_from`].
-    static ORIGIN_MS: Cell<Option<u64>> = const { Cell::new(None) };
-}
-
 /// The end of the year 9999.
 const LATEST_MS: u64 = 253_402_300_799_999;
 /// Numbers below it are seconds, not milliseconds: as those they would lie in 1973 at the latest.
 const SECONDS_BELOW: u64 = 100_000_000_000;
 
-/// Reads a time: UTC milliseconds, RFC 3339, a local time with its zone, `now`, or an offset from now like `+2h`,
-/// `+1d 30m` or `-1h`.
+/// Reads the time in an option of a command. See [`parse_at`].
 pub(crate) fn parse(text: &str) -> Result<u64, String> {
-    parse_at(text, ORIGIN_MS.get().unwrap_or_else(|| *BEGUN_MS))
+    parse_at(text, command_ms())
 }
 
-/// Runs `read` with `now` and offsets counted from this time. The console needs it, because a node runs for months.
-pub(crate) fn counting_from<T>(now_ms: u64, read: impl FnOnce() -> T) -> T {
-    let outer = ORIGIN_MS.replace(Some(now_ms));
-    let result = read();
-    ORIGIN_MS.set(outer);
-    result
+/// The "now" of all times in a command, so that `+30d` is the same in each option and each row of a file. The console
+/// must pass the time of its request instead, because a node runs for months.
+pub(crate) fn command_ms() -> u64 {
+    static BEGUN_MS: LazyLock<u64> = LazyLock::new(now_ms);
+    *BEGUN_MS
 }
 
 /// This machine's time.
@@ -40,7 +30,9 @@ pub(crate) fn now_ms() -> u64 {
     SystemClock::default().now_ms()
 }
 
-fn parse_at(text: &str, now_ms: u64) -> Result<u64, String> {
+/// Reads a time: UTC milliseconds, RFC 3339, a local time with its zone, `now`, or an offset from now like `+2h`,
+/// `+1d 30m` or `-1h`.
+pub(crate) fn parse_at(text: &str, now_ms: u64) -> Result<u64, String> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("now") {
         return Ok(now_ms);
@@ -257,13 +249,6 @@ mod tests {
             std::hint::spin_loop();
         }
         assert_eq!(parse("+30d"), first);
-    }
-
-    #[test]
-    fn offsets_of_a_form_begin_at_its_own_moment() {
-        let of_command = parse("now");
-        assert_eq!(counting_from(5_000, || parse("+1s")), Ok(6_000));
-        assert_eq!(parse("now"), of_command);
     }
 
     #[test]

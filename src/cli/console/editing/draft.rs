@@ -121,7 +121,7 @@ impl Draft {
     /// Parses and validates the draft. `current` is the edited campaign as it is now.
     pub(super) fn plan(&self, current: Option<&Campaign>, context: Context<'_>) -> Result<Plan, Errors> {
         let touched = self.touched();
-        let (given, mut errors) = time::counting_from(context.origin_ms, || self.parse(&touched, context.currency));
+        let (given, mut errors) = self.parse(&touched, context);
         let paths: Vec<String> = touched.iter().map(|setting| setting.field.to_owned()).collect();
         let review = match current {
             Some(current) => review_update(current, &given, &paths, context.now_ms),
@@ -136,14 +136,14 @@ impl Draft {
         Err(errors)
     }
 
-    fn parse(&self, touched: &[&'static Setting], currency: &str) -> (CampaignSpec, Errors) {
+    fn parse(&self, touched: &[&'static Setting], context: Context<'_>) -> (CampaignSpec, Errors) {
         let (mut spec, mut errors) =
             (CampaignSpec { time_zone: "UTC".into(), ..Default::default() }, Errors::default());
         // The dates need the time zone, even if it was not touched.
         let zone = self.offered().filter(|setting| setting.field == "time_zone");
         for setting in zone.chain(touched.iter().copied()) {
             let typed = self.typed.get(setting.name);
-            if let Err(why) = parse_one(setting, typed, currency, &mut spec) {
+            if let Err(why) = parse_one(setting, typed, context, &mut spec) {
                 errors.add(setting.name, &format!("{}: {why}", setting.label));
             }
         }
@@ -203,7 +203,7 @@ impl Plan {
 }
 
 /// An empty input leaves the setting at 0, which means its default.
-fn parse_one(setting: &Setting, typed: &str, currency: &str, spec: &mut CampaignSpec) -> Result<(), String> {
+fn parse_one(setting: &Setting, typed: &str, context: Context<'_>, spec: &mut CampaignSpec) -> Result<(), String> {
     if typed.is_empty() {
         return Ok(());
     }
@@ -211,7 +211,7 @@ fn parse_one(setting: &Setting, typed: &str, currency: &str, spec: &mut Campaign
     if setting.length_ms(spec).is_some() && time::duration(typed).is_err() {
         return Err(format!("{typed:?} is not a length of time such as 30 seconds, 45 minutes or 1 day"));
     }
-    let sign = read_setting(setting.field, typed, spec)?;
+    let (sign, currency) = (read_setting(setting.field, typed, context.origin_ms, spec)?, context.currency);
     if let Some(sign) = sign.filter(|sign| !currency.is_empty() && !may_be_same(sign, currency)) {
         return Err(format!("the amount is in {sign}, but the cluster's currency is {currency}"));
     }

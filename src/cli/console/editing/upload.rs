@@ -237,7 +237,8 @@ async fn read(file: File, options: Options, origin_ms: u64) -> anyhow::Result<(V
         let sheet = andante_files::sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, reading.sheet.as_deref());
         let mut campaigns = Vec::new();
         let take = |campaign| campaigns.extend((campaigns.len() <= CAMPAIGNS_MAX).then_some(campaign));
-        let findings = file::each_of(sheet.map_err(|error| Failure::usage(error.to_string()))?, title, reading, take)?;
+        let sheet = sheet.map_err(|error| Failure::usage(error.to_string()))?;
+        let findings = file::each_of(sheet, title, reading, origin_ms, take)?;
         let why = match campaigns.len() {
             0 => "the file has no campaigns".to_owned(),
             1..=CAMPAIGNS_MAX => return Ok((campaigns, findings)),
@@ -245,7 +246,7 @@ async fn read(file: File, options: Options, origin_ms: u64) -> anyhow::Result<(V
         };
         Err(Failure::usage(why).into())
     };
-    spawn_blocking(move || time::counting_from(origin_ms, read)).await?
+    spawn_blocking(read).await?
 }
 
 async fn versions(visit: &Visit, campaigns: &[Given]) -> Result<Versions, Failure> {

@@ -12,6 +12,7 @@ use crate::shared::{
     input::unread,
     json::{self, Given},
     output::Output,
+    time,
 };
 
 /// Largest file with names: millions of them.
@@ -26,14 +27,15 @@ pub(crate) fn each(
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
     let sheet = andante_files::sheet::read(path, bytes_max, reading.sheet.as_deref()).map_err(unread)?;
-    each_of(sheet, path, reading, take)
+    each_of(sheet, path, reading, time::command_ms(), take)
 }
 
-/// Like [`each`], for a file that has been read. `path` only names it in errors.
+/// Like [`each`], for a file that has been read. `path` only names it in errors. Offsets count from `now_ms`.
 pub(crate) fn each_of(
     Sheet { text, note }: Sheet,
     path: &Path,
     reading: &Reading,
+    now_ms: u64,
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
     let mut findings = Findings::default();
@@ -47,11 +49,12 @@ pub(crate) fn each_of(
         Ok(campaign)
     };
     let read = if is_table(&text) {
-        sheet::campaigns(text, reading, &mut findings).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+        sheet::campaigns(text, reading, now_ms, &mut findings)
+            .and_then(|campaigns| json::each(campaigns.map(tidied), take))
     } else {
         findings.file_names = json::setting_names();
         let document = Document::new(&text);
-        json::campaigns(&document).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+        json::campaigns(&document, now_ms).and_then(|campaigns| json::each(campaigns.map(tidied), take))
     };
     // The cause may be the sheet or the encoding that was chosen.
     read.map_err(|why| wrong(path, &note.iter().fold(why, |why, note| format!("{why}\nnote: {note}"))))?;
@@ -176,6 +179,16 @@ mod tests {
         assert!(error.contains("line 3, markets: `all` and \"SE\" contradict each other"), "{error}");
         let (_dir, path) = file("empty.csv", "\n");
         assert!(read(&path).expect("reads").is_empty());
+    }
+
+    #[test]
+    fn offsets_count_from_the_time_that_the_caller_gives() {
+        for text in ["name,end\nc,+1s\n", r#"{"name": "c", "end_ms": "+1s"}"#] {
+            let (sheet, mut ends_ms) = (Sheet { text: text.into(), note: None }, Vec::new());
+            each_of(sheet, Path::new("f"), &Reading::default(), 5_000, |given| ends_ms.push(given.spec.end_ms))
+                .expect("reads");
+            assert_eq!(ends_ms, [6_000], "{text}");
+        }
     }
 
     #[test]

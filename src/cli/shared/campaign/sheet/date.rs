@@ -36,9 +36,10 @@ pub(super) fn read(
     cell: &str,
     zone: &str,
     is_end: bool,
+    now_ms: u64,
     is_day_first: impl FnOnce() -> Option<bool>,
 ) -> Result<Read, String> {
-    let why_none = match time::parse(cell) {
+    let why_none = match time::parse_at(cell, now_ms) {
         Ok(at_ms) => return Ok(Read { at_ms, is_day: false, is_order_inferred: false }),
         Err(why) => why,
     };
@@ -78,7 +79,7 @@ pub(super) fn read(
         let days = calendar::period(&day, 0).map_err(|_| format!("{cell:?} is not a date"))?;
         calendar::start_ms(&calendar::zone(zone)?, days.start() + u32::from(is_end))
     } else {
-        time::parse(&format!("{day}T{clock}[{zone}]"))?
+        time::parse_at(&format!("{day}T{clock}[{zone}]"), now_ms)?
     };
     Ok(Read { at_ms, is_day, is_order_inferred })
 }
@@ -145,13 +146,13 @@ mod tests {
     const TIME_MS: u64 = 1_767_600_000_000;
 
     fn read(cell: &str, is_utc: bool, is_end: bool) -> Result<u64, String> {
-        super::read(cell, if is_utc { "UTC" } else { "" }, is_end, || None).map(|read| read.at_ms)
+        super::read(cell, if is_utc { "UTC" } else { "" }, is_end, 0, || None).map(|read| read.at_ms)
     }
 
     #[test]
     fn a_last_day_is_included_and_a_zone_applies_where_the_cell_has_none() {
         let in_stockholm = |cell, is_end| {
-            super::read(cell, "Europe/Stockholm", is_end, || Some(true)).map(|read| time::show(read.at_ms))
+            super::read(cell, "Europe/Stockholm", is_end, 0, || Some(true)).map(|read| time::show(read.at_ms))
         };
         for (cell, is_end, expected) in [
             ("2027-03-28", false, "2027-03-27T23:00:00Z"),

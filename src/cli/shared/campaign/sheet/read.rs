@@ -61,6 +61,8 @@ struct Notation {
 struct Reader<'a> {
     text: Shared,
     reading: &'a Reading,
+    /// The time from which `now` and offsets such as `+30d` count.
+    now_ms: u64,
     columns: Vec<Column>,
     /// The names of the columns, for messages.
     names: Vec<String>,
@@ -73,6 +75,7 @@ struct Reader<'a> {
 pub(crate) fn campaigns<'a>(
     text: String,
     reading: &'a Reading,
+    now_ms: u64,
     findings: &'a mut Findings,
 ) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
     let text = Shared(Arc::new(without_title(text, findings)));
@@ -89,7 +92,7 @@ pub(crate) fn campaigns<'a>(
     if !skipped.is_empty() {
         findings.note("columns", 0, || format!("the columns {skipped:?} were left out"));
     }
-    let mut reader = Reader { text, reading, columns, names, notation: OnceCell::new(), findings };
+    let mut reader = Reader { text, reading, now_ms, columns, names, notation: OnceCell::new(), findings };
     for sign in table.header().iter().filter_map(|name| Column::with_currency(name)?.1) {
         reader.expect_currency(sign)?;
     }
@@ -98,11 +101,17 @@ pub(crate) fn campaigns<'a>(
 
 /// Reads one setting like a cell that has no neighbours. Dates are in the time zone of `spec`. Returns the sign or code
 /// of the currency, if the text has one.
-pub(crate) fn read_setting(field: &'static str, text: &str, spec: &mut CampaignSpec) -> Result<Option<String>, String> {
+pub(crate) fn read_setting(
+    field: &'static str,
+    text: &str,
+    now_ms: u64,
+    spec: &mut CampaignSpec,
+) -> Result<Option<String>, String> {
     let mut findings = Findings::default();
     let mut reader = Reader {
         text: Shared(Arc::default()),
         reading: &Reading::default(),
+        now_ms,
         columns: vec![Column::Setting(field)],
         names: vec![field.to_owned()],
         notation: OnceCell::from(Notation { decimal_marks: vec![None], is_day_first: None }),
@@ -306,7 +315,7 @@ impl Reader<'_> {
     }
 
     fn time(&mut self, line: u64, cell: &str, zone: &str, is_end: bool) -> Result<u64, String> {
-        let read = date::read(cell, zone, is_end, || self.notation().is_day_first)?;
+        let read = date::read(cell, zone, is_end, self.now_ms, || self.notation().is_day_first)?;
         let shown = || time::show(read.at_ms);
         if read.is_order_inferred {
             let why = "the other dates have day and month in that order";

@@ -48,7 +48,7 @@ fn campaign() -> Campaign {
 }
 
 fn read(text: String) -> Result<Vec<Given>, String> {
-    json::all(campaigns(text, &Reading::default(), &mut Findings::default())?)
+    json::all(campaigns(text, &Reading::default(), crate::shared::time::command_ms(), &mut Findings::default())?)
 }
 
 fn read_one(text: &str) -> Given {
@@ -236,7 +236,7 @@ fn a_plan_as_a_label_keeps_it_is_read_and_every_interpretation_is_said() {
                 Total:,,-,,,,\"17,500.00\",,,\n";
     let reading = Reading { time_zone: Some("Europe/Paris".into()), ignored: vec!["Channel".into()], sheet: None };
     let mut findings = Findings::default();
-    let read = json::all(campaigns(text.to_owned(), &reading, &mut findings).expect("the header is found"));
+    let read = json::all(campaigns(text.to_owned(), &reading, 0, &mut findings).expect("the header is found"));
     let [first, second] = &read.expect("the rows are read")[..] else { panic!("there are two campaigns") };
     let expected = CampaignSpec {
         name: "ete-a-paris".into(),
