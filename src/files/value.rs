@@ -128,14 +128,33 @@ pub fn slug(text: &str) -> (String, bool) {
 
 /// Money as text: `5.00`. [`money`] reads the same amount from it.
 pub fn money_text(micros: u64) -> String {
-    let (units, rest) = (micros / UNIT_MICROS, format!("{:06}", micros % UNIT_MICROS));
-    let decimals = match rest.trim_end_matches('0').len() {
+    money_in_column(micros, money_decimals(micros))
+}
+
+/// The decimals that show an amount exactly.
+pub fn money_decimals(micros: u64) -> usize {
+    match format!("{:06}", micros % UNIT_MICROS).trim_end_matches('0').len() {
         // 1.234 may be a thousand.
-        3 if (1..1_000).contains(&units) => 4,
+        3 if (1..1_000).contains(&(micros / UNIT_MICROS)) => 4,
         // Money has cents.
         decimals => decimals.max(2),
-    };
-    format!("{units}.{}", &rest[..decimals])
+    }
+}
+
+/// An amount for a column in which all amounts have the same number of decimals. Further digits are dropped.
+pub fn money_in_column(micros: u64, decimals: usize) -> String {
+    let fraction = format!("{:06}", micros % UNIT_MICROS);
+    format!("{}.{fraction:.decimals$}", micros / UNIT_MICROS)
+}
+
+/// An amount rounded to hundredths, for estimates and summaries.
+pub fn rounded_micros(micros: u64) -> u64 {
+    micros.saturating_add(5_000) / 10_000 * 10_000
+}
+
+/// A share as a percentage: 0.125 is `12.5 %` with one decimal.
+pub fn percent<const DECIMALS: usize>(share: f64) -> String {
+    format!("{:.*} %", DECIMALS, 100.0 * share)
 }
 
 /// The entries of a list, separated by commas, semicolons or line ends; each as [`clean`] leaves it, none empty.

@@ -12,7 +12,12 @@ use andante_tools::{
 };
 use comfy_table::CellAlignment;
 
-use crate::shared::{connect::Common, look, output::Output, time, typed};
+use crate::shared::{
+    connect::Common,
+    look::{self, percent},
+    output::Output,
+    time, typed,
+};
 
 /// Options of `andante market`.
 #[derive(Debug, clap::Args)]
@@ -134,26 +139,27 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         sizes.add_row([
             format!("{} to {}", class.plays[0], class.plays[1]),
             class.campaigns.to_string(),
-            percent(all),
-            percent(lowest),
-            percent(median),
-            percent(class.value_ratio),
+            percent::<1>(all),
+            percent::<1>(lowest),
+            percent::<1>(median),
+            percent::<1>(class.value_ratio),
         ]);
     }
     let mut progress = look::table(["flight over", "planned", "billed", "campaigns on plan", "stranded", "reported"]);
     for at in &report.progress {
-        progress
-            .add_row([at.flight, at.planned, at.billed, at.on_plan, at.stranded, at.stranded_reported].map(percent));
+        progress.add_row(
+            [at.flight, at.planned, at.billed, at.on_plan, at.stranded, at.stranded_reported].map(percent::<1>),
+        );
     }
     for mut table in [sizes, progress] {
         table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
         writeln!(out, "{table}")?;
     }
     writeln!(out, "requests      {}, with {} billed placements", report.requests, report.billed)?;
-    let [lowest, median, all] = report.utilisation.map(|share| share * 100.0);
-    writeln!(out, "utilisation   {all:.1} %; 5th percentile {lowest:.1} %, median {median:.1} %")?;
+    let [lowest, median, all] = report.utilisation.map(percent::<1>);
+    writeln!(out, "utilisation   {all}; 5th percentile {lowest}, median {median}")?;
     if args.disliked > 0.0 {
-        let [lowest, _, all] = report.liked_utilisation.map(percent);
+        let [lowest, _, all] = report.liked_utilisation.map(percent::<1>);
         writeln!(out, "liked         the campaigns with mostly liked tracks used {all}; 5th percentile {lowest}")?;
     }
     writeln!(out, "skips         {} of {} placements", report.skips, report.placements)?;
@@ -165,8 +171,8 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
     writeln!(out, "equals        identical campaigns split their plays {equal:.1} : {:.1} at worst", 100.0 - equal)?;
     for hour in [6, 12, 18] {
         if let Some(until) = report.hours.get(hour - 1) {
-            let [spend, traffic] = [until.spend, until.traffic].map(|share| share * 100.0);
-            writeln!(out, "by {hour:>2}:00      {spend:.0} % of the spend, {traffic:.0} % of the traffic")?;
+            let [spend, traffic] = [until.spend, until.traffic].map(percent::<0>);
+            writeln!(out, "by {hour:>2}:00      {spend} of the spend, {traffic} of the traffic")?;
         }
     }
     if report.hours.len() > 1 {
@@ -177,8 +183,4 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         writeln!(out, "lost          {}: {}", lost.count, lost.reason)?;
     }
     Ok(())
-}
-
-fn percent(share: f64) -> String {
-    format!("{:.1} %", share * 100.0)
 }

@@ -3,6 +3,7 @@
 use jiff::{Timestamp, tz::TimeZone};
 
 use super::OWN_URL;
+use crate::shared::look;
 
 /// A count with thousands separators, such as `12,345`.
 pub(super) fn count(number: u64) -> String {
@@ -11,17 +12,11 @@ pub(super) fn count(number: u64) -> String {
     digits.chars().enumerate().map(|(at, digit)| format!("{}{digit}", separator(at))).collect()
 }
 
-/// An amount rounded to hundredths, such as `1,234.50 EUR`. An amount below 1, such as a price, keeps all its digits.
-pub(super) fn money(micros: impl Into<i128>, currency: &str) -> String {
-    let micros: i128 = micros.into();
-    let (sign, size) = (if micros < 0 { "−" } else { "" }, micros.unsigned_abs());
-    let amount = if size < 1_000_000 {
-        format!("0.{:0<2}", format!("{size:06}").trim_end_matches('0'))
-    } else {
-        let cents = (size + 5_000) / 10_000;
-        format!("{}.{:02}", count((cents / 100) as u64), cents % 100)
-    };
-    if currency.is_empty() { format!("{sign}{amount}") } else { format!("{sign}{amount}\u{a0}{currency}") }
+/// An exact amount with thousands separators and its currency, such as `1,234.50 EUR`.
+pub(super) fn money(micros: u64, currency: &str) -> String {
+    let units = micros / 1_000_000;
+    let amount = look::money(micros).replacen(&units.to_string(), &count(units), 1);
+    if currency.is_empty() { amount } else { format!("{amount}\u{a0}{currency}") }
 }
 
 /// A time such as `2027-03-14 09:30 CET`. An empty or unknown time zone means UTC.
@@ -54,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_are_rounded_but_prices_are_not() {
+    fn amounts_are_never_rounded() {
         let table =
-            [(0, "0.00"), (4_500, "0.0045"), (500_000, "0.50"), (999_995_000, "1,000.00"), (-1_230_000, "−1.23")];
+            [(0, "0.00"), (4_500, "0.0045"), (500_000, "0.50"), (1_005_000, "1.0050"), (1_999_995_000, "1,999.995")];
         for (micros, expected) in table {
             assert_eq!(money(micros, ""), expected);
         }
-        assert_eq!(money(1_234_567_000_000_u64, "EUR"), "1,234,567.00\u{a0}EUR");
+        assert_eq!(money(1_234_567_000_000, "EUR"), "1,234,567.00\u{a0}EUR");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A lift report in words.
 
-use super::look::{counted, money};
+use super::look::{counted, money, percent};
 use andante_api::v1::{GetLiftResponse, LiftEstimate, LiftGroup};
 
 pub(crate) const HOW_TO_START: &str = "To measure lift, ask the ranker's team to hold out a share of the listeners, such as 10 %. \
@@ -29,7 +29,7 @@ impl Account {
         };
         let groups = [("promoted", lift.promoted), ("held out", lift.held_out)].map(|(name, group)| {
             let group = group.unwrap_or_default();
-            (name, group, format!("{:.1} %", 100.0 * group.streams as f64 / group.placements.max(1) as f64))
+            (name, group, percent::<1>(group.streams as f64 / group.placements.max(1) as f64))
         });
         Self { findings, groups: groups.into(), remarks: remarks(lift) }
     }

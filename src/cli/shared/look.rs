@@ -9,8 +9,8 @@ use std::{
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Micros in units of the currency, with at least two decimals.
-pub(crate) use andante_files::value::money_text as money;
+use andante_files::value::money_decimals;
+pub(crate) use andante_files::value::{money_in_column, money_text as money, percent};
 
 /// In a narrower terminal whole lines are easier to read than columns of single letters.
 const WIDTH_MIN: u16 = 20;
@@ -39,14 +39,7 @@ fn arrangement(width: Option<u16>) -> ContentArrangement {
 
 /// The decimals with which all of these amounts can be shown exactly.
 pub(crate) fn decimals(amounts_micros: impl IntoIterator<Item = u64>) -> usize {
-    let of = |micros| money(micros).rsplit('.').next().map_or(0, str::len);
-    amounts_micros.into_iter().map(of).max().unwrap_or(2)
-}
-
-/// An amount for a column in which all amounts have the same number of decimals. Further digits are dropped.
-pub(crate) fn money_in_column(micros: u64, decimals: usize) -> String {
-    let fraction = format!("{:06}", micros % 1_000_000);
-    format!("{}.{fraction:.decimals$}", micros / 1_000_000)
+    amounts_micros.into_iter().map(money_decimals).max().unwrap_or(2)
 }
 
 /// A number with its noun: `1 stream`, `2 streams`.
@@ -75,7 +68,7 @@ pub(crate) fn align_right(table: &mut Table, columns: impl IntoIterator<Item = u
 
 /// How much of a plan has been delivered, such as `97 %`. It is empty while nothing is planned.
 pub(crate) fn of_plan(delivered: u64, planned: u64) -> String {
-    if planned == 0 { String::new() } else { format!("{:.0} %", 100.0 * delivered as f64 / planned as f64) }
+    if planned == 0 { String::new() } else { percent::<0>(delivered as f64 / planned as f64) }
 }
 
 /// Bytes in megabytes.

@@ -1,11 +1,12 @@
 //! The HTML report, which is a single file. It takes its sentences from the verdict, as the terminal does.
 
+use andante_files::value::percent;
 use askama::Template;
 
 use crate::demo::{
     load::Sample,
     plot,
-    verdict::{Delivery, Verdict, money, ms, percent},
+    verdict::{Delivery, Verdict, money, ms},
 };
 
 /// The report lists this many of the campaigns with the lowest delivery.
@@ -34,13 +35,14 @@ pub(super) fn render(
 ) -> anyhow::Result<String> {
     let mut lowest: Vec<_> = verdict.deliveries.iter().collect();
     lowest.sort_by(|a, b| a.share().total_cmp(&b.share()));
-    let row =
-        |d: &Delivery| [d.campaign.clone(), money(d.planned_micros), money(d.delivered_micros), percent(d.share())];
+    let row = |d: &Delivery| {
+        [d.campaign.clone(), money(d.planned_micros), money(d.delivered_micros), percent::<1>(d.share())]
+    };
     let page = Page {
         verdict,
         seconds,
         figures: [
-            (percent(verdict.delivered_share), "of the budgets delivered"),
+            (percent::<1>(verdict.delivered_share), "of the budgets delivered"),
             (format!("{} of {}", verdict.answered(), verdict.planned_requests()), "planned requests sent and answered"),
             (verdict.incomplete.to_string(), "replies lacked shards"),
             (ms(verdict.score_p50_us), "median score latency"),

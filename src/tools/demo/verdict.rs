@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use andante_files::value::{money_text, percent, rounded_micros};
 use serde::Serialize;
 
 use crate::verify::Findings;
@@ -124,16 +125,12 @@ pub(super) fn quantile(sorted: &[f64], at: f64) -> f64 {
     sorted.get((last as f64 * at).round() as usize).copied().unwrap_or(0.0)
 }
 
-pub(super) fn percent(share: f64) -> String {
-    format!("{:.1} %", 100.0 * share)
-}
-
 pub(super) fn ms(micros: u64) -> String {
     format!("{:.1} ms", micros as f64 / 1e3)
 }
 
 pub(super) fn money(micros: u64) -> String {
-    format!("{:.2}", micros as f64 / 1e6)
+    money_text(rounded_micros(micros))
 }
 
 /// A promise that the demo checks.
@@ -188,17 +185,17 @@ impl Verdict {
         let Self { restart_ms, shards_left, waited, event_retries, .. } = self;
         let (median, p99) = (ms(self.score_p50_us), ms(self.score_p99_us));
         let (claim_median, claim_p99) = (ms(self.claim_p50_us), ms(self.claim_p99_us));
-        let placed = percent(self.requests_placed as f64 / self.answered().max(1) as f64);
+        let placed = percent::<1>(self.requests_placed as f64 / self.answered().max(1) as f64);
         let mut settled = format!("Of {placements} placements, {billed} were billed and {released} were released.");
         if let open @ 1.. = placements.saturating_sub(billed + released) {
             settled += &format!(" The outcomes of the other {open} came too late or were not acknowledged.");
         }
-        let (delivered, share) = (money(self.delivered_micros), percent(self.delivered_share));
+        let (delivered, share) = (money(self.delivered_micros), percent::<1>(self.delivered_share));
         let mut budgets = format!("The campaigns spent {delivered} of {} ({share}).", money(self.planned_micros));
         if self.stranded_micros > 0 {
             budgets += &format!(" Another {} is still reserved for unused tokens.", money(self.stranded_micros));
         }
-        let [lowest, middle] = [self.delivered_share_min, self.delivered_share_p50].map(percent);
+        let [lowest, middle] = [self.delivered_share_min, self.delivered_share_p50].map(percent::<1>);
         let node = match self.nodes {
             1 => format!("The node was restarted and was down for {restart_ms} ms."),
             _ => {

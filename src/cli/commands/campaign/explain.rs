@@ -5,7 +5,7 @@ use andante_api::v1::{CheckResult, ExplainCampaignRequest, ExplainCampaignRespon
 use crate::shared::{
     campaign::condition,
     connect::Common,
-    look::{self, in_line, money},
+    look::{self, in_line, money, percent},
     output::Output,
     typed,
 };
@@ -48,7 +48,7 @@ fn describe(explained: &ExplainCampaignResponse) -> String {
         plays(micros).unwrap_or_else(|| look::money_in_column(micros, look::decimals([budget_micros, settled_micros])))
     };
     lines.push(format!("settled    {}, and the plan is at {}", amount(settled_micros), amount(planned_micros)));
-    let share = percent(projected_micros as f64 / budget_micros.max(1) as f64);
+    let share = percent::<0>(projected_micros as f64 / budget_micros.max(1) as f64);
     lines.push(format!(
         "projected  {} of {} ({share}), if nothing changes",
         amount(projected_micros),
@@ -71,8 +71,8 @@ fn tracks(tracks: &[TrackQuality]) -> String {
         table.add_row([
             in_line(&track.track_id).into_owned(),
             format!("{:.0}", track.plays),
-            percent(track.skip_share),
-            track.usual_skip_share.map_or_else(|| "-".to_owned(), percent),
+            percent::<0>(track.skip_share),
+            track.usual_skip_share.map_or_else(|| "-".to_owned(), percent::<0>),
             format!("{:.2}", track.quality),
             if track.held_back { "yes" } else { "no" }.to_owned(),
         ]);
@@ -81,10 +81,6 @@ fn tracks(tracks: &[TrackQuality]) -> String {
         0 => table.to_string(),
         more => format!("{table}\n--json also lists the other {}", look::counted(more as u64, "track")),
     }
-}
-
-fn percent(share: f64) -> String {
-    format!("{:.0} %", share * 100.0)
 }
 
 #[cfg(test)]

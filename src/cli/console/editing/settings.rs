@@ -9,7 +9,7 @@ use crate::{
     console::text,
     shared::{
         campaign::sheet::setting_text,
-        look, time,
+        time,
         wording::{Wording, field_of},
     },
 };
@@ -191,9 +191,9 @@ impl Setting {
                 format!("{} and {} more", entries[..ENTRIES_SHOWN_MAX].join(", "), entries.len() - ENTRIES_SHOWN_MAX)
             }
             (_, Some(entries)) => entries.join(", "),
-            ("budget_micros", _) => amount(spec.budget_micros, currency),
-            ("price_micros", _) => amount(spec.price_micros, currency),
-            ("daily_cap_micros", _) => amount(spec.daily_cap_micros, currency),
+            ("budget_micros", _) => text::money(spec.budget_micros, currency),
+            ("price_micros", _) => text::money(spec.price_micros, currency),
+            ("daily_cap_micros", _) => text::money(spec.daily_cap_micros, currency),
             ("goal_plays", _) => text::count(spec.goal_plays),
             ("daily_cap_plays", _) => text::count(spec.daily_cap_plays),
             ("billable", _) if spec.billable() == BillableKind::Impression => "Impressions".to_owned(),
@@ -201,14 +201,6 @@ impl Setting {
             _ => typed,
         }
     }
-}
-
-/// An amount that is never rounded.
-fn amount(micros: u64, currency: &str) -> String {
-    if micros.is_multiple_of(10_000) {
-        return text::money(micros, currency);
-    }
-    format!("{}\u{a0}{currency}", look::money(micros)).trim_end().to_owned()
 }
 
 fn local(ms: u64, time_zone: &str) -> String {

@@ -7,6 +7,7 @@ use andante_campaign::{
     explain::{Diagnosis, LostReason},
     proto::{Counters, Kind, State},
 };
+use andante_files::value::percent;
 
 use crate::{campaigns::PacingView, cell::OffTarget};
 
@@ -168,7 +169,7 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
 fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     use LostReason::*;
     let (spec, held) = (&facts.campaign.spec, facts.tracks_held_back);
-    let lost = |reason| percent(diagnosis.funnel.lost_share(reason));
+    let lost = |reason| percent::<0>(diagnosis.funnel.lost_share(reason));
     let stage =
         |condition, reason, finding: String, advice| check(condition, diagnosis.blocks(reason), finding, advice);
     let floors = match (spec.relevance_floor > 0.0, spec.relative_floor > 0.0) {
@@ -191,7 +192,8 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     } else {
         "Its offers have only just begun.".to_owned()
     };
-    let over_share = percent(diagnosis.funnel.lost_share(PromotedShare).max(diagnosis.funnel.lost_share(SlateFull)));
+    let over_share =
+        percent::<0>(diagnosis.funnel.lost_share(PromotedShare).max(diagnosis.funnel.lost_share(SlateFull)));
     vec![
         stage(
             Condition::RelevanceFloor,
@@ -231,7 +233,7 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
         check(
             Condition::PromotedShare,
             diagnosis.blocks(PromotedShare) || diagnosis.blocks(SlateFull),
-            format!("{over_share} of its bids exceed the promoted share of {}.", percent(facts.promoted_share)),
+            format!("{over_share} of its bids exceed the promoted share of {}.", percent::<0>(facts.promoted_share)),
             "Raise the boost cap, or ask the operator about the cluster's setting `promoted_share`.",
         ),
         stage(
@@ -278,7 +280,7 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             NotBilled,
             format!(
                 "About {} of its placements are expected to bill. There were {} and {}.",
-                percent(facts.pacing.billable_share),
+                percent::<0>(facts.pacing.billable_share),
                 counted(skips, "skip"),
                 counted(short_streams, "short stream")
             ),
@@ -303,7 +305,7 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
         stage(
             Condition::Allowance,
             NoAllowance,
-            format!("{} of its bids find no token.", percent(diagnosis.funnel.lost_share(NoAllowance))),
+            format!("{} of its bids find no token.", percent::<0>(diagnosis.funnel.lost_share(NoAllowance))),
             "Wait a few seconds. If this lasts, have the ranker send last reports, so that allowances close.",
         ),
         stage(
@@ -313,10 +315,6 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             "Add tracks, markets or surfaces, extend the flight, or lower the budget.",
         ),
     ]
-}
-
-fn percent(share: f64) -> String {
-    format!("{:.0} %", share * 100.0)
 }
 
 fn counted(count: u64, noun: &str) -> String {
