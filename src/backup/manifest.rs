@@ -297,6 +297,50 @@ impl Manifest {
 mod tests {
     use super::*;
 
+    /// The released programs of feature levels 3 and 4 wrote these manifests.
+    #[test]
+    fn released_manifests_keep_their_settings_and_their_checksums() {
+        let older = v1::ClusterSettings {
+            skew_margin_ms: 8_000,
+            close_grace_ms: 7_000,
+            retry_window_ms: 90_000,
+            heal_after_ms: 60_000,
+            ..Default::default()
+        };
+        let changed = v1::ClusterSettings {
+            promoted_share: Some(0.25),
+            skip_margin: Some(0.5),
+            currency: "SEK".into(),
+            late_window_ms: 604_800_000,
+            ..older.clone()
+        };
+        let defaults = v1::ClusterSettings {
+            skew_margin_ms: 5_000,
+            close_grace_ms: 30_000,
+            retry_window_ms: 600_000,
+            heal_after_ms: 300_000,
+            promoted_share: Some(1.0),
+            skip_margin: Some(0.3),
+            ..Default::default()
+        };
+        let texts: Vec<&str> = include_str!("tests/released_manifests.jsonl").lines().collect();
+        assert_eq!(texts.len(), 3);
+        for (text, expected) in texts.into_iter().zip([older, defaults, changed]) {
+            let manifest = Manifest::parse(text.as_bytes()).expect("the checksum matches");
+            assert_eq!(v1::ClusterSettings::from(manifest.settings.clone()), expected);
+            // A node of this version sends all settings, whatever the cluster's feature level.
+            let sent = andante_server::settings::ClusterSettings::from(expected).into();
+            let settings = BackupSettings::new(sent, manifest.feature_level);
+            assert_eq!(serde_json::to_string(&Manifest { settings, ..manifest }).expect("it is JSON"), text);
+            // Tools that sort the keys do not change a manifest, but an unknown setting does.
+            let mut sorted: serde_json::Value = serde_json::from_str(text).expect("it is JSON");
+            sorted.sort_all_objects();
+            assert!(Manifest::parse(sorted.to_string().as_bytes()).is_ok());
+            let error = Manifest::parse(text.replace("close_grace_ms", "grace_ms").as_bytes()).expect_err("is unknown");
+            assert!(error.to_string().contains("unknown field `grace_ms`"), "{error}");
+        }
+    }
+
     #[test]
     fn a_late_window_is_written_only_if_the_cluster_has_one() {
         let written = |late_window_ms| {

@@ -344,6 +344,29 @@ mod tests {
         }
     }
 
+    /// The released programs of feature levels 3 and 4 stored these bytes.
+    #[test]
+    fn released_records_keep_their_meaning_and_their_bytes() {
+        let level_3 = b"\x08\xc0\x3e\x10\xd8\x36\x18\x90\xbf\x05\x20\xe0\xd4\x03";
+        let added = b"\x29\0\0\0\0\0\0\xd0\x3f\x31\0\0\0\0\0\0\xe0\x3f\x3a\x03SEK\x40\x80\x88\xb2\xa0\x02";
+        let level_4 = [&level_3[..], added].concat();
+        let older = ClusterSettings {
+            skew_margin_ms: 8_000,
+            close_grace_ms: 7_000,
+            retry_window_ms: 90_000,
+            heal_after_ms: 60_000,
+            ..ClusterSettings::default()
+        };
+        let currency = "SEK".to_owned().try_into().expect("a currency");
+        let newer =
+            ClusterSettings { promoted_share: 0.25, skip_margin: 0.5, currency, late_window_ms: 604_800_000, ..older };
+        for (stored, settings) in [(level_3.to_vec(), older), (level_4.clone(), newer)] {
+            assert_eq!(cluster_settings_of(&holding(stored)).expect("decodes"), settings);
+        }
+        // Later settings follow these fields.
+        assert!(encode(newer).starts_with(&level_4), "{:x?}", encode(newer));
+    }
+
     #[test]
     fn a_node_keeps_its_own_promoted_share_until_the_directory_has_one() {
         let older = records::ClusterSettings { skew_margin_ms: 5_000, retry_window_ms: 1_000, ..Default::default() };
