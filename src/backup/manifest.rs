@@ -5,13 +5,12 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    BackupError,
+    BackupError, BackupSettings,
     files::{self, Content, ShardWriter},
     store::listing::is_backup_name,
 };
 use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;
-use andante_server::{feature::GUARDRAILS, settings::Currency};
 
 /// Name of the manifest's file.
 pub const MANIFEST: &str = "manifest.json";
@@ -45,61 +44,6 @@ pub struct Manifest {
     pub shards: Vec<ShardEntry>,
     /// BLAKE3 hash of the fields above.
     pub checksum: String,
-}
-
-/// The cluster's settings in a manifest. The checksum covers the fields as they are written. A field that came with a
-/// later feature level is therefore left out below that level, so that all programs of a level compute the same
-/// checksum.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct BackupSettings {
-    skew_margin_ms: u64,
-    close_grace_ms: u64,
-    retry_window_ms: u64,
-    heal_after_ms: u64,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    promoted_share: Option<f64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    skip_margin: Option<f64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    currency: Option<Currency>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    late_window_ms: Option<u64>,
-}
-
-impl BackupSettings {
-    pub(crate) fn new(settings: v1::ClusterSettings, feature_level: u32) -> Self {
-        let v1::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
-        let [promoted_share, skip_margin] =
-            [settings.promoted_share, settings.skip_margin].map(|value| value.filter(|_| feature_level >= GUARDRAILS));
-        let currency = Currency::try_from(settings.currency).ok().filter(|currency| *currency != Currency::UNNAMED);
-        let late_window_ms = Some(settings.late_window_ms).filter(|window_ms| *window_ms > 0);
-        Self {
-            skew_margin_ms,
-            close_grace_ms,
-            retry_window_ms,
-            heal_after_ms,
-            promoted_share,
-            skip_margin,
-            currency,
-            late_window_ms,
-        }
-    }
-}
-
-impl From<BackupSettings> for v1::ClusterSettings {
-    fn from(settings: BackupSettings) -> Self {
-        Self {
-            skew_margin_ms: settings.skew_margin_ms,
-            close_grace_ms: settings.close_grace_ms,
-            retry_window_ms: settings.retry_window_ms,
-            heal_after_ms: settings.heal_after_ms,
-            promoted_share: settings.promoted_share,
-            skip_margin: settings.skip_margin,
-            currency: settings.currency.unwrap_or_default().into(),
-            late_window_ms: settings.late_window_ms.unwrap_or(0),
-        }
-    }
 }
 
 /// A blocked track in a manifest.

@@ -79,7 +79,7 @@ pub async fn restore(
         backup_id: backup_id.clone(),
         incarnation: manifest.incarnation,
         feature_level: manifest.feature_level,
-        settings: Some(manifest.settings.into()),
+        settings: Some(manifest.settings.clone().into()),
         next_incarnation: manifest.shards.iter().map(|shard| shard.next_incarnation).max().unwrap_or(1),
         campaigns: manifest.campaigns,
         dry_run,

@@ -35,12 +35,12 @@ pub(crate) const fn meaning(doc: &'static str) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use crate::settings::ClusterSettings;
+    use crate::settings::{ClusterSetting, ClusterSettings};
 
     #[test]
     fn docs_of_fields_become_help_texts() {
-        let (field, meaning) = ClusterSettings::MEANINGS[3];
-        assert_eq!(field, "heal_after_ms");
+        let ClusterSetting { name, meaning, .. } = ClusterSettings::TABLE[3];
+        assert_eq!(name, "heal_after_ms");
         assert_eq!(
             meaning,
             "How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never"

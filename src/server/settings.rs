@@ -11,7 +11,8 @@ use crate::documented::documented;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_LIFE_MIN_MS};
 
 pub use cluster::{
-    CLOSE_GRACE_MAX_MS, ClusterSettings, Currency, SKEW_MARGIN_MAX_MS, SettingsInForce, VersionedSettings,
+    CLOSE_GRACE_MAX_MS, ClusterSetting, ClusterSettings, Currency, Kind, SKEW_MARGIN_MAX_MS, SettingsInForce, Value,
+    VersionedSettings,
 };
 
 /// Time between publishing a key for delivery tokens and minting with it: every node that can be reached has the key
@@ -119,29 +120,6 @@ fn within(field: &'static str, value: u64, min: u64, max: u64) -> Result<(), Set
 }
 
 impl Settings {
-    /// The cluster settings that this node writes if the cluster has none.
-    pub fn cluster(&self) -> ClusterSettings {
-        let Settings {
-            skew_margin_ms,
-            close_grace_ms,
-            retry_window_ms,
-            heal_after_ms,
-            promoted_share,
-            skip_margin,
-            ..
-        } = *self;
-        ClusterSettings {
-            skew_margin_ms,
-            close_grace_ms,
-            retry_window_ms,
-            heal_after_ms,
-            promoted_share,
-            skip_margin,
-            currency: Currency::UNNAMED,
-            late_window_ms: 0,
-        }
-    }
-
     /// Checks each field's limits and the relations between them.
     ///
     /// # Errors

@@ -7,14 +7,14 @@ use serde::Serialize;
 use crate::shared::{connect::Common, failure::Failure, look, output::Output, typed};
 use andante_api::v1;
 use andante_files::value::decimal;
-use andante_server::settings::{ClusterSettings, Currency};
+use andante_server::settings::{ClusterSetting, ClusterSettings, Currency, Kind, Value};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Change a setting on all nodes, such as `skew_margin_ms=8000`, `late_window_ms=7d` or `currency=EUR`. Repeat the
     /// option to change several settings at once. If one value is invalid, none is changed.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
-    set: Vec<(&'static str, Value)>,
+    set: Vec<Change>,
     /// Show the settings that would result, without changing anything.
     #[arg(long, requires = "set")]
     dry_run: bool,
@@ -26,40 +26,27 @@ pub(crate) struct Args {
     pub(crate) common: Common,
 }
 
-/// The new value of a setting.
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum Value {
-    /// A length of time or a share. The server checks its limits.
-    Number(f64),
-    Currency(Currency),
-}
-
-impl Value {
-    fn apply(self, key: &str, settings: &mut ClusterSettings) {
-        match self {
-            Self::Number(number) => _ = settings.set(key, number),
-            Self::Currency(currency) => settings.currency = currency,
-        }
-    }
-}
+/// A setting with its new value. The server checks the limits.
+type Change = (&'static ClusterSetting, Value);
 
 /// A known key with its value.
-fn pair(text: &str) -> Result<(&'static str, Value), String> {
+fn pair(text: &str) -> Result<Change, String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as skew_margin_ms=8000")?;
     // A node's configuration has them in a section.
     let key = key.trim();
     let key = key.strip_prefix("settings.").unwrap_or(key);
-    let keys: Vec<&str> = ClusterSettings::MEANINGS.iter().map(|(key, _)| *key).collect();
-    let key = keys.iter().copied().find(|known| *known == key);
-    let key = key.ok_or_else(|| format!("unknown key. The cluster settings are {}", keys.join(", ")))?;
+    let setting = ClusterSettings::TABLE.iter().find(|setting| setting.name == key).ok_or_else(|| {
+        let keys: Vec<&str> = ClusterSettings::TABLE.iter().map(|setting| setting.name).collect();
+        format!("unknown key. The cluster settings are {}", keys.join(", "))
+    })?;
     let value = value.trim();
-    let value = match key {
-        "currency" => Currency::try_from(value.to_owned()).map(Value::Currency).map_err(str::to_owned),
-        "late_window_ms" => typed::late_window(value).map(|ms| Value::Number(ms as f64)),
-        _ if key.ends_with("_ms") => typed::milliseconds(value).map(|ms| Value::Number(ms as f64)),
-        _ => decimal(value).map(Value::Number),
+    let value = match setting.kind {
+        Kind::Time(..) | Kind::TimeOrNever(..) => typed::milliseconds(value).map(Value::Whole),
+        Kind::Window(_) => typed::late_window(value).map(Value::Whole),
+        Kind::Share => decimal(value).map(Value::Share),
+        Kind::Currency => Currency::try_from(value.to_owned()).map(Value::Currency).map_err(str::to_owned),
     };
-    Ok((key, value.map_err(|why| format!("{key}: {why}"))?))
+    Ok((setting, value.map_err(|why| format!("{key}: {why}"))?))
 }
 
 #[derive(Debug, Serialize)]
@@ -77,10 +64,10 @@ impl Shown {
     }
 
     /// With the settings after a change.
-    fn with(self, set: &[(&'static str, Value)]) -> anyhow::Result<Self> {
+    fn with(self, set: &[Change]) -> anyhow::Result<Self> {
         let mut then = self.settings;
-        for (key, value) in set {
-            value.apply(key, &mut then);
+        for (setting, value) in set {
+            setting.set(&mut then, *value);
         }
         let problems = then.problems();
         if !problems.is_empty() {
@@ -112,18 +99,18 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// The change that the flags ask for; `None`: none.
-fn change(set: &[(&'static str, Value)], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
+fn change(set: &[Change], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
     if set.is_empty() {
         return Ok(None);
     }
     let mut new = ClusterSettings::default();
     let mut paths = Vec::new();
-    for (key, value) in set {
-        if paths.iter().any(|path| path == key) {
-            return Err(Failure::usage(format!("--set: {key} is given twice")).into());
+    for (setting, value) in set {
+        if paths.iter().any(|path| path == setting.name) {
+            return Err(Failure::usage(format!("--set: {} is given twice", setting.name)).into());
         }
-        paths.push((*key).to_owned());
-        value.apply(key, &mut new);
+        paths.push(setting.name.to_owned());
+        setting.set(&mut new, *value);
     }
     Ok(Some(v1::UpdateClusterSettingsRequest {
         settings: Some(new.into()),
@@ -134,19 +121,10 @@ fn change(set: &[(&'static str, Value)], etag: String) -> anyhow::Result<Option<
 
 fn describe(shown: &Shown) -> String {
     let mut table = look::table(["setting", "value", "meaning"]);
-    let texts = |settings: ClusterSettings| {
-        let currency = Some(String::from(settings.currency)).filter(|code| !code.is_empty());
-        settings
-            .fields()
-            .map(|(_, value)| value.to_string())
-            .into_iter()
-            .chain([currency.unwrap_or_else(|| "not named".into())])
-    };
-    let fields =
-        texts(shown.settings).zip(texts(shown.would_be.unwrap_or(shown.settings))).zip(ClusterSettings::MEANINGS);
-    for ((value, then), &(key, meaning)) in fields {
-        let value = if value == then { value } else { format!("{value}, would be {then}") };
-        table.add_row([key, &value, meaning]);
+    for setting in ClusterSettings::TABLE {
+        let (value, then) = (setting.get(&shown.settings), setting.get(&shown.would_be.unwrap_or(shown.settings)));
+        let value = if value == then { value.to_string() } else { format!("{value}, would be {then}") };
+        table.add_row([setting.name, &value, setting.meaning]);
     }
     table.to_string()
 }
@@ -155,9 +133,13 @@ fn describe(shown: &Shown) -> String {
 mod tests {
     use super::*;
 
+    fn set<const N: usize>(texts: [&str; N]) -> [Change; N] {
+        texts.map(|text| pair(text).expect("is right"))
+    }
+
     #[test]
     fn several_settings_are_one_change() {
-        let set: Vec<_> = ["close_grace_ms=0", "skew_margin_ms=8000"].map(|text| pair(text).expect("is right")).into();
+        let set = set(["close_grace_ms=0", "skew_margin_ms=8000"]);
         let request = change(&set, "7".into()).expect("is right").expect("changes something");
         assert_eq!(request.etag, "7");
         assert_eq!(request.update_mask.expect("names fields").paths, ["close_grace_ms", "skew_margin_ms"]);
@@ -168,10 +150,11 @@ mod tests {
 
     #[test]
     fn a_setting_is_known_by_its_key_in_the_configuration_too() {
+        let read = |text| pair(text).map(|(setting, value)| (setting.name, value));
         for text in ["heal_after_ms=9000", "heal_after_ms = 9000", "settings.heal_after_ms=9000", "heal_after_ms=9s"] {
-            assert_eq!(pair(text), Ok(("heal_after_ms", Value::Number(9_000.0))), "{text}");
+            assert_eq!(read(text), Ok(("heal_after_ms", Value::Whole(9_000))), "{text}");
         }
-        assert_eq!(pair("promoted_share=0,2"), Ok(("promoted_share", Value::Number(0.2))));
+        assert_eq!(read("promoted_share=0,2"), Ok(("promoted_share", Value::Share(0.2))));
     }
 
     #[test]
@@ -188,9 +171,7 @@ mod tests {
             assert!(error.contains(why), "{text}: {error}");
         }
         let twice =
-            change(&[("close_grace_ms", Value::Number(1.0)), ("close_grace_ms", Value::Number(2.0))], String::new())
-                .expect_err("is wrong")
-                .to_string();
+            change(&set(["close_grace_ms=1", "close_grace_ms=2"]), String::new()).expect_err("is wrong").to_string();
         assert_eq!(twice, "--set: close_grace_ms is given twice");
     }
 
@@ -198,16 +179,11 @@ mod tests {
     fn a_dry_run_shows_the_new_settings_or_why_they_are_refused() {
         let shown =
             || Shown::new(Some(v1::ClusterSettings { skew_margin_ms: 5_000, ..Default::default() }), "7".into());
-        let refused =
-            shown().with(&[("skew_margin_ms", Value::Number(1.0))]).expect_err("retry_window_ms is 0").to_string();
+        let refused = shown().with(&set(["skew_margin_ms=1"])).expect_err("retry_window_ms is 0").to_string();
         let expected = "the request is invalid\n  settings.skew_margin_ms: must be from 100 ms to 60000 ms, but is \
                         1 ms\n  settings.retry_window_ms: must be from 1000 ms to 86400000 ms, but is 0 ms";
         assert_eq!(refused, expected);
-        let text = describe(
-            &shown()
-                .with(&[("skew_margin_ms", Value::Number(8_000.0)), ("retry_window_ms", Value::Number(1_000.0))])
-                .expect("is right"),
-        );
+        let text = describe(&shown().with(&set(["skew_margin_ms=8000", "retry_window_ms=1000"])).expect("is right"));
         assert!(text.contains("5000, would be 8000") && text.contains("0, would be 1000"), "{text}");
     }
 

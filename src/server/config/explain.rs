@@ -12,9 +12,9 @@ use crate::settings::{ClusterSettings, Settings};
 /// "Cluster setting": the node that forms the cluster writes its value to the directory; all nodes obey that one.
 static MEANINGS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
     let of_settings = Settings::MEANINGS.iter().map(|(field, meaning)| {
-        let of_cluster = ClusterSettings::MEANINGS.iter().find(|(name, _)| name == field);
-        let meaning =
-            of_cluster.map_or((*meaning).to_owned(), |(_, meaning)| format!("{meaning}. This is a cluster setting"));
+        let of_cluster = ClusterSettings::TABLE.iter().find(|setting| setting.name == *field);
+        let meaning = of_cluster
+            .map_or((*meaning).to_owned(), |setting| format!("{}. This is a cluster setting", setting.meaning));
         (format!("settings.{field}"), meaning)
     });
     let own = Config::MEANINGS.iter().filter(|(key, _)| *key != "settings");

@@ -17,7 +17,7 @@ use crate::{
     access::{Grant, Role},
     node::SettingsChangeError,
     rpc::Method,
-    settings::{ClusterSettings, Currency, VersionedSettings},
+    settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
 };
 use andante_api::v1;
 
@@ -65,12 +65,11 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         let (metadata, extensions, request) = request.into_parts();
         let (request, extensions) = (&request, &extensions);
         api.answer(Method::UpdateClusterSettings, &metadata, "", |deadline| async move {
-            let (changes, currency, revision) = changes(request).map_err(ApiError::Invalid)?;
+            let (changes, revision) = changes(request).map_err(ApiError::Invalid)?;
             let change = |settings: &mut ClusterSettings| {
-                for (field, value) in &changes {
-                    settings.set(field, *value);
+                for (setting, value) in &changes {
+                    setting.set(settings, *value);
                 }
-                settings.currency = currency.unwrap_or(settings.currency);
             };
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
@@ -208,22 +207,24 @@ fn shown(versioned: VersionedSettings) -> (v1::ClusterSettings, String) {
 
 /// The fields that a request changes, with their new values, and the revision that it is based on, if it names one. The
 /// values' limits are checked later, together with the values that stay.
-type Changes = (Vec<(&'static str, f64)>, Option<Currency>, Option<u64>);
+type Changes = (Vec<(&'static ClusterSetting, Value)>, Option<u64>);
 
 fn changes(request: &v1::UpdateClusterSettingsRequest) -> Result<Changes, Vec<FieldViolation>> {
     let mut bad = Violations::default();
     let revision = validate::check_etag(&mut bad, &request.etag);
     bad.check(request.settings.is_some(), || "settings".into(), || "is missing".into());
-    let settings = request.settings.clone().unwrap_or_default();
-    let (currency, requested) =
-        (Currency::try_from(settings.currency.clone()), ClusterSettings::from(settings).fields());
-    let fields: Vec<&str> = ClusterSettings::MEANINGS.iter().map(|(field, _)| *field).collect();
+    let requested = request.settings.clone().unwrap_or_default();
+    let fields: Vec<&str> = ClusterSettings::TABLE.iter().map(|setting| setting.name).collect();
     let paths = mask::paths(&mut bad, request.update_mask.as_ref(), &fields, &[]);
-    let currency = paths.iter().any(|path| path == "currency").then_some(currency).transpose();
-    bad.check(currency.is_ok(), || "settings.currency".into(), || currency.err().unwrap_or_default().into());
+    let mut changes = Vec::new();
+    for setting in ClusterSettings::TABLE.iter().filter(|setting| paths.iter().any(|path| path == setting.name)) {
+        match setting.in_api(&requested) {
+            Ok(value) => changes.push((setting, value.unwrap_or_else(|| setting.get(&ClusterSettings::default())))),
+            Err(why) => _ = bad.check(false, || format!("settings.{}", setting.name), || why.into()),
+        }
+    }
     bad.finish()?;
-    let changes = requested.into_iter().filter(|(field, _)| paths.iter().any(|path| path == field)).collect();
-    Ok((changes, currency.unwrap_or_default(), Some(revision).filter(|revision| *revision != 0)))
+    Ok((changes, Some(revision).filter(|revision| *revision != 0)))
 }
 
 impl From<SettingsChangeError> for ApiError {
@@ -250,10 +251,6 @@ impl From<SettingsChangeError> for ApiError {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use prost::Message as _;
-
     use super::*;
 
     fn request(paths: &[&str], etag: &str) -> v1::UpdateClusterSettingsRequest {
@@ -266,10 +263,16 @@ mod tests {
 
     #[test]
     fn only_fields_in_the_mask_change_and_zero_is_a_value() {
-        let one = changes(&request(&["skew_margin_ms"], "")).expect("is valid");
-        assert_eq!(one, (vec![("skew_margin_ms", 8_000.0)], None, None));
-        let both = changes(&request(&["close_grace_ms", "skew_margin_ms"], "7")).expect("is valid");
-        assert_eq!(both, (vec![("skew_margin_ms", 8_000.0), ("close_grace_ms", 0.0)], None, Some(7)));
+        let read = |request| {
+            let (changes, revision) = changes(&request).expect("is valid");
+            (
+                Vec::from_iter(changes.iter().map(|(setting, value)| format!("{}={value}", setting.name))).join(" "),
+                revision,
+            )
+        };
+        assert_eq!(read(request(&["skew_margin_ms"], "")), ("skew_margin_ms=8000".into(), None));
+        let several = request(&["close_grace_ms", "skew_margin_ms", "skip_margin"], "7");
+        assert_eq!(read(several), ("skew_margin_ms=8000 close_grace_ms=0 skip_margin=0.3".into(), Some(7)));
     }
 
     #[test]
@@ -281,15 +284,9 @@ mod tests {
             fields(request(&["skew_margin_ms", "tick_ms", ""], "")),
             ["update_mask.paths[1]", "update_mask.paths[2]"]
         );
-    }
-
-    #[test]
-    fn every_field_of_the_contract_can_be_changed() {
-        let files = prost_types::FileDescriptorSet::decode(v1::FILE_DESCRIPTOR_SET).expect("decodes");
-        let mut messages = files.file.iter().flat_map(|file| &file.message_type);
-        let message = messages.find(|message| message.name() == "ClusterSettings").expect("is in the contract");
-        let fields: BTreeSet<&str> = message.field.iter().map(|field| field.name()).collect();
-        let numbers = ClusterSettings::default().fields().map(|(field, _)| field);
-        assert_eq!(fields, numbers.into_iter().chain(["currency"]).collect());
+        let settings = Some(v1::ClusterSettings { currency: "€".into(), ..Default::default() });
+        let naming = |path| v1::UpdateClusterSettingsRequest { settings: settings.clone(), ..request(&[path], "") };
+        assert_eq!(fields(naming("currency")), ["settings.currency"]);
+        assert!(changes(&naming("close_grace_ms")).is_ok());
     }
 }

@@ -29,7 +29,7 @@ pub use rpc::{RpcGuard, RpcMetrics, code_name};
 pub use transport::TransportMetrics;
 
 use self::registrar::{CounterBy, GaugeBy, Registrar};
-use crate::settings::ClusterSettings;
+use crate::settings::{ClusterSetting, ClusterSettings, Kind, Value};
 use andante_api::v1;
 use andante_campaign::proto;
 
@@ -59,8 +59,8 @@ macro_rules! metrics {
             /// The transport between nodes.
             pub transport: TransportMetrics,
             $(#[doc = $help] $visibility $field: $type,)+
-            /// The cluster's numeric settings, in the order of [`ClusterSettings::MEANINGS`].
-            cluster_settings: Vec<SettingGauge>,
+            /// A gauge for each numeric row of [`ClusterSettings::TABLE`].
+            cluster_settings: Vec<Option<SettingGauge>>,
             /// Campaigns in `campaign_stranded_micros`.
             stranded_campaigns: Mutex<Vec<String>>,
             /// The readers in the metrics of the feed.
@@ -76,12 +76,14 @@ macro_rules! metrics {
                     peer: PeerMetrics::register(&mut registrar),
                     transport: TransportMetrics::register(&mut registrar),
                     $($field: registrar.add($name, $unit, $help),)+
-                    cluster_settings: ClusterSettings::MEANINGS
+                    cluster_settings: ClusterSettings::TABLE
                         .iter()
-                        .filter(|(field, _)| *field != "currency")
-                        .map(|(field, meaning)| match field.strip_suffix("_ms") {
-                            Some(name) => SettingGauge::Time(registrar.add(name, "ms", meaning)),
-                            None => SettingGauge::Share(registrar.add(field, "ratio", meaning)),
+                        .map(|&ClusterSetting { name, meaning, kind, .. }| match kind {
+                            Kind::Time(..) | Kind::TimeOrNever(..) | Kind::Window(_) => {
+                                Some(SettingGauge::Time(registrar.add(name.trim_end_matches("_ms"), "ms", meaning)))
+                            }
+                            Kind::Share => Some(SettingGauge::Share(registrar.add(name, "ratio", meaning))),
+                            Kind::Currency => None,
                         })
                         .collect(),
                     stranded_campaigns: Mutex::default(),
@@ -299,10 +301,11 @@ impl Metrics {
 
     /// Shows the cluster's settings in force on this node.
     pub fn set_cluster_settings(&self, settings: &ClusterSettings) {
-        for (gauge, (_, value)) in self.cluster_settings.iter().zip(settings.fields()) {
-            match gauge {
-                SettingGauge::Time(gauge) => _ = gauge.set(value as i64),
-                SettingGauge::Share(gauge) => _ = gauge.set(value),
+        for (gauge, setting) in self.cluster_settings.iter().zip(ClusterSettings::TABLE) {
+            match (gauge, setting.get(settings)) {
+                (Some(SettingGauge::Time(gauge)), Value::Whole(ms)) => _ = gauge.set(ms.cast_signed()),
+                (Some(SettingGauge::Share(gauge)), Value::Share(share)) => _ = gauge.set(share),
+                _ => {}
             }
         }
     }

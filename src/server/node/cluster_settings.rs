@@ -1,8 +1,8 @@
 //! The cluster's settings in the directory: written by the first node, obeyed by all, changed by operators.
 //!
 //! - A node that finds none in the directory writes those of its configuration; of several such nodes the first wins.
-//! - `promoted_share` and `skip_margin` came with feature level 4. Until then each node uses its own values. When the
-//!   cluster reaches that level, the first node writes its values in the same way.
+//! - While the directory lacks a setting of a later feature level, each node uses its own value. When the cluster
+//!   reaches that level, the first node writes its value in the same way.
 //! - Every node follows the directory. Actors and clock read [`SettingsInForce`] for every decision.
 //! - A node that was down may have missed a change. [`SettingsInForce::confirmed`] says whether the directory's leader
 //!   has confirmed its settings since its start.
@@ -23,7 +23,7 @@ use tokio::{
 use crate::records;
 use crate::{
     directory_setting,
-    feature::{self, CLUSTER_SETTINGS, GUARDRAILS},
+    feature::{self, CLUSTER_SETTINGS},
     metrics::Metrics,
     settings::{ClusterSettings, SettingsError, SettingsInForce, VersionedSettings},
     topology::Topology,
@@ -68,19 +68,7 @@ pub enum SettingsChangeError {
 }
 
 fn encode(settings: ClusterSettings) -> Vec<u8> {
-    let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = settings;
-    let (promoted_share, skip_margin) = (Some(settings.promoted_share), Some(settings.skip_margin));
-    records::ClusterSettings {
-        skew_margin_ms,
-        close_grace_ms,
-        retry_window_ms,
-        heal_after_ms,
-        promoted_share,
-        skip_margin,
-        currency: settings.currency.into(),
-        late_window_ms: settings.late_window_ms,
-    }
-    .encode_to_vec()
+    records::ClusterSettings::from(settings).encode_to_vec()
 }
 
 /// The cluster's settings in a directory, and without any the defaults.
@@ -95,20 +83,12 @@ pub fn cluster_settings_of(directory: &Directory) -> anyhow::Result<ClusterSetti
 fn find(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<VersionedSettings>> {
     let Some(setting) = directory.settings.get(SETTING) else { return Ok(None) };
     let decoded = records::ClusterSettings::decode(setting.value.clone())?;
-    let records::ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, .. } = decoded;
-    let promoted_share = decoded.promoted_share.unwrap_or(own.promoted_share);
-    let skip_margin = decoded.skip_margin.unwrap_or(own.skip_margin);
-    let currency = decoded.currency.try_into().map_err(|why| anyhow::anyhow!("the currency {why}"))?;
-    let settings = ClusterSettings {
-        skew_margin_ms,
-        close_grace_ms,
-        retry_window_ms,
-        heal_after_ms,
-        promoted_share,
-        skip_margin,
-        late_window_ms: decoded.late_window_ms,
-        currency,
-    };
+    let mut settings = own;
+    for row in ClusterSettings::TABLE {
+        if let Some(value) = row.in_record(&decoded).map_err(|why| anyhow::anyhow!("the {} {why}", row.name))? {
+            row.set(&mut settings, value);
+        }
+    }
     settings.validate()?;
     Ok(Some(VersionedSettings { settings, revision: setting.revision }))
 }
@@ -117,18 +97,19 @@ fn found(directory: &Directory, own: ClusterSettings) -> anyhow::Result<Option<V
     find(directory, own).context("the cluster's settings in the directory can't be used")
 }
 
-/// Whether the cluster has reached the level of `promoted_share` and `skip_margin`, and its settings lack them.
-fn lacks_guardrails(directory: &Directory) -> bool {
+/// Whether the directory lacks a setting whose feature level the cluster has reached.
+fn is_incomplete(directory: &Directory) -> bool {
     let stored = directory.settings.get(SETTING).map(|setting| records::ClusterSettings::decode(setting.value.clone()));
-    feature::level(directory) >= GUARDRAILS && matches!(stored, Some(Ok(stored)) if stored.promoted_share.is_none())
+    let mut due = ClusterSettings::TABLE.iter().filter(|setting| setting.level <= feature::level(directory));
+    matches!(stored, Some(Ok(stored)) if due.any(|setting| setting.in_record(&stored) == Ok(None)))
 }
 
-/// Writes this node's `promoted_share` and `skip_margin` whenever the directory lacks them. Returns when the host stops.
+/// Writes this node's values whenever the directory lacks some. Returns when the host stops.
 async fn complete(host: &Host, in_force: &SettingsInForce) {
     let mut directory = host.directory();
-    while directory.wait_for(|directory| lacks_guardrails(directory)).await.is_ok() {
+    while directory.wait_for(|directory| is_incomplete(directory)).await.is_ok() {
         if let Err(error) = change(host, in_force.get(), |_| {}, None, Instant::now() + CONFIRM_TIMEOUT).await {
-            tracing::debug!(%error, "the settings of feature level {GUARDRAILS} could not be stored yet");
+            tracing::debug!(%error, "the settings of the cluster's new feature level could not be stored yet");
         }
         sleep(CONFIRM_PAUSE).await;
     }
@@ -163,12 +144,12 @@ pub(super) struct Configured {
 /// The configured values that the cluster's settings overrule, as text for operators.
 fn overruled(configured: &Configured, in_force: ClusterSettings) -> Option<String> {
     let Configured { settings, set_keys } = configured;
-    let fields = settings.fields().into_iter().zip(in_force.fields()).zip(ClusterSettings::default().fields());
-    let overruled = fields.filter(|(((field, own), (_, actual)), (_, default))| {
-        let is_set = own != default || set_keys.contains(&format!("settings.{field}"));
-        is_set && own != actual
+    let overruled = ClusterSettings::TABLE.iter().filter_map(|setting| {
+        let (field, own, actual) = (setting.name, setting.get(settings), setting.get(&in_force));
+        let is_set = own != setting.get(&ClusterSettings::default()) || set_keys.contains(&format!("settings.{field}"));
+        (is_set && own != actual).then_some((field, own, actual))
     });
-    let overruled: Vec<_> = overruled.map(|(((field, own), (_, actual)), _)| (field, own, actual)).collect();
+    let overruled: Vec<_> = overruled.collect();
     if overruled.is_empty() {
         return None;
     }
@@ -283,11 +264,9 @@ fn changed(
     if !problems.is_empty() {
         return Err(SettingsChangeError::Invalid(problems));
     }
-    let guardrails = |settings: ClusterSettings| {
-        (settings.promoted_share, settings.skip_margin, settings.late_window_ms, settings.currency)
-    };
-    if level < GUARDRAILS && guardrails(settings) != guardrails(there.settings) {
-        return Err(SettingsChangeError::FeatureLevel { level, needed: GUARDRAILS });
+    let differing = ClusterSettings::TABLE.iter().filter(|row| row.get(&settings) != row.get(&there.settings));
+    if let Some(needed) = differing.map(|setting| setting.level).max().filter(|needed| level < *needed) {
+        return Err(SettingsChangeError::FeatureLevel { level, needed });
     }
     if settings != there.settings && expected_revision.is_some_and(|expected| expected != there.revision) {
         return Err(SettingsChangeError::Stale { revision: there.revision });
@@ -413,6 +392,14 @@ mod tests {
         let share = |settings: &mut ClusterSettings| settings.promoted_share = 0.2;
         assert!(matches!(changed(Some(DEFAULT), 3, share, None), Err(FeatureLevel { level: 3, needed: 4 })));
         assert!(changed(Some(DEFAULT), 4, share, None).is_ok());
+        let later: [fn(&mut ClusterSettings); 3] = [
+            |settings| settings.skip_margin = 0.5,
+            |settings| settings.late_window_ms = 1,
+            |settings| settings.currency = "EUR".to_owned().try_into().expect("a currency"),
+        ];
+        for change in later {
+            assert!(matches!(changed(Some(DEFAULT), 3, change, None), Err(FeatureLevel { level: 3, needed: 4 })));
+        }
         assert!(matches!(changed(None, 2, margin(8_000), None), Err(Unusable(_))));
         assert!(matches!(changed(Some(DEFAULT), 2, margin(8_000), Some(6)), Err(Stale { revision: 7 })));
         assert!(changed(Some(DEFAULT), 2, margin(5_000), Some(6)).is_ok(), "already done");

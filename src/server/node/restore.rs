@@ -161,21 +161,7 @@ impl Node {
         }
         self.host.raise_incarnation(incarnation.into(), deadline).await?;
         self.campaigns.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
-        // The time before healing has nothing to do with the campaigns: it stays. An older backup has only the
-        // defaults of the guardrails, so the stricter value of each applies.
-        let apply = |settings: &mut ClusterSettings| {
-            *settings = ClusterSettings {
-                heal_after_ms: settings.heal_after_ms,
-                promoted_share: settings.promoted_share.min(backup.settings.promoted_share),
-                skip_margin: settings.skip_margin.min(backup.settings.skip_margin),
-                late_window_ms: settings.late_window_ms.max(backup.settings.late_window_ms),
-                currency: [backup.settings.currency, settings.currency]
-                    .into_iter()
-                    .find(|named| *named != Default::default())
-                    .unwrap_or_default(),
-                ..backup.settings
-            };
-        };
+        let apply = |settings: &mut ClusterSettings| *settings = settings.restored(&backup.settings);
         self.change_cluster_settings(apply, None, deadline).await?;
         self.campaigns.blocked().block(&backup.blocked_tracks, deadline).await.map_err(|error| match error {
             BlockError::Setting(error) => RestoreError::Directory(error),

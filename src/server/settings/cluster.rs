@@ -1,5 +1,7 @@
 //! Settings on which all nodes of a cluster agree: the directory holds them, every node obeys it.
 
+mod setting;
+
 use std::{
     sync::{
         Arc,
@@ -9,10 +11,16 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::{DAY_MS, KEY_LEAD_MS, SettingsError, within};
-use crate::documented::documented;
+pub use self::setting::{ClusterSetting, Currency, Kind, Value};
+use self::setting::{Field, Restored, cluster_settings};
+use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
+use crate::{
+    documented::meaning,
+    feature::{CLUSTER_SETTINGS, GUARDRAILS},
+    records,
+};
 use andante_api::v1;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
 
@@ -30,74 +38,46 @@ const RETRY_WINDOW_MAX_MS: u64 = DAY_MS;
 const HEAL_AFTER_MIN_MS: u64 = 5_000;
 const HEAL_AFTER_MAX_MS: u64 = 7 * DAY_MS;
 
-/// The values of a cluster that is not configured otherwise.
-pub(super) const DEFAULT: ClusterSettings = ClusterSettings {
-    skew_margin_ms: 5_000,
-    close_grace_ms: 30_000,
-    retry_window_ms: 600_000,
-    heal_after_ms: 300_000,
-    promoted_share: 1.0,
-    skip_margin: 0.3,
-    late_window_ms: 0,
-    currency: Currency::UNNAMED,
-};
+cluster_settings! {
+    /// The largest difference between the nodes' clocks that the cluster tolerates. A larger margin keeps unused
+    /// money reserved longer.
+    skew_margin_ms: u64 = 5_000,
+        number: 1, kind: Kind::Time(SKEW_MARGIN_MIN_MS, SKEW_MARGIN_MAX_MS), level: CLUSTER_SETTINGS,
+        restored: Backup, configured: skew_margin_ms;
 
-/// The ISO 4217 code of the cluster's currency, if an operator has named it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Currency(Option<[u8; 3]>);
+    /// How long a shard's new leader waits before it closes allowances. Keep it longer than the time for which
+    /// clients retry an outcome.
+    close_grace_ms: u64 = 30_000,
+        number: 2, kind: Kind::Time(0, CLOSE_GRACE_MAX_MS), level: CLUSTER_SETTINGS,
+        restored: Backup, configured: close_grace_ms;
 
-impl Currency {
-    /// The currency of a cluster whose operator has not named one.
-    pub const UNNAMED: Self = Self(None);
-}
+    /// How long after an allowance closes a repeated outcome still gets its original answer.
+    retry_window_ms: u64 = 600_000,
+        number: 3, kind: Kind::Time(RETRY_WINDOW_MIN_MS, RETRY_WINDOW_MAX_MS), level: CLUSTER_SETTINGS,
+        restored: Backup, configured: retry_window_ms;
 
-/// Reads three letters in any case. An empty text is [`Currency::UNNAMED`].
-impl TryFrom<String> for Currency {
-    type Error = &'static str;
+    /// How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never.
+    heal_after_ms: u64 = 300_000,
+        number: 4, kind: Kind::TimeOrNever(HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS), level: CLUSTER_SETTINGS,
+        restored: Own, configured: heal_after_ms;
 
-    fn try_from(code: String) -> Result<Self, Self::Error> {
-        match *code.to_ascii_uppercase().as_bytes() {
-            [] => Ok(Self::UNNAMED),
-            [a, b, c] if code.bytes().all(|letter| letter.is_ascii_alphabetic()) => Ok(Self(Some([a, b, c]))),
-            _ => Err("must be a code of three letters, such as EUR or USD"),
-        }
-    }
-}
+    /// The largest share of a slate that may be promoted. With 0.2, a slate of 10 tracks gets at most 2 placements.
+    /// If a request does not give the size of its slate, the share applies to its candidates.
+    promoted_share: f64 = 1.0,
+        number: 5, kind: Kind::Share, level: GUARDRAILS, restored: Lower, configured: promoted_share;
 
-impl From<Currency> for String {
-    fn from(currency: Currency) -> Self {
-        currency.0.into_iter().flatten().map(char::from).collect()
-    }
-}
+    /// A track is held back if its share of skips exceeds the usual share by more than this. With 0.3, and a usual
+    /// share of 0.25, that is from 0.55 on. At 1 no track is held back.
+    skip_margin: f64 = 0.3,
+        number: 6, kind: Kind::Share, level: GUARDRAILS, restored: Lower, configured: skip_margin;
 
-documented! {
-    /// Settings on which all nodes of a cluster agree. A shard's leader puts them into its commands, so that replicas
-    /// never differ; leaders of different shards agree through the directory.
-    #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-    #[serde(default, deny_unknown_fields)]
-    pub struct ClusterSettings {
-        /// The largest difference between the nodes' clocks that the cluster tolerates. A larger margin keeps unused
-        /// money reserved longer.
-        pub skew_margin_ms: u64,
-        /// How long a shard's new leader waits before it closes allowances. Keep it longer than the time for which
-        /// clients retry an outcome.
-        pub close_grace_ms: u64,
-        /// How long after an allowance closes a repeated outcome still gets its original answer.
-        pub retry_window_ms: u64,
-        /// How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never.
-        pub heal_after_ms: u64,
-        /// The largest share of a slate that may be promoted. With 0.2, a slate of 10 tracks gets at most 2 placements.
-        /// If a request does not give the size of its slate, the share applies to its candidates.
-        pub promoted_share: f64,
-        /// A track is held back if its share of skips exceeds the usual share by more than this. With 0.3, and a usual
-        /// share of 0.25, that is from 0.55 on. At 1 no track is held back.
-        pub skip_margin: f64,
-        /// The late window of new campaigns that do not set their own. With 0, a token stops billing after its hold time.
-        pub late_window_ms: u64,
-        /// The currency of all amounts, such as EUR. Reports show it. A change converts no amount.
-        pub currency: Currency,
-    }
+    /// The late window of new campaigns that do not set their own. With 0, a token stops billing after its hold time.
+    late_window_ms: u64 = 0,
+        number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS, restored: Higher;
+
+    /// The currency of all amounts, such as EUR. Reports show it. A change converts no amount.
+    currency: Currency = Currency::UNNAMED,
+        number: 7, kind: Kind::Currency, level: GUARDRAILS, restored: BackupIfSet;
 }
 
 impl Default for ClusterSettings {
@@ -107,59 +87,23 @@ impl Default for ClusterSettings {
 }
 
 impl ClusterSettings {
-    /// Name and value of each numeric field. The names are the same in the configuration and in the API. Those that end
-    /// in `_ms` are whole numbers, and the others are shares.
-    pub fn fields(&self) -> [(&'static str, f64); 7] {
-        [
-            ("skew_margin_ms", self.skew_margin_ms as f64),
-            ("close_grace_ms", self.close_grace_ms as f64),
-            ("retry_window_ms", self.retry_window_ms as f64),
-            ("heal_after_ms", self.heal_after_ms as f64),
-            ("promoted_share", self.promoted_share),
-            ("skip_margin", self.skip_margin),
-            ("late_window_ms", self.late_window_ms as f64),
-        ]
-    }
-
     /// [`ClusterSettings::heal_after_ms`]; `None`: never.
     pub fn heal_after(&self) -> Option<Duration> {
         Some(Duration::from_millis(self.heal_after_ms)).filter(|after| !after.is_zero())
     }
 
-    /// Changes the field of this name; `false`: there is none.
-    pub fn set(&mut self, field: &str, value: f64) -> bool {
-        match field {
-            "skew_margin_ms" => self.skew_margin_ms = value as u64,
-            "close_grace_ms" => self.close_grace_ms = value as u64,
-            "retry_window_ms" => self.retry_window_ms = value as u64,
-            "heal_after_ms" => self.heal_after_ms = value as u64,
-            "promoted_share" => self.promoted_share = value,
-            "skip_margin" => self.skip_margin = value,
-            "late_window_ms" => self.late_window_ms = value as u64,
-            _ => return false,
-        }
-        true
-    }
-
     /// Every field that is out of its limits.
     pub fn problems(&self) -> Vec<SettingsError> {
-        let share = |field, value: f64| {
-            let reason = || format!("must be above 0 and at most 1, but is {value}");
-            if value > 0.0 && value <= 1.0 { Ok(()) } else { Err(SettingsError { field, reason: reason() }) }
-        };
-        let checked = [
-            within("skew_margin_ms", self.skew_margin_ms, SKEW_MARGIN_MIN_MS, SKEW_MARGIN_MAX_MS),
-            within("close_grace_ms", self.close_grace_ms, 0, CLOSE_GRACE_MAX_MS),
-            within("retry_window_ms", self.retry_window_ms, RETRY_WINDOW_MIN_MS, RETRY_WINDOW_MAX_MS),
-            match self.heal_after_ms {
-                0 => Ok(()),
-                after_ms => within("heal_after_ms", after_ms, HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS),
-            },
-            share("promoted_share", self.promoted_share),
-            share("skip_margin", self.skip_margin),
-            within("late_window_ms", self.late_window_ms, 0, LATE_WINDOW_MAX_MS),
-        ];
-        checked.into_iter().filter_map(Result::err).collect()
+        Self::TABLE.iter().filter_map(|setting| setting.check(setting.get(self)).err()).collect()
+    }
+
+    /// The settings that a cluster with these settings has after it has restored a backup.
+    pub(crate) fn restored(mut self, backup: &Self) -> Self {
+        for setting in Self::TABLE {
+            let value = setting.after_restore(setting.get(&self), setting.get(backup));
+            setting.set(&mut self, value);
+        }
+        self
     }
 
     /// Checks each field's limits.
@@ -185,45 +129,16 @@ impl ClusterSettings {
     }
 }
 
-/// Settings in the API.
-impl From<ClusterSettings> for v1::ClusterSettings {
-    fn from(settings: ClusterSettings) -> Self {
-        let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, late_window_ms, .. } =
-            settings;
-        let (promoted_share, skip_margin) = (Some(settings.promoted_share), Some(settings.skip_margin));
-        let currency = settings.currency.into();
-        Self {
-            skew_margin_ms,
-            close_grace_ms,
-            retry_window_ms,
-            heal_after_ms,
-            promoted_share,
-            skip_margin,
-            late_window_ms,
-            currency,
-        }
-    }
-}
-
-/// The settings that nodes before feature level 4 do not send get their defaults.
+/// A setting that the message lacks gets its default. Older nodes do not send the settings of later feature levels.
 impl From<v1::ClusterSettings> for ClusterSettings {
-    fn from(settings: v1::ClusterSettings) -> Self {
-        let v1::ClusterSettings {
-            skew_margin_ms, close_grace_ms, retry_window_ms, heal_after_ms, late_window_ms, ..
-        } = settings;
-        let promoted_share = settings.promoted_share.unwrap_or(DEFAULT.promoted_share);
-        let skip_margin = settings.skip_margin.unwrap_or(DEFAULT.skip_margin);
-        let currency = settings.currency.try_into().unwrap_or_default();
-        Self {
-            skew_margin_ms,
-            close_grace_ms,
-            retry_window_ms,
-            heal_after_ms,
-            promoted_share,
-            skip_margin,
-            late_window_ms,
-            currency,
+    fn from(message: v1::ClusterSettings) -> Self {
+        let mut settings = DEFAULT;
+        for setting in Self::TABLE {
+            if let Ok(Some(value)) = setting.in_api(&message) {
+                setting.set(&mut settings, value);
+            }
         }
+        settings
     }
 }
 
@@ -290,6 +205,10 @@ impl SettingsInForce {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use prost::Message as _;
+
     use super::*;
 
     #[test]
@@ -301,11 +220,10 @@ mod tests {
             ("retry_window_ms", 1_000, 24 * 3_600_000),
             ("heal_after_ms", 5_000, 7 * 24 * 3_600_000),
         ];
-        assert_eq!(limits.map(|(field, ..)| field), ClusterSettings::default().fields().map(|(field, _)| field)[..4]);
-        for (field, min, max) in limits {
+        for ((field, min, max), setting) in limits.into_iter().zip(ClusterSettings::TABLE) {
             let with = |value: u64| {
                 let mut settings = ClusterSettings::default();
-                assert!(settings.set(field, value as f64));
+                setting.set(&mut settings, Value::Whole(value));
                 settings.validate().map_err(|error| error.to_string())
             };
             assert_eq!((with(min), with(max)), (Ok(()), Ok(())), "{field}");
@@ -319,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn all_bad_fields_are_told_and_unknown_ones_set_nothing() {
+    fn all_bad_fields_are_told() {
         let bad = ClusterSettings {
             late_window_ms: LATE_WINDOW_MAX_MS + 1,
             skew_margin_ms: 0,
@@ -328,12 +246,43 @@ mod tests {
             heal_after_ms: 1,
             promoted_share: 0.0,
             skip_margin: 1.01,
-            currency: Currency::UNNAMED,
+            ..DEFAULT
         };
         let fields: Vec<_> = bad.problems().into_iter().map(|problem| problem.field).collect();
-        assert_eq!(fields, bad.fields().map(|(field, _)| field));
-        let mut same = bad;
-        assert!(!same.set("tick_ms", 1.0) && same == bad);
+        let expected =
+            "skew_margin_ms close_grace_ms retry_window_ms heal_after_ms promoted_share skip_margin late_window_ms";
+        assert_eq!(fields.join(" "), expected);
+    }
+
+    #[test]
+    fn the_table_has_every_field_of_the_api_with_its_number() {
+        let files = prost_types::FileDescriptorSet::decode(v1::FILE_DESCRIPTOR_SET).expect("decodes");
+        let mut messages = files.file.iter().flat_map(|file| &file.message_type);
+        let message = messages.find(|message| message.name() == "ClusterSettings").expect("is in the contract");
+        let fields: BTreeSet<_> = message.field.iter().map(|field| (field.name(), field.number())).collect();
+        assert_eq!(fields, ClusterSettings::TABLE.iter().map(|setting| (setting.name, setting.number)).collect());
+    }
+
+    #[test]
+    fn what_an_older_node_sends_or_stores_for_a_later_setting_means_its_default() {
+        for setting in ClusterSettings::TABLE.iter().filter(|setting| setting.level > CLUSTER_SETTINGS) {
+            for given in [setting.in_api(&Default::default()), setting.in_record(&Default::default())] {
+                let is_default = given.expect("is valid").is_none_or(|value| value == setting.get(&DEFAULT));
+                assert!(is_default, "{} must be `optional` in both .proto files", setting.name);
+            }
+        }
+    }
+
+    #[test]
+    fn a_restore_keeps_the_time_before_healing_and_the_stricter_guardrails() {
+        let [eur, sek] = ["EUR", "SEK"].map(|code| Currency::try_from(code.to_owned()).expect("a currency"));
+        let own =
+            ClusterSettings { heal_after_ms: 0, promoted_share: 0.2, late_window_ms: 5, currency: eur, ..DEFAULT };
+        let backup = ClusterSettings { skew_margin_ms: 8_000, skip_margin: 0.1, ..DEFAULT };
+        assert_eq!(own.restored(&backup), ClusterSettings { skew_margin_ms: 8_000, skip_margin: 0.1, ..own });
+        let backup =
+            ClusterSettings { promoted_share: 0.1, skip_margin: 0.9, late_window_ms: 9, currency: sek, ..DEFAULT };
+        assert_eq!(own.restored(&backup), ClusterSettings { heal_after_ms: 0, skip_margin: 0.3, ..backup });
     }
 
     #[test]
