@@ -5,7 +5,12 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::{cluster_settings, operation, recover, status, upgrade};
-use crate::shared::{connect::Common, failure::Failure, output::Output};
+use crate::shared::{
+    connect::Common,
+    failure::Failure,
+    operation::{DIRECTORY, shard_or_directory},
+    output::Output,
+};
 use andante_api::v1::{self, OperationKind};
 
 /// Inspect the cluster, move shards and maintain nodes.
@@ -206,9 +211,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 
 async fn explain(args: Explain) -> anyhow::Result<ExitCode> {
     use v1::explain_request::Subject as Wire;
-    let shard = |name: &str| operation::shard_or_directory(name).map_err(Failure::usage);
+    let shard = |name: &str| shard_or_directory(name).map_err(Failure::usage);
     let subject = match (args.what, args.name.as_deref()) {
-        (Subject::Directory, None) => Wire::Shard(shard(operation::DIRECTORY)?),
+        (Subject::Directory, None) => Wire::Shard(shard(DIRECTORY)?),
         (Subject::Directory, Some(_)) => return Err(Failure::usage("`explain directory` takes no name").into()),
         (_, None) => {
             return Err(Failure::usage("add the number of the shard or node, or the name of the campaign").into());

@@ -220,7 +220,7 @@ fn changes(request: &v1::UpdateClusterSettingsRequest) -> Result<Changes, Vec<Fi
     for setting in ClusterSettings::TABLE.iter().filter(|setting| paths.iter().any(|path| path == setting.name)) {
         match setting.in_api(&requested) {
             Ok(value) => changes.push((setting, value.unwrap_or_else(|| setting.get(&ClusterSettings::default())))),
-            Err(why) => _ = bad.check(false, || format!("settings.{}", setting.name), || why.into()),
+            Err(why) => bad.check(false, || format!("settings.{}", setting.name), || why.into()),
         }
     }
     bad.finish()?;

@@ -110,7 +110,7 @@ mod tests {
             coverage: Some(v1::Coverage {
                 shards_asked: 2,
                 shards_answered: 1,
-                missing: vec![v1::MissingShard { shard: 4, reason: MissingReason::Deadline as i32 }],
+                missing: vec![v1::MissingShard { shard: 4, reason: v1::MissingReason::Deadline as i32 }],
             }),
             ..Default::default()
         };

@@ -37,7 +37,6 @@ use crate::{
         json::Given,
         look::shortened,
         output::Output,
-        time,
         wording::Wording,
     },
 };
