@@ -1,4 +1,5 @@
-//! The public contract of Andante: the gRPC package `andante.v1`, its limits, and the reasons of its errors.
+//! The public contract of Andante: the gRPC package `andante.v1`, its limits, the reasons of its errors, and the table
+//! of a campaign's [`settings`].
 //!
 //! The `.proto` files in `proto/` are the source. The code generated from them is checked in, so that no caller
 //! compiles a generator; `tests/generated.rs` keeps it up to date.
@@ -9,6 +10,7 @@
 #[cfg(feature = "serde")]
 pub mod json;
 pub mod reason;
+pub mod settings;
 pub mod v1;
 
 /// Domain of every ErrorInfo.

@@ -17,8 +17,19 @@ const WRONG_ENTRIES_NAMED: usize = 5;
 pub struct FieldError {
     /// The field of [`Spec`], e.g. `budget_micros`.
     pub field: &'static str,
-    /// What is wrong with it, as a message of its own.
+    /// What is wrong with it. The message goes on with the limit, if there is one.
     pub reason: String,
+    /// The limit that the field has passed. The caller puts it into words.
+    pub limit: Option<Limit>,
+}
+
+/// A limit that has a unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Limit {
+    /// An amount of money.
+    Micros(u64),
+    /// The shortest and the longest length of time.
+    RangeMs(u64, u64),
 }
 
 /// Sorts tracks, surfaces and markets and drops duplicates, so that equal settings are equal messages.
@@ -145,7 +156,13 @@ struct Errors(Vec<FieldError>);
 impl Errors {
     fn check(&mut self, field: &'static str, holds: bool, reason: impl FnOnce() -> String) {
         if !holds {
-            self.0.push(FieldError { field, reason: reason() });
+            self.0.push(FieldError { field, reason: reason(), limit: None });
+        }
+    }
+
+    fn check_limit(&mut self, field: &'static str, holds: bool, reason: &str, limit: Limit) {
+        if !holds {
+            self.0.push(FieldError { field, reason: reason.into(), limit: Some(limit) });
         }
     }
 
@@ -267,23 +284,20 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
     errors.check_list("surfaces", (&spec.surfaces, &before.surfaces), SURFACES_MAX, wrong_surface);
     errors.check_list("markets", (&spec.markets, &before.markets), MARKETS_MAX, wrong_market);
 
-    errors.check("budget_micros", spec.budget_micros <= MICROS_MAX, || format!("must be at most {MICROS_MAX} micros"));
-    errors.check("price_micros", spec.price_micros >= 1, || "is required and must be at least 1 micro".into());
-    errors.check("budget_micros", spec.budget_micros >= spec.price_micros.max(1), || match spec.budget_micros {
-        0 => "is required and must be at least as high as the price".into(),
-        _ => format!("must be at least as high as the price, which is {} micros", spec.price_micros),
-    });
-    let cap_micros = spec.daily_cap_micros;
-    errors.check("daily_cap_micros", cap_micros <= MICROS_MAX, || format!("must be at most {MICROS_MAX} micros"));
-    errors.check("daily_cap_micros", cap_micros == 0 || cap_micros >= spec.price_micros, || {
-        format!("must be at least as high as the price, which is {} micros. Use 0 for no cap", spec.price_micros)
-    });
+    let Spec { budget_micros, price_micros, daily_cap_micros: cap_micros, .. } = *spec;
+    let (most, price) = (Limit::Micros(MICROS_MAX), Limit::Micros(price_micros));
+    errors.check_limit("budget_micros", budget_micros <= MICROS_MAX, "must be at most", most);
+    errors.check_limit("price_micros", price_micros >= 1, "is required and must be at least", Limit::Micros(1));
+    errors.check("budget_micros", budget_micros > 0, || "is required and must be at least as high as the price".into());
+    let why = "must be at least as high as the price, which is";
+    errors.check_limit("budget_micros", !(1..price_micros).contains(&budget_micros), why, price);
+    errors.check_limit("daily_cap_micros", cap_micros <= MICROS_MAX, "must be at most", most);
+    let why = "must be 0 for no cap, or at least as high as the price, which is";
+    errors.check_limit("daily_cap_micros", !(1..price_micros).contains(&cap_micros), why, price);
     errors.check("billable", is_billable(spec.billable), || "must be IMPRESSION or STREAM".into());
     range(errors, "min_stream_ms", spec.min_stream_ms, MIN_STREAM_MIN_MS, MIN_STREAM_MAX_MS);
     range(errors, "hold_ms", spec.hold_ms, HOLD_MIN_MS, HOLD_MAX_MS);
-    errors.check("late_window_ms", spec.late_window_ms <= LATE_WINDOW_MAX_MS, || {
-        format!("must be at most {LATE_WINDOW_MAX_MS} ms")
-    });
+    range(errors, "late_window_ms", spec.late_window_ms, 0, LATE_WINDOW_MAX_MS);
 
     errors.check("relevance_floor", (0.0..=RELEVANCE_MAX).contains(&spec.relevance_floor), || {
         format!("must be a number from 0 to {RELEVANCE_MAX}")
@@ -308,7 +322,7 @@ fn validate_fields(spec: &Spec, old: Option<&Spec>, errors: &mut Errors) {
 }
 
 fn range(errors: &mut Errors, field: &'static str, value_ms: u64, min_ms: u64, max_ms: u64) {
-    errors.check(field, (min_ms..=max_ms).contains(&value_ms), || format!("must be from {min_ms} ms to {max_ms} ms"));
+    errors.check_limit(field, (min_ms..=max_ms).contains(&value_ms), "must be", Limit::RangeMs(min_ms, max_ms));
 }
 
 #[cfg(test)]

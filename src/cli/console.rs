@@ -20,6 +20,7 @@ mod layout;
 mod login;
 mod missing;
 mod problem;
+mod settings;
 mod text;
 mod trial;
 mod visit;

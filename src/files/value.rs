@@ -152,6 +152,16 @@ pub fn rounded_micros(micros: u64) -> u64 {
     micros.saturating_add(5_000) / 10_000 * 10_000
 }
 
+/// A length of time in the largest unit that shows it exactly, such as `90 seconds`.
+pub fn length_text(ms: u64) -> String {
+    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
+    match units.into_iter().find(|(unit_ms, _)| ms.is_multiple_of(*unit_ms)) {
+        _ if ms < 1_000 => format!("{ms} ms"),
+        Some((unit_ms, unit)) => format!("{} {unit}{}", ms / unit_ms, if ms == unit_ms { "" } else { "s" }),
+        None => format!("{} seconds", ms as f64 / 1_000.0),
+    }
+}
+
 /// A share as a percentage: 0.125 is `12.5 %` with one decimal.
 pub fn percent<const DECIMALS: usize>(share: f64) -> String {
     format!("{:.*} %", DECIMALS, 100.0 * share)

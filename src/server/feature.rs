@@ -35,10 +35,10 @@
 //!   - Last reports ([`LAST_REPORTS`]): a play that is over and has not billed frees its money.
 //!   - Recalls ([`RECALLS`]): holders return their unissued tokens after a change of terms and before a budget cut.
 //!   - Overflow ([`OVERFLOW`]): a frequency cap counts more than a million listeners.
-//!   - Relative floors in a campaign's settings, and the cluster's settings for listeners ([`GUARDRAILS`]).
+//!   - The cluster's settings for listeners ([`GUARDRAILS`]).
 //!   - Final ledgers in a restore ([`RESTORED_LEDGERS`]).
 //!   - The archive, with each campaign's history and change log ([`HISTORY`]).
-//!   - Daily caps, time zones, goals in plays and display names ([`CAMPAIGN_TERMS`]).
+//!   - The campaign settings that have this level in [`SETTINGS`], such as daily caps.
 //!   - Late windows and reversals ([`LATE_OUTCOMES`]), and the feed ([`FEED`]).
 //!   - Hold-outs and the plays of each track. They need no check of their own, because only a token of version 2 has
 //!     the flag and the track.
@@ -55,6 +55,7 @@
 
 use std::collections::BTreeMap;
 
+use andante_api::settings::{SETTINGS, Setting};
 use andante_campaign::{
     pacing::Pacer,
     proto::{
@@ -63,6 +64,8 @@ use andante_campaign::{
     },
 };
 use andante_cluster::directory::Directory;
+
+use crate::wire_spec;
 
 /// Highest feature level that this program supports.
 pub const FEATURE_LEVEL: u32 = 5;
@@ -120,7 +123,7 @@ pub const RECALLS: u32 = 4;
 /// From this level on a full group of listeners overflows into further groups.
 pub const OVERFLOW: u32 = 4;
 
-/// From this level on a campaign may have a relative floor, and the directory holds `promoted_share` and `skip_margin`.
+/// From this level on the directory holds `promoted_share` and `skip_margin`.
 pub const GUARDRAILS: u32 = 4;
 
 /// From this level on a restore also brings back the final ledgers of deleted campaigns.
@@ -129,13 +132,10 @@ pub const RESTORED_LEDGERS: u32 = 4;
 /// From this level on the book keeps the history and the change log of each campaign, and every leader can read them.
 pub const HISTORY: u32 = 4;
 
-/// From this level on a campaign may have a daily cap, a time zone, a goal in plays and a display name.
-pub const CAMPAIGN_TERMS: u32 = 4;
-
 /// From this level on every node obeys blocked tracks, the role `reader` and the owners of an access token.
 pub const LABEL_ACCESS: u32 = 4;
 
-/// From this level on a campaign may have a late window, plays can be reversed, and all token keys can be dropped.
+/// From this level on outcomes can bill late, plays can be reversed, and all token keys can be dropped.
 pub const LATE_OUTCOMES: u32 = 4;
 
 /// From this level on the book keeps a feed for its readers, and every node can record decisions.
@@ -149,17 +149,13 @@ pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
 }
 
-/// The first of a campaign's settings that earlier levels lack, with the level that it needs.
-pub fn needed_by(spec: &Spec) -> Option<(&'static str, u32)> {
-    let settings = [
-        ("relative_floor", GUARDRAILS, spec.relative_floor != 0.0),
-        ("goal_plays", CAMPAIGN_TERMS, spec.counts_plays),
-        ("daily_cap_micros", CAMPAIGN_TERMS, spec.daily_cap_micros > 0),
-        ("time_zone", CAMPAIGN_TERMS, !spec.time_zone.is_empty()),
-        ("display_name", CAMPAIGN_TERMS, !spec.display_name.is_empty()),
-        ("late_window_ms", LATE_OUTCOMES, spec.late_window_ms > 0),
-    ];
-    settings.into_iter().find(|(.., is_set)| *is_set).map(|(field, level, _)| (field, level))
+/// The first of a campaign's settings that a cluster of this level lacks.
+pub fn needed_by(spec: &Spec, level: u32) -> Option<&'static Setting> {
+    let mut newer = SETTINGS.iter().filter(|setting| setting.level > level).peekable();
+    // An upgraded cluster lacks nothing, so its writes need not copy the settings.
+    newer.peek()?;
+    let spec = wire_spec::to_wire(spec);
+    newer.find(|setting| setting.is_set(&spec))
 }
 
 /// An outcome as the leaders in a cluster of this level understand it.
@@ -247,6 +243,23 @@ pub fn owner_command(level: u32, content: Option<Content>, caller: Option<&Calle
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_settings_of_level_4_are_refused_before_it() {
+        let old = Spec { relevance_floor: 0.5, frequency_cap: 2, budget_micros: 9, ..Spec::default() };
+        assert_eq!(needed_by(&old, 1), None);
+        for (field, spec) in [
+            ("relative_floor", Spec { relative_floor: 1.0, ..old.clone() }),
+            ("goal_plays", Spec { counts_plays: true, ..old.clone() }),
+            ("daily_cap_micros", Spec { daily_cap_micros: 1, ..old.clone() }),
+            ("time_zone", Spec { time_zone: "Europe/Oslo".into(), ..old.clone() }),
+            ("display_name", Spec { display_name: "0".into(), ..old.clone() }),
+            ("late_window_ms", Spec { late_window_ms: 1, ..old.clone() }),
+        ] {
+            assert_eq!([3, 4].map(|level| needed_by(&spec, level).map(|setting| setting.field)), [Some(field), None]);
+        }
+        assert!(SETTINGS.iter().all(|setting| setting.level <= FEATURE_LEVEL));
+    }
 
     #[test]
     fn only_clusters_that_know_it_delete_with_a_memory_and_change_what_was_meant() {

@@ -5,6 +5,7 @@
 //!
 //! | modules | subject |
 //! |---|---|
+//! | `wire_spec`, [`words`] | A campaign's settings in the form of the API, and in words. |
 //! | [`feature`], [`settings`], [`config`] | The commands that a cluster may use, and what operators configure. |
 //! | [`access`], [`rpc`], [`metrics`], [`telemetry`] | Access tokens, the table of RPCs, counters, logs and traces. |
 //! | [`weeks`], [`clock`], [`calendar`] | The learned weekly traffic of each market, the node's time, and days. |
@@ -48,3 +49,5 @@ mod surface_list;
 pub mod telemetry;
 mod topology;
 pub mod weeks;
+mod wire_spec;
+pub mod words;

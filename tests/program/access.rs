@@ -705,9 +705,9 @@ async fn what_access_refuses_is_told_to_the_shell_with_field_limit_and_exit_code
         (&["token", "create", "A B", "--role", "score"], 4, "name", "1 to 40 lower case letters"),
         (&["token", "create", "", "--role", "score"], 4, "name", "1 to 40 lower case letters"),
         (&["token", "create", &long, "--role", "score"], 4, "name", "1 to 40 lower case letters"),
-        (&["token", "create", "a", "--role", "score", "--ttl", "1s"], 4, "ttl_ms", "from 60000 ms to "),
-        (&["token", "create", "a", "--role", "score", "--ttl", "99999d"], 4, "ttl_ms", "from 60000 ms to "),
-        (&["join-token", "--ttl", "8d"], 4, "ttl_ms", "from 60000 ms to 604800000 ms"),
+        (&["token", "create", "a", "--role", "score", "--ttl", "1s"], 4, "ttl_ms", "from 1 minute to "),
+        (&["token", "create", "a", "--role", "score", "--ttl", "99999d"], 4, "ttl_ms", "from 1 minute to "),
+        (&["join-token", "--ttl", "8d"], 4, "ttl_ms", "from 1 minute to 7 days"),
         (&["token", "revoke", "x"], 4, "id", "16 hexadecimal digits"),
         (&["token", "revoke", "00000000000000AB"], 4, "id", "16 hexadecimal digits"),
     ];

@@ -131,9 +131,9 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
     assert_eq!(code, 4);
     assert!(error.contains("the current etag is 1-2"), "{error}");
     let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold-ms", "20000"]);
-    assert!(code == 0 && error.contains("a hold time of at least 35000 ms"), "{code}: {error}");
+    assert!(code == 0 && error.contains("a hold time of at least 35 seconds"), "{code}: {error}");
     let (code, _, error) = node.andante(&["campaign", "update", "c1", "--hold-ms", "60000"]);
-    assert!(code == 0 && error.starts_with("warning: --hold-ms is 60000 ms"), "{code}: {error}");
+    assert!(code == 0 && error.starts_with("warning: the hold time is 1 minute"), "{code}: {error}");
     let (code, paused, _) = node.andante(&["campaign", "pause", "c1", "--json"]);
     assert_eq!((code, &paused["campaign"]["state"]), (0, &Value::from("PAUSED")));
 
@@ -247,7 +247,7 @@ fn offers_are_piped_into_claims_and_their_plays_are_billed() {
 }
 
 #[test]
-fn errors_and_warnings_use_the_names_and_units_that_were_typed() {
+fn errors_name_what_was_typed_and_give_amounts_in_both_units() {
     let node = Node::start();
     node.create("c", &["--track", "t"]);
     node.write("amounts.csv", "name,owner,tracks,end,budget,price\nd,o,t,+1d,5.00,0\n");
@@ -256,30 +256,34 @@ fn errors_and_warnings_use_the_names_and_units_that_were_typed() {
     node.write("d.json", r#"{"name": "d", "owner": "o", "track_ids": ["t"], "budget_micros": 5, "price_micros": 0}"#);
     for (command, exit, expected) in [
         ("campaign update c --price 0", 4, "--price: is required and must be at least 0.000001"),
-        ("campaign update c --price-micros 0", 4, "--price-micros: is required and must be at least 1 micro"),
+        (
+            "campaign update c --price-micros 0",
+            4,
+            "--price-micros: is required and must be at least 0.000001 (1 micro)",
+        ),
         ("campaign update c --price 6", 4, "--budget: must be at least as high as the price, which is 6.00"),
         ("campaign update c --price 0 --dry-run", 4, "failed: --price: is required and must be at least 0.000001"),
         ("campaign update --for-owner label --end -1h", 4, "--end: must be in the future"),
         ("campaign update c --hold-ms 2h", 4, "--hold-ms: must be from 10 seconds to 1 hour"),
-        ("campaign update c --hold-ms 5", 4, "--hold-ms: must be from 10000 ms to 3600000 ms"),
+        ("campaign update c --hold-ms 5", 4, "--hold-ms: must be from 10 seconds to 1 hour"),
         ("campaign update c --market UK", 4, "--market: \"UK\" is not an ISO 3166-1 country code"),
-        ("campaign update c --hold-ms 1m", 0, "warning: --hold-ms is 1 minute, which is shorter"),
+        ("campaign update c --hold-ms 1m", 0, "warning: the hold time is 1 minute, which is shorter"),
         (
             "campaign update c --price 2",
             0,
-            "because --price is 2.00. If that is the price of a thousand deliveries, use 0.002",
+            "because the price is 2.00. If that is the price of a thousand deliveries, use 0.002",
         ),
         ("campaign create d", 4, "--track: at least one track is required"),
         (
             "campaign create --file d.json",
             4,
-            "\n  price_micros: is required and must be at least 1 micro\n  --end: is required",
+            "\n  price_micros: is required and must be at least 0.000001 (1 micro)\n  --end: is required",
         ),
         ("campaign import amounts.csv", 4, "line 2, d: price: is required and must be at least 0.000001"),
         (
             "campaign import micros.csv",
             4,
-            "d: budget_micros: must be at least as high as the price, which is 20 micros",
+            "d: budget_micros: must be at least as high as the price, which is 0.00002 (20 micros)",
         ),
         ("campaign import no-end.csv", 4, "line 2, d: end: is required"),
         ("score --listener l --market SE --candidate t:1,:1", 4, "--candidate, track id of entry 2: "),
@@ -364,7 +368,7 @@ fn campaigns_go_to_a_spreadsheet_and_back() {
     let edited = exported.replacen(",5.00,", ",6.50,", 1);
     node.write("edited.csv", saved_again(&edited));
     let (code, refused) = node.shown(&["campaign", "import", "edited.csv"]);
-    let difference = "line 2, 2026-01: the campaign exists, but its settings differ: budget is 5.00 in the cluster but \
+    let difference = "line 2, 2026-01: the campaign exists, but its settings differ: the budget is 5.00 in the cluster but \
                       6.50 in the import";
     assert!(code == 4 && refused.contains(difference) && refused.contains("--update"), "{refused}");
     let update = ["campaign", "import", "edited.csv", "--update"];

@@ -87,6 +87,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "src/server",
         &[
+            "wire_spec",
+            "words",
             "feature",
             "records",
             "directory_setting",

@@ -1811,7 +1811,7 @@ pub struct CheckImportResponse {
 }
 /// A record that could not be imported.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ImportFailure {
     /// The record's position in the import, counted from 0.
     #[prost(uint64, tag = "1")]
@@ -1822,6 +1822,26 @@ pub struct ImportFailure {
     /// Why the record failed, as text for people.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+    /// Why the record failed, for programs. It is one of the reasons that an error's `ErrorInfo` can have, such as
+    /// `INVALID_REQUEST`, or `ALREADY_EXISTS` for a campaign with other settings. Programs below feature level 5 leave it
+    /// empty.
+    #[prost(string, tag = "4")]
+    pub code: ::prost::alloc::string::String,
+    /// The fields that must be corrected, if the failure is about single fields. Programs below feature level 5 leave it
+    /// empty.
+    #[prost(message, repeated, tag = "5")]
+    pub violations: ::prost::alloc::vec::Vec<InvalidField>,
+}
+/// A field of a record that must be corrected.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InvalidField {
+    /// The path of the field, such as `spec.markets\[1\]`. It is `spec` if the settings are refused as a whole.
+    #[prost(string, tag = "1")]
+    pub field: ::prost::alloc::string::String,
+    /// What is wrong with it, as text for people.
+    #[prost(string, tag = "2")]
+    pub description: ::prost::alloc::string::String,
 }
 /// The request of ExplainCampaign.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -129,6 +129,7 @@ const PRINTED: &[&str] = &[
     "ImportCampaignsResponse",
     "ImportChange",
     "ImportFailure",
+    "InvalidField",
     "Ledger",
     "ListBlockedTracksResponse",
     "ListCampaignChangesResponse",

@@ -21,12 +21,16 @@ use crate::shared::{
     connect::Common,
     failure::{Failure, REFUSED},
     json,
-    look::{counted, in_line, money},
+    look::{counted, first_of, in_line, money},
     output::Output,
     time, typed,
     wording::Wording,
 };
-use andante_api::v1::{self, BillableKind, Campaign, CampaignPhase, CampaignState};
+use andante_api::{
+    settings::{Kind, SETTINGS, Setting},
+    v1::{self, BillableKind, Campaign, CampaignPhase, CampaignState},
+};
+use andante_server::words;
 
 /// Track ids that are shown of a campaign's up to 500.
 const TRACKS_SHOWN: usize = 5;
@@ -242,10 +246,11 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
         has_spent.then(|| "the file shows spend, but the new campaign begins with its whole budget".to_owned()),
     );
     let stored = created.campaign.as_ref().and_then(|campaign| campaign.spec.as_ref()).unwrap_or(&spec);
-    created.warnings.extend(older::ignored(&spec, stored).iter().map(|field| {
-        format!("the campaign was created without `{field}`, because this node runs an older version of Andante")
+    created.warnings.extend(older::ignored(&spec, stored).map(|setting| {
+        let name = wording.name(setting.field).unwrap_or_else(|| setting.title());
+        format!("the campaign was created without {name}, because this node runs an older version of Andante")
     }));
-    warn(output, &wording, &created.warnings);
+    warn(output, &created.warnings);
     output.result(&created, |created| created.campaign.as_ref().map_or_else(String::new, describe))
 }
 
@@ -268,9 +273,9 @@ async fn say_notes(client: &andante_client::Client, settings: &Settings, output:
     Ok(())
 }
 
-fn warn(output: Output, wording: &Wording, warnings: &[String]) {
+fn warn(output: Output, warnings: &[String]) {
     for warning in warnings {
-        output.note(format_args!("warning: {}", wording.text(warning)));
+        output.note(format_args!("warning: {warning}"));
     }
 }
 
@@ -286,45 +291,25 @@ fn standing(phase: CampaignPhase, state: CampaignState) -> String {
     if phase == CampaignPhase::Unspecified { json::name(state) } else { json::name(phase) }
 }
 
-/// The rows about late plays and reversals. A figure that is 0 has no row.
-fn late_rows(spec: &v1::CampaignSpec, ledger: &v1::Ledger) -> Vec<(&'static str, String)> {
-    let window_ms = spec.late_window_ms.unwrap_or(0);
-    let (mut reversed, mut reserve_micros) = (counted(ledger.reversed, "play"), 0);
-    // A campaign with a goal in plays has no money.
-    if spec.goal_plays == 0 {
-        reserve_micros = ledger.late_reserve_micros;
-        let due = money(ledger.settled_micros.saturating_sub(ledger.credited_micros));
-        reversed += &format!(", so {} is credited and {due} is due", money(ledger.credited_micros));
-    }
-    let rows = [
-        ("late window", window_ms, format!("{} after the hold time", time::length(window_ms))),
-        ("late reserve", reserve_micros, format!("{} of the budget is kept for late plays", money(reserve_micros))),
-        ("billed late", ledger.billed_late, format!("{} of the billed plays", ledger.billed_late)),
-        ("unfunded", ledger.unfunded, format!("{} for which no money was left", counted(ledger.unfunded, "late play"))),
-        ("reversed", ledger.reversed, reversed),
-    ];
-    rows.into_iter().filter(|(_, figure, _)| *figure > 0).map(|(key, _, text)| (key, text)).collect()
+/// The row of a setting. A setting that is left empty has none, unless that has a meaning such as "all markets".
+fn setting_row(setting: &Setting, spec: &v1::CampaignSpec) -> Option<(String, String)> {
+    let value = match (setting.kind, setting.entries(spec)) {
+        (Kind::Tracks(_), Some(tracks)) => first_of(&tracks, TRACKS_SHOWN),
+        (_, Some(entries)) => words::value(setting, &entries.join(", ")),
+        (_, None) => words::value(setting, &setting.text(spec)),
+    };
+    let is_shown = setting.is_set(spec) || matches!(setting.kind, Kind::Targets(_) | Kind::TimeZone(_));
+    is_shown.then(|| (setting.title(), format!("{value} {}", setting.unit)))
 }
 
 fn describe(campaign: &Campaign) -> String {
     let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
     let billed = if spec.billable() == BillableKind::Impression { "impression" } else { "stream" };
-    let join = |list: &[String], none: &str| if list.is_empty() { none.to_owned() } else { list.join(", ") };
-    let labels: Vec<String> = spec.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-    let (tracks, more) = spec.track_ids.split_at(spec.track_ids.len().min(TRACKS_SHOWN));
-    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-    let cap = match spec.frequency_cap {
-        0 => "none".to_owned(),
-        n => format!("{} per listener in {}", counted(n.into(), "placement"), time::length(spec.frequency_window_ms)),
-    };
-    let reserved = match ledger.open_allowances {
-        0 => money(ledger.open_micros),
-        n => format!(
-            "{} for current and upcoming placements ({})",
-            money(ledger.open_micros),
-            counted(n.into(), "allowance")
-        ),
-    };
+    let mut reserved = money(ledger.open_micros);
+    if ledger.open_allowances > 0 {
+        let allowances = counted(ledger.open_allowances.into(), "allowance");
+        reserved += &format!(" for current and upcoming placements ({allowances})");
+    }
     let outcomes = [
         counted(ledger.impressions, "impression"),
         counted(ledger.streams, "stream"),
@@ -332,64 +317,39 @@ fn describe(campaign: &Campaign) -> String {
         counted(ledger.skips, "skip"),
         counted(ledger.saves, "save"),
     ];
-    let mut rows = vec![
-        ("name", spec.name.clone()),
-        ("owner", spec.owner.clone()),
-        ("labels", join(&labels, "none")),
-        ("state", standing(campaign.phase(), campaign.state())),
-        ("flight", format!("{} to {}", time::show(spec.start_ms), time::show(spec.end_ms))),
-        ("tracks", format!("{}{more}", join(tracks, "none"))),
-        ("surfaces", join(&spec.surfaces, "all")),
-        ("markets", join(&spec.markets, "all")),
-        ("budget", money(spec.budget_micros)),
-        ("settled", money(ledger.settled_micros)),
-        ("reserved", reserved),
-        ("price", format!("{} per {billed}", money(spec.price_micros))),
-        ("billed", counted(ledger.billed, billed)),
-        ("outcomes", outcomes.join(", ")),
-        (
-            "unused tokens",
-            format!(
-                "{} released, {} expired, {} reported too late",
-                ledger.released, ledger.expired, ledger.refused_closed
-            ),
-        ),
-        ("min stream", time::length(spec.min_stream_ms)),
-        ("hold time", time::length(spec.hold_ms)),
-        ("frequency cap", cap),
-        ("etag", format!("{} (the campaign's version, for --etag)", campaign.etag)),
+    let v1::Ledger { released, expired, refused_closed, late_reserve_micros, billed_late, unfunded, held_out, .. } =
+        ledger;
+    let (has_money, mut reversed) = (spec.goal_plays == 0, counted(ledger.reversed, "play"));
+    if has_money {
+        let due = money(ledger.settled_micros.saturating_sub(ledger.credited_micros));
+        reversed += &format!(", so {} is credited and {due} is due", money(ledger.credited_micros));
+    }
+    let late_reserve = format!("{} of the budget is kept for late plays", money(late_reserve_micros));
+    let hold_outs =
+        format!("{}, {} streamed without the promotion", counted(held_out, "placement"), ledger.held_out_streams);
+    // Each figure says whether it is shown.
+    let figures = [
+        ("state", true, standing(campaign.phase(), campaign.state())),
+        ("settled", has_money, money(ledger.settled_micros)),
+        ("reserved", has_money, reserved),
+        ("billed", true, counted(ledger.billed, billed)),
+        ("outcomes", true, outcomes.join(", ")),
+        ("unused tokens", true, format!("{released} released, {expired} expired, {refused_closed} reported too late")),
+        ("late reserve", late_reserve_micros > 0, late_reserve),
+        ("billed late", billed_late > 0, format!("{billed_late} of the billed plays")),
+        ("unfunded", unfunded > 0, format!("{} for which no money was left", counted(unfunded, "late play"))),
+        ("reversed", ledger.reversed > 0, reversed),
+        ("held out", held_out > 0, hold_outs),
+        ("etag", true, format!("{} (the campaign's version, for --etag)", campaign.etag)),
+        ("deleted", campaign.deleted_ms > 0, time::show(campaign.deleted_ms)),
+        ("explanation", !campaign.explanation.is_empty(), campaign.explanation.clone()),
     ];
-    let zone = if spec.time_zone.is_empty() { "UTC" } else { &spec.time_zone };
-    let daily_cap = match (spec.daily_cap_micros, spec.daily_cap_plays) {
-        (0, 0) => None,
-        (0, plays) => Some(counted(plays, "play")),
-        (micros, _) => Some(money(micros)),
-    };
-    let after_budget = rows.iter().position(|(key, _)| *key == "budget").map_or(0, |at| at + 1);
-    match daily_cap {
-        Some(cap) => rows.insert(after_budget, ("daily cap", format!("{cap} per day in {zone}"))),
-        None if zone != "UTC" => rows.insert(after_budget, ("time zone", zone.to_owned())),
-        None => {}
-    }
-    if spec.goal_plays > 0 {
-        rows[after_budget - 1] = ("goal", counted(spec.goal_plays, billed));
-        rows.retain(|(key, _)| !["settled", "reserved", "price"].contains(key));
-    }
-    if !spec.display_name.is_empty() {
-        rows.insert(1, ("display name", spec.display_name.clone()));
-    }
-    let after_hold = rows.iter().position(|(key, _)| *key == "hold time").map_or(0, |at| at + 1);
-    rows.splice(after_hold..after_hold, late_rows(&spec, &ledger));
-    if ledger.held_out > 0 {
-        let (placements, streams) = (counted(ledger.held_out, "placement"), ledger.held_out_streams);
-        rows.push(("held out", format!("{placements}, {streams} streamed without the promotion")));
-    }
-    if campaign.deleted_ms > 0 {
-        rows.push(("deleted", time::show(campaign.deleted_ms)));
-    }
-    if !campaign.explanation.is_empty() {
-        rows.push(("explanation", campaign.explanation.clone()));
-    }
+    let figures = figures.into_iter().filter(|(_, is_shown, _)| *is_shown).map(|(key, _, text)| (key.to_owned(), text));
+    let settings = SETTINGS.iter().filter_map(|setting| setting_row(setting, &spec));
+    format!("{}\n\n{}", aligned(settings.collect()), aligned(figures.collect()))
+}
+
+fn aligned(rows: Vec<(String, String)>) -> String {
     let width = rows.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
     let lines: Vec<String> =
         rows.iter().map(|(key, value)| format!("{key:width$}  {}", in_line(value)).trim_end().into()).collect();
@@ -412,6 +372,10 @@ mod tests {
             price_micros: 20_000,
             min_stream_ms: 30_500,
             hold_ms: 300_000,
+            billable: BillableKind::Stream.into(),
+            relevance_floor: 0.375,
+            relative_floor: 1.25,
+            boost_cap: 0.625,
             frequency_cap: 2,
             frequency_window_ms: 86_400_000,
             ..Default::default()
@@ -437,24 +401,31 @@ mod tests {
     #[test]
     fn a_campaign_is_described_for_people() {
         insta::assert_snapshot!(describe(&campaign()), @"
-        name           summer-hit
-        owner          label
-        labels         none
+        name              summer-hit
+        owner             label
+        tracks            t1, t2
+        start             2026-01-01T00:00:00Z
+        end               2026-01-02T00:00:00Z
+        time zone         UTC
+        budget            50.00
+        price             0.02 per billed play
+        markets           SE, DE
+        surfaces          all
+        frequency cap     2 per listener
+        billed for        streams
+        frequency window  1 day
+        minimum stream    30.5 seconds
+        hold time         5 minutes
+        relevance floor   0.375
+        relative floor    1.25 times the typical relevance
+        boost cap         0.625
+
         state          RUNNING
-        flight         2026-01-01T00:00:00Z to 2026-01-02T00:00:00Z
-        tracks         t1, t2
-        surfaces       all
-        markets        SE, DE
-        budget         50.00
         settled        1.24
         reserved       0.26 for current and upcoming placements (2 allowances)
-        price          0.02 per stream
         billed         62 streams
         outcomes       0 impressions, 0 streams, 0 short streams, 0 skips, 0 saves
         unused tokens  0 released, 0 expired, 0 reported too late
-        min stream     30.5 seconds
-        hold time      5 minutes
-        frequency cap  2 placements per listener in 1 day
         etag           3 (the campaign's version, for --etag)
         explanation    few requests
         ");
@@ -466,7 +437,7 @@ mod tests {
         campaign.spec.as_mut().expect("it has settings").track_ids = (1..=17).map(|i| format!("t{i}")).collect();
         campaign.deleted_ms = 1_767_312_000_000;
         let shown = describe(&campaign);
-        assert!(shown.contains("tracks         t1, t2, t3, t4, t5 and 12 more\n"), "{shown}");
+        assert!(shown.contains("tracks            t1, t2, t3, t4, t5 and 12 more\n"), "{shown}");
         assert!(shown.contains("deleted        2026-01-02T00:00:00Z\n"), "{shown}");
     }
 
@@ -484,13 +455,15 @@ mod tests {
         let ledger = campaign.ledger.as_mut().expect("it has a ledger");
         (ledger.billed_late, ledger.unfunded, ledger.reversed) = (5, 1, 2);
         (ledger.credited_micros, ledger.late_reserve_micros) = (40_000, 2_500_000);
-        let expected = "hold time      5 minutes\n\
-                        late window    7 days after the hold time\n\
-                        late reserve   2.50 of the budget is kept for late plays\n\
+        let expected = "late reserve   2.50 of the budget is kept for late plays\n\
                         billed late    5 of the billed plays\n\
                         unfunded       1 late play for which no money was left\n\
                         reversed       2 plays, so 0.04 is credited and 1.20 is due\n";
-        assert!(describe(&campaign).contains(expected), "{}", describe(&campaign));
+        let shown = describe(&campaign);
+        assert!(
+            shown.contains(expected) && shown.contains("late window       7 days after the hold time\n"),
+            "{shown}"
+        );
     }
 
     #[test]

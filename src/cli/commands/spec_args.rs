@@ -176,7 +176,7 @@ impl SpecArgs {
             frequency_window_ms = self.frequency_window_ms;
             expected_billable_share = self.expected_billable_share;
         }
-        tidy(&mut spec).map_err(Failure::usage)?;
+        tidy(&mut spec).map_err(|(field, why)| Failure::usage(format!("{field}: {why}")))?;
         fields.retain(|field| field != "name");
         fields.sort();
         fields.dedup();

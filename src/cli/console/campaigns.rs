@@ -3,11 +3,11 @@
 //! [`list`], [`campaign`] and [`owner`] have the handlers. The other modules prepare the parts of their pages.
 
 mod campaign;
+mod figures;
 mod list;
 mod owner;
 mod results;
 mod row;
-mod settings;
 mod spend;
 
 use std::time::Duration;

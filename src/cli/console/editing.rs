@@ -1,7 +1,7 @@
 //! The pages that change campaigns.
 //!
-//! - [`form`] creates and edits one campaign. [`draft`] decides what its inputs mean, [`settings`] lists them, and
-//!   [`command`] writes the same change as a command.
+//! - [`form`] creates and edits one campaign. [`draft`] decides what its inputs mean, and [`command`] writes the
+//!   same change as a command.
 //! - [`upload`] imports a sheet.
 //! - [`control`] draws inputs and their errors.
 
@@ -9,7 +9,6 @@ pub(super) mod command;
 pub(super) mod control;
 mod draft;
 mod form;
-mod settings;
 mod upload;
 
 use andante_api::v1::{CampaignState, PauseCampaignRequest, ResumeCampaignRequest, Role};

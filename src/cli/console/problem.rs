@@ -47,16 +47,15 @@ impl Problem {
 
     /// The failure in full sentences. Details that only programs need, such as the time until a retry, are left out.
     pub(super) fn text(&self) -> String {
-        let text = self.failure.to_string();
-        let message = text.lines().next().unwrap_or_default();
+        let message = self.failure.message();
         match self.status {
             StatusCode::NOT_IMPLEMENTED => format!("{UPGRADE_FIRST} {}", sentence(message)),
-            StatusCode::SERVICE_UNAVAILABLE => sentence(&message.replacen("not read: shard s", "shard ", 1)),
+            StatusCode::SERVICE_UNAVAILABLE => sentence(message),
             _ if !self.failure.violations().is_empty() => {
                 let line = |(field, why): &(String, String)| sentence(&format!("{}: {why}", field.replace('_', " ")));
                 self.failure.violations().iter().map(line).collect::<Vec<_>>().join("\n")
             }
-            _ => sentence(&text),
+            _ => sentence(&self.failure.to_string()),
         }
     }
 
@@ -115,12 +114,16 @@ impl IntoResponse for Problem {
 
 #[cfg(test)]
 mod tests {
+    use tonic_types::{ErrorDetails, StatusExt as _};
+
     use super::*;
 
     #[test]
     fn a_failure_is_told_without_the_details_for_programs() {
+        let retry = ErrorDetails::with_retry_info(Some(std::time::Duration::from_millis(200)));
+        let unavailable = tonic::Status::with_error_details(tonic::Code::Unavailable, "shard 1: no leader", retry);
         for (failure, expected) in [
-            (Failure::new(UNAVAILABLE, "not read: shard s1: no leader\n  retry after 200 ms"), "Shard 1: no leader."),
+            (Failure::from(unavailable), "Shard 1: no leader."),
             (Failure::invalid(vec![("page_token".into(), "is too old".into())]), "Page token: is too old."),
         ] {
             assert_eq!(Problem::from(failure).text(), expected);

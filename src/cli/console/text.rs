@@ -29,10 +29,15 @@ pub(super) fn time(ms: u64, time_zone: &str) -> String {
 /// A message of the API as a sentence, with a capital letter and a full stop.
 pub(super) fn sentence(message: &str) -> String {
     let message = message.replace(OWN_URL, "the node");
-    let mut letters = message.trim().chars();
-    let first: String = letters.next().into_iter().flat_map(char::to_uppercase).collect();
-    let end = if first.is_empty() || message.trim().ends_with(['.', '?', '!']) { "" } else { "." };
-    format!("{first}{}{end}", letters.as_str())
+    let message = message.trim();
+    let end = if message.is_empty() || message.ends_with(['.', '?', '!']) { "" } else { "." };
+    capitalised(message) + end
+}
+
+/// A text with a capital first letter.
+pub(super) fn capitalised(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }
 
 /// The command line for these arguments of `andante`. A POSIX shell passes each of them on unchanged.

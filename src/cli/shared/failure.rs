@@ -30,7 +30,7 @@ pub(crate) struct Failure {
     reason: Option<Box<str>>,
     metadata: Box<[(String, String)]>,
     retry_after_ms: Option<u64>,
-    /// The text for people, once it has been put into the user's names and units.
+    /// The text for people, once it has been given the user's names of the fields.
     worded: Option<Box<str>>,
 }
 
@@ -61,7 +61,7 @@ impl Failure {
         Self { violations: violations.into(), ..Self::new(REFUSED, "the request is invalid") }
     }
 
-    /// Puts the text into the user's names and units. The first wording stays, because the caller that is nearest to
+    /// Gives the fields the user's names. The first wording stays, because the caller that is nearest to
     /// the input knows most about it. The command line's own messages already use the user's words.
     pub(crate) fn worded(self, wording: &Wording) -> Self {
         let uses_api_names = self.code.is_some() || !self.violations.is_empty();
@@ -72,7 +72,9 @@ impl Failure {
     }
 
     fn text(&self, wording: &Wording) -> String {
-        let mut lines = vec![wording.text(&self.message)];
+        // An error with metadata, such as the current etag, is not about a file.
+        let reason = self.reason.as_deref().filter(|_| self.metadata.is_empty());
+        let mut lines = vec![wording.with_advice(&self.message, reason.unwrap_or_default())];
         lines.extend(self.violations.iter().map(|(field, why)| wording.violation(field, why)));
         lines.extend(self.metadata.iter().filter_map(|(key, value)| match key.as_str() {
             // The message already says these.
@@ -82,6 +84,11 @@ impl Failure {
         }));
         lines.extend(self.retry_after_ms.map(|after_ms| format!("retry after {after_ms} ms")));
         lines.join("\n  ")
+    }
+
+    /// The message without the details.
+    pub(crate) fn message(&self) -> &str {
+        &self.message
     }
 
     /// The gRPC code, if a server has answered.

@@ -7,14 +7,17 @@ use clap::ValueEnum as _;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{time, wording::FileNames};
-use andante_api::v1::{self, CampaignSpec, CampaignState};
+use andante_api::{
+    settings::SETTINGS,
+    v1::{self, CampaignSpec, CampaignState},
+};
 use andante_files::json::{Document, Node, Rules, Schema};
 
 /// Every message of the contract.
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let rules = Rules {
         required: &["Candidate.track_id", "Candidate.relevance", "OutcomeEvent.token", "OutcomeEvent.kind"],
-        moments: &["start_ms", "end_ms"],
+        moments: Vec::from_iter(SETTINGS.iter().filter(|one| one.kind.is_moment()).map(|one| one.field)).leak(),
         moment: time::parse_at,
     };
     Schema::new(v1::FILE_DESCRIPTOR_SET, rules).expect("the contract was encoded by its generator")

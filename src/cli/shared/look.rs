@@ -47,6 +47,14 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// The first entries of a list, and the number of the others: `a, b and 7 more`.
+pub(crate) fn first_of(entries: &[String], shown_max: usize) -> String {
+    match entries.split_at(entries.len().min(shown_max)) {
+        (shown, []) => shown.join(", "),
+        (shown, rest) => format!("{} and {} more", shown.join(", "), rest.len()),
+    }
+}
+
 /// A message without the middle of any overlong value that it quotes.
 pub(crate) fn shortened(message: &str) -> Cow<'_, str> {
     if message.len() <= 2 * KEPT_BYTES {

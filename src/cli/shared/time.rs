@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use andante_cluster::env::{Clock as _, SystemClock};
+pub(crate) use andante_files::value::length_text as length;
 use jiff::{Span, SpanRelativeTo, Timestamp, fmt::temporal::DateTimeParser, tz::Disambiguation};
 
 /// Times in RFC 3339 and RFC 9557. A local time that comes twice or never is refused, not guessed.
@@ -132,16 +133,6 @@ pub(crate) fn life(text: &str) -> Result<u64, String> {
     match duration(text)? {
         0 => Err("the duration must be longer than 0".to_owned()),
         length_ms => Ok(length_ms),
-    }
-}
-
-/// A length of time for people, in the largest unit that shows it exactly. [`duration`] reads it back.
-pub(crate) fn length(ms: u64) -> String {
-    let units = [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1_000, "second")];
-    match units.into_iter().find(|(unit_ms, _)| ms.is_multiple_of(*unit_ms)) {
-        _ if ms < 1_000 => format!("{ms} ms"),
-        Some((unit_ms, unit)) => super::look::counted(ms / unit_ms, unit),
-        None => format!("{} seconds", ms as f64 / 1_000.0),
     }
 }
 

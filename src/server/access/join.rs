@@ -23,7 +23,7 @@ impl Access {
         deadline: Instant,
     ) -> Result<(JoinToken, u64), AccessError> {
         if ttl_ms != 0 && !(TTL_MIN_MS..=TTL_MAX_MS).contains(&ttl_ms) {
-            let reason = format!("must be from {TTL_MIN_MS} ms to {TTL_MAX_MS} ms, but is {ttl_ms} ms");
+            let reason = crate::words::outside(ttl_ms, TTL_MIN_MS, TTL_MAX_MS);
             return Err(AccessError::Invalid { field: "ttl_ms", reason });
         }
         let life = if ttl_ms == 0 { JoinSecrets::LIFE } else { Duration::from_millis(ttl_ms) };

@@ -234,7 +234,7 @@ fn check(new: NewToken, id: u64, now_ms: u64) -> Result<TokenInfo, AccessError> 
         return invalid("roles", "must name at least one role".into());
     }
     if ttl_ms != 0 && !(TTL_MIN_MS..=TTL_MAX_MS).contains(&ttl_ms) {
-        return invalid("ttl_ms", format!("must be from {TTL_MIN_MS} ms to {TTL_MAX_MS} ms, but is {ttl_ms} ms"));
+        return invalid("ttl_ms", crate::words::outside(ttl_ms, TTL_MIN_MS, TTL_MAX_MS));
     }
     if owners.len() > OWNERS_MAX || !owners.iter().all(|owner| is_text(owner, OWNER_BYTES_MAX)) {
         let rule = format!("must have at most {OWNERS_MAX} entries, each of 1 to {OWNER_BYTES_MAX} bytes");

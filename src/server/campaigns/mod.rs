@@ -131,7 +131,7 @@ pub struct ListFilter {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
     /// No replica could confirm that its state is current. Retry after a while.
-    #[error("not read: {reason}")]
+    #[error("{reason}")]
     Unavailable {
         /// The reason.
         reason: String,

@@ -195,7 +195,7 @@ impl Campaigns {
                 return Ok(local());
             }
             if !pause(&mut backoff, deadline).await {
-                return Err(unavailable(format!("shard {shard}: {why}")));
+                return Err(unavailable(format!("shard {}: {why}", shard.0)));
             }
         }
     }

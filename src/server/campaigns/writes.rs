@@ -177,10 +177,8 @@ impl Campaigns {
 
     /// Refuses settings that older nodes would drop from their books.
     fn check_level(&self, spec: &proto::Spec) -> Result<(), WriteError> {
-        let Some((field, level)) = feature::needed_by(spec).filter(|(_, level)| *level > self.feature_level()) else {
-            return Ok(());
-        };
-        let detail = format!("`{field}` needs feature level {level}. Upgrade every node");
+        let Some(setting) = feature::needed_by(spec, self.feature_level()) else { return Ok(()) };
+        let detail = format!("{} needs feature level {}. Upgrade every node", setting.title(), setting.level);
         Err(WriteError::Refused { refusal: Refusal::Invalid, detail, lowest_budget_micros: 0, campaign: None })
     }
 

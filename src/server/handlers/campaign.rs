@@ -27,7 +27,7 @@ use crate::{
     feature,
     rpc::Method,
 };
-use andante_api::v1;
+use andante_api::{settings, v1};
 use andante_campaign::{
     proto::{self, Caller, Content},
     request::Asked,
@@ -400,8 +400,9 @@ async fn update(
         check_owner("spec.owner", &spec.owner, &caller)?;
         let mut warnings =
             [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(api, &spec)].concat();
-        warnings.extend(mask::changes(&given, &merged).into_iter().map(|kept| {
-            format!("`{}` was changed after the file was exported, and it keeps its newer value", kept.field)
+        warnings.extend(mask::changes(&given, &merged).iter().filter_map(|kept| {
+            let title = settings::named(&kept.field)?.title();
+            Some(format!("the {title} changed after the file was exported, and the newer value stays"))
         }));
         let changes = mask::changes(&old_wire, &merged);
         let caller = Caller { changes: mask::logged(&old_wire, &merged), ..caller.clone() };

@@ -57,10 +57,9 @@ fn shown(campaign: proto::Campaign, log: Vec<Change>, caller: &Caller) -> v1::Li
 pub(super) fn check_not_deleted(base: Option<&BaseVersion>, named: &Named, caller: &Caller) -> Result<(), ApiError> {
     let deleted = named.deleted.as_ref().filter(|deleted| deleted.is_visible_to(caller));
     match base.zip(deleted) {
-        Some((base, deleted)) if base.created_ms == deleted.campaign.created_ms => Err(ApiError::Conflict(
-            "the campaign was deleted after the file was exported. To apply the file anyway, use --update --overwrite"
-                .into(),
-        )),
+        Some((base, deleted)) if base.created_ms == deleted.campaign.created_ms => {
+            Err(ApiError::Conflict("the campaign was deleted after the file was exported".into()))
+        }
         _ => Ok(()),
     }
 }
@@ -115,8 +114,7 @@ fn merge(
         return Ok(mask::merge(new.clone(), old, &stale));
     }
     Err(format!(
-        "the campaign was changed after the file was exported, and the two conflict: {}. Export it again, or use --overwrite \
-         to apply the file's values",
+        "the campaign was changed after the file was exported, and the two conflict: {}. Export it again",
         mask::differences(&conflicts)
     ))
 }
@@ -145,7 +143,7 @@ mod tests {
             assert_eq!(merge(current, &file, since.as_deref(), &[]).ok(), result, "{file:?}");
         }
         let conflict = merge(&cut, &campaign(950, 2), Some(&[&down]), &[]).expect_err("both changed the budget");
-        assert!(conflict.contains("100 micros") && conflict.contains("950 micros"), "{conflict}");
+        assert!(conflict.contains("is 0.0001 in the cluster but 0.00095 in the import"), "{conflict}");
         assert_eq!(merge(&cut, &exported, Some(&[&down]), &["budget_micros".into()]), Ok(exported));
     }
 }

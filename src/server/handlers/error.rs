@@ -3,9 +3,7 @@
 //! ErrorInfo is always present: domain [`DOMAIN`] and a [`reason`] that scripts can rely on. BadRequest names each
 //! invalid field, RetryInfo says when a retry makes sense.
 //!
-//! Messages of all handlers put a field's name in backticks, write money as `20000 micros` and a length of time as
-//! `35000 ms`, and put the caller's text in double quotes. The command line relies on this when it translates a message
-//! into the options and units that the user typed.
+//! Messages are for people, and no code may inspect them. [`words`] says how they write settings and amounts.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -16,8 +14,10 @@ use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 use crate::{
     access::{Denied, Role},
     campaigns::{ReadError, WriteError},
+    words,
 };
 use andante_campaign::{proto, version::Version};
+use andante_files::value::money_text;
 
 /// Time before a retry after an overload: requests take milliseconds.
 pub(crate) const OVERLOAD_RETRY_MS: u64 = 20;
@@ -227,11 +227,13 @@ fn deleted(name: &str, deleted_ms: u64) -> String {
 /// Why a budget cannot be cut further, and what helps.
 pub(super) fn budget_too_low(campaign: &proto::Campaign, lowest: u64) -> String {
     let counts_plays = campaign.spec.as_ref().is_some_and(|spec| spec.counts_plays);
-    let (field, unit) = if counts_plays { ("goal_plays", "plays") } else { ("budget_micros", "micros") };
+    let (title, billed, enough) = match campaign.settled_micros {
+        plays if counts_plays => ("goal", format!("{plays} plays"), format!("{lowest} plays")),
+        micros => ("budget", money_text(micros), words::amount(lowest)),
+    };
     format!(
-        "`{field}` must cover the {} {unit} that are billed, the placements whose outcome is not known yet, and the \
-         tokens of any node that did not answer. A value of {lowest} {unit} is enough now",
-        campaign.settled_micros
+        "the {title} must cover what is billed ({billed}), the placements whose outcome is not known yet, and the \
+         tokens of any node that did not answer. A {title} of {enough} is enough now"
     )
 }
 
@@ -283,7 +285,7 @@ fn write_status(error: WriteError) -> Status {
                 details.add_precondition_failure_violation(
                     "LOWEST_BUDGET",
                     "spec.budget_micros",
-                    format!("must be at least {lowest_budget_micros} micros"),
+                    format!("must be at least {}", words::amount(lowest_budget_micros)),
                 );
             }
             let text = if detail.is_empty() { reason.to_lowercase().replace('_', " ") } else { detail };

@@ -7,6 +7,7 @@ use futures::{Stream, StreamExt as _, stream};
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
 use tonic::{Status, Streaming};
+use tonic_types::StatusExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
@@ -18,7 +19,11 @@ use super::{
     mask, spec, warnings,
 };
 use crate::campaigns::{CampaignView, Named, ReadError, WriteError};
-use andante_api::v1::{self, CampaignPhase, FieldChange};
+use andante_api::{
+    reason,
+    settings::{self, Presence},
+    v1::{self, CampaignPhase, FieldChange},
+};
 use andante_campaign::{
     proto::{self, Caller},
     request::Asked,
@@ -60,7 +65,8 @@ enum Imported {
     Updated(Vec<FieldChange>),
     /// This result, for a campaign that kept a setting which is newer than the record.
     KeptNewer(Box<Imported>),
-    Failed(String),
+    /// The failure does not have the record's position and name yet.
+    Failed(v1::ImportFailure),
 }
 
 /// What applies to all records of an import.
@@ -273,10 +279,10 @@ fn count(response: &mut v1::ImportCampaignsResponse, index: u64, name: String, r
             response.kept_newer += 1;
             count(response, index, name, *result);
         }
-        Imported::Failed(reason) => {
+        Imported::Failed(failure) => {
             response.failed += 1;
             if response.failures.len() < LISTED_MAX {
-                response.failures.push(v1::ImportFailure { index, name, reason });
+                response.failures.push(v1::ImportFailure { index, name, ..failure });
             }
         }
     }
@@ -285,7 +291,10 @@ fn count(response: &mut v1::ImportCampaignsResponse, index: u64, name: String, r
 /// Imports a campaign by itself. `there`: it was read already.
 async fn import(job: &Job<'_>, Record { request, earlier, .. }: &Record, mut there: Option<Named>) -> Imported {
     if *earlier == Earlier::Other {
-        return Imported::Failed("an earlier record of this import has the same name but different settings".into());
+        return refused(
+            reason::INVALID_REQUEST,
+            "an earlier record of this import has the same name but different settings",
+        );
     }
     for _ in 0..TRIES {
         match try_import(job, request, there.take()).await {
@@ -298,7 +307,7 @@ async fn import(job: &Job<'_>, Record { request, earlier, .. }: &Record, mut the
             Err(error) => return failed(error),
         }
     }
-    Imported::Failed("other callers kept changing the campaign during the import. Import it again".into())
+    refused(reason::UNAVAILABLE, "other callers kept changing the campaign during the import. Import it again")
 }
 
 /// Imports a campaign. `None`: somebody else created, changed or deleted it meanwhile.
@@ -340,17 +349,24 @@ async fn try_import(
         };
     };
     if !there.is_visible_to(caller) {
-        return Ok(Some(Imported::Failed("this name is taken. Choose another one".into())));
+        let (code, why) = (reason::ALREADY_EXISTS.into(), "this name is taken. Choose another one");
+        let violations = vec![v1::InvalidField { field: "spec.name".into(), description: why.into() }];
+        return Ok(Some(Imported::Failed(v1::ImportFailure {
+            code,
+            reason: why.into(),
+            violations,
+            ..Default::default()
+        })));
     }
     if let Some(why) = why_closed(there.phase(now_ms)) {
-        return Ok(Some(Imported::Failed(why)));
+        return Ok(Some(refused(reason::WRONG_STATE, why)));
     }
     let given = given_settings(request, wire, &there, now_ms)?;
     let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &there.campaign, &given, deadline)).await?;
     let result = |imported| Some(if merged == given { imported } else { Imported::KeptNewer(Box::new(imported)) });
     let (new, changes) = match compare(request.update, &merged, &there, now_ms)? {
         Compared::Same => return Ok(result(Imported::Unchanged)),
-        Compared::Refused(why) => return Ok(Some(Imported::Failed(why))),
+        Compared::Refused(code, why) => return Ok(Some(refused(code, why))),
         Compared::Changed(new, changes) => (new, changes),
     };
     check_owner("spec.owner", &new.owner, caller)?;
@@ -418,7 +434,8 @@ fn wait_to_write_ms(error: &WriteError) -> Option<u64> {
 enum Compared {
     Same,
     Changed(Box<proto::Spec>, Vec<FieldChange>),
-    Refused(String),
+    /// The code and the text of the failure.
+    Refused(&'static str, String),
 }
 
 /// Why an import leaves a campaign in this phase alone, whatever the record says.
@@ -444,7 +461,7 @@ fn given_settings(
     let mut merged = match mask::given(request.given.as_ref()).map_err(ApiError::Invalid)? {
         Some(paths) => mask::merge(spec::to_wire(old), wire, paths),
         // A client of an earlier release cannot send these settings, so their absence does not remove a daily cap.
-        None => mask::merge(wire.clone(), &spec::to_wire(old), &mask::unset_since_level_4(wire)),
+        None => mask::merge(wire.clone(), &spec::to_wire(old), &mask::absent_newer(wire)),
     };
     for (given_ms, old_ms) in [(&mut merged.start_ms, old.start_ms), (&mut merged.hold_ms, old.hold_ms)] {
         if *given_ms == 0 {
@@ -463,7 +480,7 @@ fn compare(
     now_ms: u64,
 ) -> Result<Compared, ApiError> {
     let phase = there.phase(now_ms);
-    let refused = |why: &str| Ok(Compared::Refused(format!("the campaign exists, but {why}")));
+    let exists = |code, why: &str| Ok(Compared::Refused(code, format!("the campaign exists, but {why}")));
     let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
     let new = spec::from_wire(wanted, now_ms).map_err(ApiError::Invalid)?;
     let changes = mask::changes(&spec::to_wire(old), wanted);
@@ -472,36 +489,46 @@ fn compare(
     }
     // The same file may be imported for ever, but it starts nothing again.
     if phase == CampaignPhase::Finished {
-        return refused("its end time has passed. To continue it, use `andante campaign update` with a later end");
+        return exists(
+            reason::WRONG_STATE,
+            "its end time has passed. An import can't extend it, so update the campaign with a later end",
+        );
     }
-    if let Some(FieldChange { before, after, .. }) = changes.iter().find(|change| change.field == "billable") {
-        let why = format!("`billable` can't be changed from {before} to {after}. Create a campaign with another name");
-        return Ok(Compared::Refused(why));
+    let is_fixed = |field| settings::named(field).is_some_and(|setting| setting.presence == Presence::Fixed);
+    if let Some(FieldChange { field, before, after }) = changes.iter().find(|change| is_fixed(&change.field)) {
+        let why = format!("`{field}` can't be changed from {before} to {after}. Create a campaign with another name");
+        return Ok(Compared::Refused(reason::INVALID_REQUEST, why));
     }
     if !may_update {
-        let differences = mask::differences(&changes);
-        return refused(&format!("its settings differ: {differences}. Import with --update to change them"));
+        return exists(reason::ALREADY_EXISTS, &format!("its settings differ: {}", mask::differences(&changes)));
     }
     validate_update(old, &new, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
     // Only the update itself finds out how much of the reserved money can be recalled.
     if new.budget_micros < there.campaign.settled_micros {
-        return Ok(Compared::Refused(budget_too_low(
-            &there.campaign,
-            there.campaign.settled_micros + there.campaign.open_micros,
-        )));
+        return Ok(Compared::Refused(
+            reason::BUDGET_TOO_LOW,
+            budget_too_low(&there.campaign, there.campaign.settled_micros + there.campaign.open_micros),
+        ));
     }
     Ok(Compared::Changed(Box::new(new), changes))
 }
 
+fn refused(code: &str, why: impl Into<String>) -> Imported {
+    Imported::Failed(v1::ImportFailure { code: code.into(), reason: why.into(), ..Default::default() })
+}
+
+/// A record's failure with what the same error says as the status of a call.
 fn failed(error: ApiError) -> Imported {
-    Imported::Failed(match error {
-        // A failure has no details, so its text must name every invalid field.
-        ApiError::Invalid(violations) => {
-            let named = violations.iter().map(|v| format!("`{}`: {}", v.field, v.description));
-            named.collect::<Vec<_>>().join("; ")
-        }
-        error => Status::from(error).message().to_owned(),
-    })
+    let names_fields = matches!(error, ApiError::Invalid(_));
+    let status = Status::from(error);
+    let code = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
+    let violations = status.get_details_bad_request().into_iter().flat_map(|bad| bad.field_violations);
+    let violations: Vec<_> =
+        violations.map(|v| v1::InvalidField { field: v.field, description: v.description }).collect();
+    // Older clients show only the text, so it names every invalid field.
+    let named: Vec<String> = violations.iter().map(|v| format!("`{}`: {}", v.field, v.description)).collect();
+    let reason = if names_fields { named.join("; ") } else { status.message().to_owned() };
+    Imported::Failed(v1::ImportFailure { code, reason, violations, ..Default::default() })
 }
 
 #[cfg(test)]
@@ -557,7 +584,7 @@ mod tests {
         match given.and_then(|given| compare(request.update, &given, there, now_ms)) {
             Ok(Compared::Same) => "same".into(),
             Ok(Compared::Changed(_, changes)) => format!("changes {}", mask::differences(&changes)),
-            Ok(Compared::Refused(why)) => why,
+            Ok(Compared::Refused(_, why)) => why,
             Err(error) => Status::from(error).message().to_owned(),
         }
     }
@@ -580,10 +607,8 @@ mod tests {
     fn only_what_is_given_is_compared_and_what_differs_is_named() {
         let other = v1::CampaignSpec { budget_micros: 11, owner: "p".into(), ..wire() };
         let paused = |update| request(v1::CampaignSpec { name: "c".into(), ..Default::default() }, &["name"], update);
-        let budget = "`budget_micros` is 10 micros in the cluster but 11 micros in the import";
-        let differs = |how: &str| {
-            format!("the campaign exists, but its settings differ: {how}. Import with --update to change them")
-        };
+        let budget = "the budget is 0.00001 in the cluster but 0.000011 in the import";
+        let differs = |how: &str| format!("the campaign exists, but its settings differ: {how}");
         for (request, expected) in [
             (request(wire(), &[], false), "same"),
             (request(v1::CampaignSpec { start_ms: 100, ..wire() }, &[], true), "same"),
@@ -592,7 +617,7 @@ mod tests {
             (request(other.clone(), &["budget_micros"], false), &differs(budget)),
             (
                 request(other.clone(), &[], false),
-                &differs(&format!("`owner` is \"o\" in the cluster but \"p\" in the import; {budget}")),
+                &differs(&format!("the owner is \"o\" in the cluster but \"p\" in the import; {budget}")),
             ),
             (request(other, &["budget_micros"], true), &format!("changes {budget}")),
             (
@@ -629,12 +654,23 @@ mod tests {
     }
 
     #[test]
+    fn a_failure_has_a_code_and_names_each_invalid_field() {
+        let spec = v1::CampaignSpec { price_micros: 0, hold_ms: 5, ..wire() };
+        let Imported::Failed(failure) = failed(new_spec(&spec, 100, 0).unwrap_err()) else { panic!("it has failed") };
+        let fields: Vec<_> = failure.violations.iter().map(|v| (v.field.as_str(), v.description.as_str())).collect();
+        let price = ("spec.price_micros", "is required and must be at least 0.000001 (1 micro)");
+        assert_eq!(fields, [price, ("spec.hold_ms", "must be from 10 seconds to 1 hour")]);
+        assert_eq!(failure.code, reason::INVALID_REQUEST);
+        assert_eq!(failed(ApiError::Conflict("why".into())), refused(reason::STALE_ETAG, "why"));
+    }
+
+    #[test]
     fn doubts_are_those_of_a_creation() {
         let whole = v1::CampaignSpec { budget_micros: 500, end_ms: 90_000_000, ..wire() };
         let part = |budget_micros| v1::CampaignSpec { name: "c".into(), budget_micros, ..Default::default() };
         for doubtful in [whole, part(500)] {
             let doubts = doubts(&doubtful, 100).concat();
-            assert!(doubts.contains("`budget_micros` is only 500 micros"), "{doubts:?}");
+            assert!(doubts.contains("the budget is only 0.0005 (500 micros)"), "{doubts:?}");
         }
         assert_eq!(doubts(&part(0), 100), [""; 0], "what is not given is not doubted");
     }
@@ -659,7 +695,7 @@ mod tests {
         count(&mut response, 0, "a".into(), Imported::Created);
         count(&mut response, 1, "b".into(), Imported::Unchanged);
         for index in 2..202 {
-            count(&mut response, index, "c".into(), Imported::Failed("why".into()));
+            count(&mut response, index, "c".into(), refused(reason::WRONG_STATE, "why"));
             count(&mut response, index, "d".into(), Imported::Updated(Vec::new()));
         }
         assert_eq!((response.created, response.unchanged, response.failed, response.updated), (1, 1, 200, 200));

@@ -48,13 +48,7 @@ pub(super) fn spec(spec: Option<&v1::OperationSpec>) -> Result<&v1::OperationSpe
     bad.check(
         timeout_ms == 0 || STEP_TIMEOUT_MS.contains(&timeout_ms),
         || "spec.step_timeout_ms".into(),
-        || {
-            format!(
-                "must be 0 or from {} ms to {} ms, but is {timeout_ms} ms",
-                STEP_TIMEOUT_MS.start(),
-                STEP_TIMEOUT_MS.end()
-            )
-        },
+        || crate::words::outside(timeout_ms, *STEP_TIMEOUT_MS.start(), *STEP_TIMEOUT_MS.end()),
     );
     bad.finish()?;
     spec.ok_or_else(|| vec![FieldViolation::new("spec", "is missing")])

@@ -1,23 +1,26 @@
-//! Conversion of campaigns between the API and the book.
+//! Campaigns as the API receives and shows them.
 
 use std::collections::HashSet;
 
 use tonic_types::FieldViolation;
 
 use super::validate::Violations;
-use crate::{calendar, campaigns::CampaignView};
-use andante_api::v1;
+pub(super) use crate::wire_spec::to_wire;
+use crate::{
+    calendar,
+    campaigns::CampaignView,
+    wire_spec::{self, money, plays},
+    words,
+};
+use andante_api::{settings::SETTINGS, v1};
 use andante_campaign::{
-    limits::{
-        BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, FREQUENCY_WINDOW_DEFAULT_MS, HOLD_DEFAULT_MS, MARKETS_MAX,
-        MICROS_MAX, MIN_STREAM_DEFAULT_MS, SURFACES_MAX, TRACKS_MAX,
-    },
+    limits::{MARKETS_MAX, MICROS_MAX, SURFACES_MAX, TRACKS_MAX},
     proto,
-    spec::{FieldError, normalise},
+    spec::{FieldError, Limit},
     version::Version,
 };
 
-/// Settings for the book: defaults replace zeros as the .proto file says, and lists are sorted.
+/// Settings for the book, with their defaults.
 ///
 /// # Errors
 /// Mistakes that only the API's form allows: an unknown enum value, a repeated entry, a list that is too long.
@@ -34,122 +37,24 @@ pub(crate) fn from_wire(spec: &v1::CampaignSpec, now_ms: u64) -> Result<proto::S
             bad.check(false, || format!("{field}[{position}]"), || format!("{entry:?} is listed more than once"));
         }
     }
-    let billable = match v1::BillableKind::try_from(spec.billable) {
-        Ok(v1::BillableKind::Unspecified | v1::BillableKind::Stream) => proto::Kind::Stream,
-        Ok(v1::BillableKind::Impression) => proto::Kind::Impression,
-        Err(_) => {
-            bad.check(
-                false,
-                || "spec.billable".into(),
-                || format!("must be IMPRESSION or STREAM, but is {}", spec.billable),
-            );
-            proto::Kind::Unspecified
-        }
-    };
-    let counts_plays = spec.goal_plays > 0;
-    let money = [
-        ("budget_micros", spec.budget_micros),
-        ("price_micros", spec.price_micros),
-        ("daily_cap_micros", spec.daily_cap_micros),
-    ];
-    for (field, micros) in money {
-        let why = || {
-            "can't be combined with `goal_plays`, because a campaign has either money or a goal in plays from its creation on".into()
+    let why = || format!("must be IMPRESSION or STREAM, but is {}", spec.billable);
+    bad.check(v1::BillableKind::try_from(spec.billable).is_ok(), || "spec.billable".into(), why);
+    for setting in SETTINGS.iter().filter(|setting| !setting.applies_to(spec)) {
+        let why = || match spec.goal_plays {
+            0 => "needs a goal in plays, but this campaign has a budget".into(),
+            _ => "can't be combined with a goal in plays, because a campaign has either money or a goal".into(),
         };
-        bad.check(!counts_plays || micros == 0, || format!("spec.{field}"), why);
+        bad.check(!setting.is_set(spec), || format!("spec.{}", setting.field), why);
     }
     for (field, plays) in [("goal_plays", spec.goal_plays), ("daily_cap_plays", spec.daily_cap_plays)] {
         bad.check(plays <= MICROS_MAX, || format!("spec.{field}"), || format!("must be at most {MICROS_MAX}"));
     }
-    let why = || "needs `goal_plays`. A campaign with a budget has `daily_cap_micros` instead".into();
-    bad.check(counts_plays || spec.daily_cap_plays == 0, || "spec.daily_cap_plays".into(), why);
     let zone = calendar::zone(&spec.time_zone);
     bad.check(zone.is_ok(), || "spec.time_zone".into(), || zone.clone().err().unwrap_or_default());
     bad.finish()?;
     // Each zone has one spelling, and that of UTC is empty.
     let time_zone = zone.ok().and_then(|zone| zone.iana_name().filter(|name| *name != "UTC").map(str::to_owned));
-
-    fn or<T: PartialEq + Default>(value: T, default: T) -> T {
-        if value == T::default() { default } else { value }
-    }
-    let window_ms = match (spec.frequency_cap, spec.frequency_window_ms) {
-        (1.., 0) => FREQUENCY_WINDOW_DEFAULT_MS,
-        (_, window_ms) => window_ms,
-    };
-    let mut spec = proto::Spec {
-        name: spec.name.clone(),
-        owner: spec.owner.clone(),
-        labels: spec.labels.clone(),
-        tracks: spec.track_ids.clone(),
-        surfaces: spec.surfaces.clone(),
-        markets: spec.markets.clone(),
-        start_ms: or(spec.start_ms, now_ms),
-        end_ms: spec.end_ms,
-        budget_micros: if counts_plays { spec.goal_plays } else { spec.budget_micros },
-        price_micros: if counts_plays { 1 } else { spec.price_micros },
-        daily_cap_micros: if counts_plays { spec.daily_cap_plays } else { spec.daily_cap_micros },
-        counts_plays,
-        time_zone: time_zone.unwrap_or_default(),
-        display_name: spec.display_name.clone(),
-        late_window_ms: spec.late_window_ms.unwrap_or(0),
-        billable: billable as i32,
-        min_stream_ms: or(spec.min_stream_ms, MIN_STREAM_DEFAULT_MS),
-        hold_ms: or(spec.hold_ms, HOLD_DEFAULT_MS),
-        relevance_floor: spec.relevance_floor,
-        relative_floor: spec.relative_floor,
-        boost_cap: or(spec.boost_cap, BOOST_CAP_DEFAULT),
-        frequency_cap: spec.frequency_cap,
-        frequency_window_ms: window_ms,
-        expected_billable_share: or(spec.expected_billable_share, BILLABLE_SHARE_DEFAULT),
-    };
-    normalise(&mut spec);
-    Ok(spec)
-}
-
-/// Settings for the API.
-pub(crate) fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
-    let billable = match spec.billable() {
-        proto::Kind::Impression => v1::BillableKind::Impression,
-        proto::Kind::Stream => v1::BillableKind::Stream,
-        _ => v1::BillableKind::Unspecified,
-    };
-    v1::CampaignSpec {
-        name: spec.name.clone(),
-        owner: spec.owner.clone(),
-        labels: spec.labels.clone(),
-        track_ids: spec.tracks.clone(),
-        surfaces: spec.surfaces.clone(),
-        markets: spec.markets.clone(),
-        start_ms: spec.start_ms,
-        end_ms: spec.end_ms,
-        budget_micros: money(spec, spec.budget_micros),
-        price_micros: money(spec, spec.price_micros),
-        daily_cap_micros: money(spec, spec.daily_cap_micros),
-        goal_plays: plays(spec, spec.budget_micros),
-        daily_cap_plays: plays(spec, spec.daily_cap_micros),
-        time_zone: spec.time_zone.clone(),
-        display_name: spec.display_name.clone(),
-        late_window_ms: Some(spec.late_window_ms),
-        billable: billable as i32,
-        min_stream_ms: spec.min_stream_ms,
-        hold_ms: spec.hold_ms,
-        relevance_floor: spec.relevance_floor,
-        relative_floor: spec.relative_floor,
-        boost_cap: spec.boost_cap,
-        frequency_cap: spec.frequency_cap,
-        frequency_window_ms: spec.frequency_window_ms,
-        expected_billable_share: spec.expected_billable_share,
-    }
-}
-
-/// An amount of the book if it is money, and otherwise 0.
-fn money(spec: &proto::Spec, amount: u64) -> u64 {
-    if spec.counts_plays { 0 } else { amount }
-}
-
-/// An amount of the book if it is a number of plays, and otherwise 0.
-fn plays(spec: &proto::Spec, amount: u64) -> u64 {
-    if spec.counts_plays { amount } else { 0 }
+    Ok(proto::Spec { time_zone: time_zone.unwrap_or_default(), ..wire_spec::to_book(spec, now_ms) })
 }
 
 /// A campaign for the API, as it stands now.
@@ -218,7 +123,15 @@ pub(crate) fn state_from_wire(state: v1::CampaignState) -> Option<proto::State> 
 /// Errors of the core, with the API's names of the fields.
 pub(crate) fn violations(errors: Vec<FieldError>) -> Vec<FieldViolation> {
     let wire_name = |field| if field == "tracks" { "track_ids" } else { field };
-    errors.into_iter().map(|e| FieldViolation::new(format!("spec.{}", wire_name(e.field)), e.reason)).collect()
+    let violation = |FieldError { field, reason, limit }| {
+        let why = match limit {
+            Some(Limit::Micros(micros)) => format!("{reason} {}", words::amount(micros)),
+            Some(Limit::RangeMs(min_ms, max_ms)) => format!("{reason} {}", words::lengths(min_ms, max_ms)),
+            None => reason,
+        };
+        FieldViolation::new(format!("spec.{}", wire_name(field)), why)
+    };
+    errors.into_iter().map(violation).collect()
 }
 
 /// The first repeated entry, with its position.
@@ -279,6 +192,8 @@ mod tests {
             ("spec.markets[1]", |s| s.markets = vec!["SE".into(), "SE".into()]),
             ("spec.surfaces[1]", |s| s.surfaces = vec!["mix".into(), "mix".into()]),
             ("spec.billable", |s| s.billable = 3),
+            ("spec.daily_cap_plays", |s| s.daily_cap_plays = 1),
+            ("spec.price_micros", |s| (s.goal_plays, s.budget_micros) = (5, 0)),
         ];
         for (field, change) in table {
             let mut spec = wire();

@@ -2,7 +2,7 @@
 
 use tonic_types::FieldViolation;
 
-use crate::router::ScoreCall;
+use crate::{router::ScoreCall, words};
 use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, QUOTES_MAX, v1};
 use andante_campaign::{
     limits::{
@@ -126,7 +126,7 @@ fn check_hold(bad: &mut Violations, hold_ms: u64) {
     bad.check(
         hold_ms == 0 || (REQUEST_HOLD_MIN_MS..=HOLD_MAX_MS).contains(&hold_ms),
         || "hold_ms".into(),
-        || format!("must be 0 or from {REQUEST_HOLD_MIN_MS} ms to {HOLD_MAX_MS} ms, but is {hold_ms} ms"),
+        || words::outside(hold_ms, REQUEST_HOLD_MIN_MS, HOLD_MAX_MS),
     );
 }
 
@@ -275,7 +275,7 @@ pub(crate) fn watch(request: &v1::WatchPacingRequest) -> Result<u64, Vec<FieldVi
     bad.check(
         (WATCH_MIN_MS..=WATCH_MAX_MS).contains(&interval_ms),
         || "interval_ms".into(),
-        || format!("must be 0 or from {WATCH_MIN_MS} ms to {WATCH_MAX_MS} ms, but is {interval_ms} ms"),
+        || words::outside(interval_ms, WATCH_MIN_MS, WATCH_MAX_MS),
     );
     bad.finish().map(|()| interval_ms)
 }

@@ -6,6 +6,9 @@ use andante_campaign::{
     proto::{Kind, Spec},
     spec::shortest_hold_ms,
 };
+use andante_files::value::{length_text, money_text};
+
+use crate::words::amount;
 
 /// Campaigns that can deliver less than this share of their budget get a warning.
 const DELIVERABLE: f64 = 0.99;
@@ -72,13 +75,11 @@ fn odd_track(spec: &Spec) -> Option<String> {
 /// A daily cap with which the budget cannot be spent. A flight can begin and end in the middle of a day.
 fn low_cap(spec: &Spec) -> Option<String> {
     let days = spec.end_ms.saturating_sub(spec.start_ms).div_ceil(DAY_MS);
-    let (at_most, unit) =
-        (spec.daily_cap_micros.saturating_mul(days), if spec.counts_plays { "plays" } else { "micros" });
+    let at_most = spec.daily_cap_micros.saturating_mul(days);
     (spec.daily_cap_micros > 0 && at_most < spec.budget_micros).then(|| {
-        format!(
-            "the daily cap allows only about {at_most} {unit} during the flight, but the campaign has {} {unit}",
-            spec.budget_micros
-        )
+        let shown = |amount| if spec.counts_plays { format!("{amount} plays") } else { money_text(amount) };
+        let (at_most, budget) = (shown(at_most), shown(spec.budget_micros));
+        format!("the daily cap allows only about {at_most} during the flight, but the campaign has {budget}")
     })
 }
 
@@ -87,7 +88,7 @@ fn seconds_of_stream(spec: &Spec) -> Option<String> {
     (min_ms < SHORT_STREAM_MS).then(|| {
         let meant_ms = min_ms * 1_000;
         format!(
-            "`min_stream_ms` is only {min_ms} ms, so nearly every play counts as a stream. If you meant {min_ms} \
+            "the minimum stream is only {min_ms} ms, so nearly every play counts as a stream. If you meant {min_ms} \
              seconds, write {meant_ms}"
         )
     })
@@ -98,7 +99,7 @@ fn seconds_of_window(spec: &Spec) -> Option<String> {
     let in_seconds = spec.frequency_cap > 0 && window_ms <= 7 * DAY_S && window_ms.is_multiple_of(DAY_S);
     in_seconds.then(|| {
         let (hours, meant_ms) = (window_ms / 3_600, window_ms * 1_000);
-        format!("`frequency_window_ms` is only {window_ms} ms. If you meant {hours} hours, write {meant_ms}")
+        format!("the frequency window is only {window_ms} ms. If you meant {hours} hours, write {meant_ms}")
     })
 }
 
@@ -106,19 +107,17 @@ fn seconds_of_window(spec: &Spec) -> Option<String> {
 fn small_amount(spec: &Spec) -> Option<String> {
     let Spec { budget_micros, price_micros, .. } = *spec;
     // Zero: not given.
-    let (field, micros) = if spec.counts_plays {
+    let (title, micros) = if spec.counts_plays {
         return None;
     } else if (1..SMALL_BUDGET_MICROS).contains(&budget_micros) {
-        ("budget_micros", budget_micros)
+        ("budget", budget_micros)
     } else if (1..SMALL_PRICE_MICROS).contains(&price_micros) {
-        ("price_micros", price_micros)
+        ("price", price_micros)
     } else {
         return None;
     };
-    Some(format!(
-        "`{field}` is only {micros} micros. If you meant {micros} whole units of the currency, use {} micros",
-        micros * 1_000_000
-    ))
+    let (given, meant) = (amount(micros), amount(micros * 1_000_000));
+    Some(format!("the {title} is only {given}. If you meant {micros} whole units of the currency, use {meant}"))
 }
 
 /// Money that pays for no delivery: nearly all of it, if the price is that of a thousand, or a rest.
@@ -126,20 +125,21 @@ fn unspent(spec: &Spec) -> Option<String> {
     let Spec { budget_micros, price_micros, .. } = *spec;
     let (deliveries, rest_micros) = (budget_micros / price_micros, budget_micros % price_micros);
     if deliveries < FEW_DELIVERIES && price_micros >= 1_000 {
-        let (meant_micros, noun) = (price_micros / 1_000, if deliveries == 1 { "delivery" } else { "deliveries" });
+        let (price, meant) = (money_text(price_micros), amount(price_micros / 1_000));
+        let noun = if deliveries == 1 { "delivery" } else { "deliveries" };
         return Some(format!(
-            "the budget pays for only {deliveries} {noun}, because `price_micros` is {price_micros} micros. If that is \
-             the price of a thousand deliveries, use {meant_micros} micros"
+            "the budget pays for only {deliveries} {noun}, because the price is {price}. If that is the price of a \
+             thousand deliveries, use {meant}"
         ));
     }
     // A rest that matters, or an amount that was rounded down by a program.
     let matters = rest_micros > budget_micros / 1_000 || price_micros - rest_micros <= price_micros / 100;
     let whole_micros = budget_micros - rest_micros + price_micros;
     (rest_micros > 0 && matters && whole_micros <= MICROS_MAX).then(|| {
-        let more = deliveries + 1;
+        let (rest, whole, more) = (money_text(rest_micros), amount(whole_micros), deliveries + 1);
         format!(
-            "`budget_micros` is not a multiple of the price, so {rest_micros} micros can't be spent. A budget of \
-             {whole_micros} micros pays for exactly {more} deliveries"
+            "the budget is not a multiple of the price, so {rest} can't be spent. A budget of {whole} pays for exactly \
+             {more} deliveries"
         )
     })
 }
@@ -148,16 +148,17 @@ fn unspent(spec: &Spec) -> Option<String> {
 fn short_hold(spec: &Spec) -> Option<String> {
     let Spec { hold_ms, min_stream_ms, .. } = *spec;
     let (shortest_ms, usual_ms) = (shortest_hold_ms(spec), USUAL_TRACK_MS + REPORTING_MS);
+    let [hold, min_stream, shortest, usual, default] =
+        [hold_ms, min_stream_ms, shortest_ms, usual_ms, HOLD_DEFAULT_MS].map(length_text);
     if hold_ms < shortest_ms {
         Some(format!(
-            "no stream can be billed, because `hold_ms` is {hold_ms} ms and a play must last {min_stream_ms} ms to \
-             count as a stream. Use a hold time of at least {shortest_ms} ms"
+            "no stream can be billed, because the hold time is {hold} and a play must last {min_stream} to count as a \
+             stream. Use a hold time of at least {shortest}"
         ))
     } else if spec.billable() == Kind::Stream && hold_ms < usual_ms {
         Some(format!(
-            "`hold_ms` is {hold_ms} ms, which is shorter than a typical track. A stream that is reported when the \
-             track ends will not be billed. Use at least {usual_ms} ms, or {HOLD_DEFAULT_MS} ms if tracks are queued \
-             half an hour ahead"
+            "the hold time is {hold}, which is shorter than a typical track. A stream that is reported when the track \
+             ends will not be billed. Use at least {usual}, or {default} if tracks are queued half an hour ahead"
         ))
     } else {
         None
@@ -226,11 +227,11 @@ mod tests {
             (|s| s.min_stream_ms = 30, "30 seconds, write 30000"),
             (|s| (s.frequency_cap, s.frequency_window_ms) = (3, 86_400), "24 hours, write 86400000"),
             (|s| (s.frequency_cap, s.frequency_window_ms) = (3, 604_800), "168 hours, write 604800000"),
-            (|s| (s.budget_micros, s.price_micros) = (5_000, 2), "use 5000000000 micros"),
-            (|s| s.price_micros = 2, "use 2000000 micros"),
-            (|s| s.price_micros = 20_000_000, "use 20000 micros"),
-            (|s| (s.budget_micros, s.price_micros) = (8_199_999, 100_000), "8200000 micros pays for exactly 82"),
-            (|s| (s.budget_micros, s.price_micros) = (8_150_000, 100_000), "8200000 micros pays for exactly 82"),
+            (|s| (s.budget_micros, s.price_micros) = (5_000, 2), "use 5000.00 (5000000000 micros)"),
+            (|s| s.price_micros = 2, "use 2.00 (2000000 micros)"),
+            (|s| s.price_micros = 20_000_000, "use 0.02 (20000 micros)"),
+            (|s| (s.budget_micros, s.price_micros) = (8_199_999, 100_000), "8.20 (8200000 micros) pays for exactly 82"),
+            (|s| (s.budget_micros, s.price_micros) = (8_150_000, 100_000), "8.20 (8200000 micros) pays for exactly 82"),
         ];
         for (change, expected) in table {
             let mut doubtful = hour.clone();
@@ -294,7 +295,7 @@ mod tests {
     #[test]
     fn a_hold_time_shorter_than_a_usual_track_is_warned_about_with_one_that_works() {
         let text = warnings(&spec(3_600_000, 60_000, 0.5)).concat();
-        assert!(text.starts_with("`hold_ms` is 60000 ms") && text.contains("at least 245000 ms"), "{text}");
+        assert!(text.starts_with("the hold time is 1 minute") && text.contains("at least 245 seconds"), "{text}");
         assert_eq!(warnings(&spec(3_600_000, 245_000, 0.5)), [""; 0]);
         let impressions = Spec { billable: Kind::Impression.into(), ..spec(3_600_000, 60_000, 0.5) };
         assert_eq!(warnings(&impressions), [""; 0]);
@@ -303,6 +304,6 @@ mod tests {
     #[test]
     fn a_hold_time_with_which_nothing_bills_is_warned_about_with_one_that_works() {
         let text = warnings(&spec(3_600_000, 10_000, 0.5)).concat();
-        assert!(text.starts_with("no stream can be billed") && text.contains("at least 35000 ms"), "{text}");
+        assert!(text.starts_with("no stream can be billed") && text.contains("at least 35 seconds"), "{text}");
     }
 }

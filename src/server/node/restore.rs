@@ -197,12 +197,14 @@ impl Node {
             let campaign = CampaignBackup::decode(&bytes[..]).ok();
             let name = campaign.as_ref().and_then(|c| c.campaign.as_ref()?.spec.as_ref()).map(|spec| &spec.name);
             let shard = name.map(|name| self.host.shard_of(campaign_key(name)));
-            let is_newer = |campaign: &Campaign| {
-                let needed = campaign.spec.as_ref().and_then(feature::needed_by);
-                needed.is_some() || campaign.creator.is_some() || !campaign.archive.is_empty()
+            let needed = |campaign: &Campaign| {
+                let by_setting = campaign.spec.as_ref().and_then(|spec| feature::needed_by(spec, level));
+                let has_history = campaign.creator.is_some() || !campaign.archive.is_empty();
+                by_setting.map(|setting| setting.level).max(has_history.then_some(feature::HISTORY))
             };
-            if level < feature::HISTORY && campaign.iter().flat_map(|backup| &backup.campaign).any(is_newer) {
-                let why = format!("this backup needs a cluster of feature level {}", feature::HISTORY);
+            let needed = campaign.as_ref().and_then(|backup| needed(backup.campaign.as_ref()?));
+            if let Some(needed) = needed.filter(|needed| *needed > level) {
+                let why = format!("this backup needs a cluster of feature level {needed}");
                 return Err(RestoreError::NotRestorable(why));
             }
             match shard.zip(campaign) {

@@ -34,10 +34,7 @@ pub(super) fn leader(group: GroupId, reports: &Reports) -> Option<Led<'_>> {
 fn late(nodes: &[NodeId], (leads, group, led): Led<'_>, reports: &Reports) -> Option<String> {
     nodes.iter().filter(|node| **node != leads).find_map(|node| {
         match reports.get(node) {
-            Some(Err(why)) => {
-                let why = why.strip_prefix(&format!("node {node} at ")).unwrap_or(why);
-                return Some(format!("node {node} does not answer: {why}"));
-            }
+            Some(Err(why)) => return Some(format!("node {node} does not answer: {why}")),
             Some(Ok(report)) if report.disk_low && !led.voters.contains(node) => {
                 return Some(format!("node {node} has almost no free disk space"));
             }

@@ -6,6 +6,7 @@ use crate::shared::{
     look::{self, counted},
     output::Output,
     time, typed,
+    wording::Wording,
 };
 use andante_api::v1::{ListCampaignChangesRequest, ListCampaignChangesResponse};
 
@@ -32,7 +33,11 @@ fn table(log: &ListCampaignChangesResponse) -> String {
             format!("{} ({})", change.author, change.token_id)
         };
         let how = if change.imported { " by import" } else { "" };
-        table.add_row([time::show(change.at_ms / 1_000 * 1_000), format!("{who}{how}"), what(change).join("\n")]);
+        table.add_row([
+            time::show(change.at_ms / 1_000 * 1_000),
+            format!("{who}{how}"),
+            what(change, &Wording::default()).join("\n"),
+        ]);
     }
     match log.omitted {
         0 => table.to_string(),

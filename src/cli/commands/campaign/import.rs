@@ -37,7 +37,7 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
         file::warn_of_cut(lines.len(), output);
     }
     let imported = carry_out(&args.common.client()?, checked, args.dry_run, output).await?;
-    warn(output, &wording, &imported.warnings);
+    warn(output, &imported.warnings);
     output.result(&imported, |imported| describe(imported, &lines, &wording))?;
     let changed = if args.dry_run { 0 } else { imported.result.created + imported.result.updated };
     Ok(match (imported.result.failed, changed) {
@@ -92,7 +92,7 @@ mod tests {
             created: 2,
             unchanged: 1,
             failed: 2,
-            failures: vec![ImportFailure { index: 0, name: "x".into(), reason: "no".into() }],
+            failures: vec![ImportFailure { index: 0, name: "x".into(), reason: "no".into(), ..Default::default() }],
             updated: 1,
             changes: vec![ImportChange { index: 1, name: "y".into(), changes: vec![change] }],
             kept_newer: 0,

@@ -86,16 +86,17 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
         }
     };
     let Settings { spec, fields, file_names, .. } = &mut change.settings;
-    if !file_names.is_empty() && older::has_defaults(spec, fields) && older::is_older(&client, names.iter()).await? {
-        older::omit_defaults(spec, fields);
+    if !file_names.is_empty() {
+        older::omit_defaults(older::level(&client).await?, spec, fields);
     }
     if is_one && !targets.dry_run {
         let (updated, notes) = change.make(&client, &names[0]).await?;
-        warn(output, &wording, &notes);
-        warn(output, &wording, &updated.warnings);
+        warn(output, &notes);
+        warn(output, &updated.warnings);
         output.result(&updated, |updated| {
             let mut lines: Vec<String> = updated.campaign.iter().map(describe).collect();
-            lines.extend(changes::lines(&updated.changes).iter().map(|line| format!("changed        {line}")));
+            lines
+                .extend(changes::lines(&updated.changes, &wording).iter().map(|line| format!("changed        {line}")));
             lines.join("\n")
         })?;
         return Ok(ExitCode::SUCCESS);
@@ -109,7 +110,7 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
             } else {
                 change.make(&client, &name).await?.0.changes
             };
-            let lines = changes::lines(&changes);
+            let lines = changes::lines(&changes, &change.wording);
             let result = if lines.is_empty() { "unchanged".to_owned() } else { lines.join("; ") };
             anyhow::Ok(Done { result, is_change: !lines.is_empty() })
         }
@@ -187,7 +188,7 @@ impl Change {
         };
         let mut result = import::check(client, vec![campaign]).await?;
         match result.failures.pop() {
-            Some(failure) => Err(Failure::new(REFUSED, self.wording.text(&failure.reason)).into()),
+            Some(failure) => Err(Failure::new(REFUSED, self.wording.import_failure(&failure)).into()),
             None => Ok(result.changes.pop().map_or_else(Vec::new, |change| change.changes)),
         }
     }

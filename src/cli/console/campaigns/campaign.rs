@@ -12,10 +12,11 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::{
-    PART_MAX, read_report,
+    PART_MAX,
+    figures::figures,
+    read_report,
     results::Results,
     row::{Row, unit},
-    settings::{figures, settings},
     spend::{Flight, Panel},
 };
 use crate::{
@@ -147,7 +148,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         results: (2..REPORTS.len()).filter_map(|at| Some(results(at, rows(at)?))).collect(),
         lift: data.lift.as_ref().map(|lift| lift::Account::new(lift, "this campaign")),
         changes: data.changes.as_ref().map(|log| Log::new(log, &spec.time_zone)),
-        settings: settings(&spec, unit),
+        settings: crate::console::settings::listed(&spec, &visit.info.currency),
     };
     Ok(visit.show_live(Section::Campaigns, &page.row.title, &page, &data))
 }
@@ -218,7 +219,7 @@ impl Log {
         let entry = |change: &CampaignChange| {
             let who = if change.author.is_empty() { String::new() } else { format!("by {}", change.author) };
             let how = if change.imported { " in an import" } else { "" };
-            let what = changes::what(change).iter().map(|line| line.replacen(" -> ", " → ", 1)).collect();
+            let what = changes::what(change, &crate::console::settings::wording());
             (text::time(change.at_ms, time_zone), format!("{who}{how}"), what)
         };
         Self {

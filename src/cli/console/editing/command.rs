@@ -1,9 +1,11 @@
 //! The command that creates or updates a campaign like a form.
 
-use andante_api::v1::CampaignSpec;
+use andante_api::{
+    settings::{Kind, Setting},
+    v1::CampaignSpec,
+};
 use andante_files::value;
 
-use super::settings::Setting;
 use crate::{
     console::text,
     shared::{campaign::sheet::setting_text, time},
@@ -23,7 +25,7 @@ impl Command {
         let mut in_file = serde_json::Map::new();
         for setting in settings.iter().filter(|setting| setting.field != "name") {
             match option_value(setting, spec) {
-                Some(value) => arguments.extend(option(setting.name, &value)),
+                Some(value) => arguments.extend(option(setting.option, &value)),
                 None => drop(in_file.insert(setting.field.into(), serde_json::json!(spec)[setting.field].take())),
             }
         }
@@ -48,13 +50,14 @@ pub(crate) fn option(name: &str, value: &str) -> Vec<String> {
 fn option_value(setting: &Setting, spec: &CampaignSpec) -> Option<String> {
     if let Some(entries) = setting.entries(spec).filter(|entries| !entries.is_empty()) {
         let joined = entries.join(",");
-        let has_plain_keys = setting.field != "labels" || spec.labels.keys().all(|key| !key.contains('='));
+        let has_plain_keys =
+            !matches!(setting.kind, Kind::Labels(labels) if labels.of(spec).keys().any(|key| key.contains('=')));
         return (has_plain_keys && value::list(&joined) == entries).then_some(joined);
     }
-    Some(match (setting.moment_ms(spec), setting.length_ms(spec)) {
-        (Some(ms), _) => time::show(ms),
-        (_, Some(ms @ 1..)) => time::length(ms),
-        _ if setting.field == "billable" => setting.typed(spec),
-        _ => setting_text(spec, setting.field),
+    Some(match setting.kind {
+        Kind::Start(field) | Kind::End(field) => time::show(*field.of(spec)),
+        Kind::Duration(field) if setting.is_set(spec) => time::length(*field.of(spec)),
+        Kind::Billable(_) => setting_text(spec, setting).to_lowercase(),
+        _ => setting_text(spec, setting),
     })
 }

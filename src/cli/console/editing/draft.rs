@@ -5,19 +5,16 @@
 
 use andante_api::{
     json::{token_from_text, token_to_text},
+    settings::{Group, Kind, Presence, SETTINGS, Setting},
     v1::{Campaign, CampaignSpec},
 };
 use andante_server::handlers::{Review, review_new, review_update, setting_changes};
 use prost::Message as _;
 use tonic_types::FieldViolation;
 
-use super::{
-    command::Command,
-    control::Errors,
-    settings::{self, Group, Setting},
-};
+use super::{command::Command, control::Errors};
 use crate::{
-    console::fields::Fields,
+    console::{fields::Fields, settings},
     shared::{
         campaign::{
             file::tidy,
@@ -64,7 +61,8 @@ impl Draft {
 
     pub(super) fn of_campaign(campaign: &Campaign) -> Self {
         let spec = campaign.spec.clone().unwrap_or_default();
-        let typed = settings::offered(Some(&spec)).map(|setting| (setting.name.to_owned(), setting.typed(&spec)));
+        let typed =
+            settings::offered(Some(&spec)).map(|setting| (setting.option.to_owned(), settings::typed(setting, &spec)));
         let typed = Fields(typed.collect());
         Self {
             typed,
@@ -81,8 +79,11 @@ impl Draft {
             let damaged = || Failure::usage("the form is incomplete. Open the campaign's form again");
             Self::of_campaign(&base.filter(|base| base.spec.is_some()).ok_or_else(damaged)?)
         };
-        for setting in draft.offered().filter(|setting| form.0.iter().any(|(name, _)| name == setting.name)) {
-            draft.typed = draft.typed.with(setting.name, &form.get(setting.name).replace("\r\n", "\n"));
+        let existing = draft.base_spec().cloned();
+        for setting in
+            settings::offered(existing.as_ref()).filter(|setting| form.0.iter().any(|(name, _)| name == setting.option))
+        {
+            draft.typed = draft.typed.with(setting.option, &form.get(setting.option).replace("\r\n", "\n"));
         }
         Ok(draft)
     }
@@ -96,15 +97,17 @@ impl Draft {
         self.base.as_ref()?.spec.as_ref()
     }
 
-    pub(super) fn offered(&self) -> impl Iterator<Item = &'static Setting> + use<> {
+    pub(super) fn offered(&self) -> impl Iterator<Item = &'static Setting> {
         settings::offered(self.base_spec())
     }
 
     /// The settings whose inputs differ from those of the untouched form.
     fn touched(&self) -> Vec<&'static Setting> {
-        let is_touched = |setting: &&Setting| match (self.base_spec(), self.typed.get(setting.name)) {
-            (Some(base), typed) => typed != setting.typed(base).trim(),
-            (None, typed) => !matches!((setting.field, typed), (_, "") | ("time_zone", "UTC") | ("billable", "stream")),
+        let is_touched = |setting: &&Setting| match (self.base_spec(), self.typed.get(setting.option)) {
+            (Some(base), typed) => typed != settings::typed(setting, base).trim(),
+            (None, typed) => {
+                !matches!((setting.kind, typed), (_, "") | (Kind::TimeZone(_), "UTC") | (Kind::Billable(_), "stream"))
+            }
         };
         self.offered().filter(is_touched).collect()
     }
@@ -113,7 +116,7 @@ impl Draft {
     pub(super) fn rebased(&self, current: &Campaign) -> Self {
         let mut draft = Self::of_campaign(current);
         for setting in self.touched() {
-            draft.typed = draft.typed.with(setting.name, self.typed.get(setting.name));
+            draft.typed = draft.typed.with(setting.option, self.typed.get(setting.option));
         }
         draft
     }
@@ -132,7 +135,7 @@ impl Draft {
             Ok(_) => {}
             Err(violations) => add_violations(&mut errors, &violations),
         }
-        errors.entries.sort_by_key(|(name, _)| settings::SETTINGS.iter().position(|setting| setting.name == *name));
+        errors.entries.sort_by_key(|(name, _)| SETTINGS.iter().position(|setting| setting.option == *name));
         Err(errors)
     }
 
@@ -140,20 +143,20 @@ impl Draft {
         let (mut spec, mut errors) =
             (CampaignSpec { time_zone: "UTC".into(), ..Default::default() }, Errors::default());
         // The dates need the time zone, even if it was not touched.
-        let zone = self.offered().filter(|setting| setting.field == "time_zone");
+        let zone = self.offered().filter(|setting| matches!(setting.kind, Kind::TimeZone(_)));
         for setting in zone.chain(touched.iter().copied()) {
-            let typed = self.typed.get(setting.name);
+            let typed = self.typed.get(setting.option);
             if let Err(why) = parse_one(setting, typed, context, &mut spec) {
-                errors.add(setting.name, &format!("{}: {why}", setting.label));
+                errors.add(setting.option, &format!("{}: {why}", setting.label));
             }
         }
         let is_new = self.base.is_none();
         let needs_money = is_new && self.typed.get("goal-plays").is_empty();
-        for setting in self.offered().filter(|setting| self.typed.get(setting.name).is_empty()) {
-            if setting.is_required(is_new) {
-                errors.add(setting.name, &format!("{}: this is required", setting.label));
-            } else if needs_money && matches!(setting.field, "budget_micros" | "price_micros") {
-                errors.add(setting.name, &format!("{}: this is required without a goal in plays", setting.label));
+        for setting in self.offered().filter(|setting| self.typed.get(setting.option).is_empty()) {
+            if settings::is_required(setting, is_new) {
+                errors.add(setting.option, &format!("{}: this is required", setting.label));
+            } else if needs_money && (setting.group, setting.presence) == (Group::Money, Presence::Lasting) {
+                errors.add(setting.option, &format!("{}: this is required without a goal in plays", setting.label));
             }
         }
         match self.base_spec() {
@@ -171,13 +174,14 @@ impl Draft {
         let Some(base) = self.base_spec() else { return errors };
         let theirs = setting_changes(base, current);
         for setting in plan.changed().filter(|setting| theirs.iter().any(|change| change.field == setting.field)) {
-            let [was, is, yours] = [base, current, &plan.review.spec].map(|spec| setting.shown(spec, currency));
+            let [was, is, yours] =
+                [base, current, &plan.review.spec].map(|spec| settings::shown(setting, spec, currency));
             let error = format!(
                 "{}: somebody else changed this from “{was}” to “{is}” while you were editing. You entered \
                  “{yours}”",
                 setting.label
             );
-            errors.add(setting.name, &error);
+            errors.add(setting.option, &error);
         }
         errors
     }
@@ -203,23 +207,27 @@ impl Plan {
 }
 
 /// An empty input leaves the setting at 0, which means its default.
-fn parse_one(setting: &Setting, typed: &str, context: Context<'_>, spec: &mut CampaignSpec) -> Result<(), String> {
+fn parse_one(
+    setting: &'static Setting,
+    typed: &str,
+    context: Context<'_>,
+    spec: &mut CampaignSpec,
+) -> Result<(), String> {
     if typed.is_empty() {
         return Ok(());
     }
     // A number alone would mean milliseconds, which nobody expects beside values such as `45 minutes`.
-    if setting.length_ms(spec).is_some() && time::duration(typed).is_err() {
+    if matches!(setting.kind, Kind::Duration(_)) && time::duration(typed).is_err() {
         return Err(format!("{typed:?} is not a length of time such as 30 seconds, 45 minutes or 1 day"));
     }
-    let (sign, currency) = (read_setting(setting.field, typed, context.origin_ms, spec)?, context.currency);
+    let (sign, currency) = (read_setting(setting, typed, context.origin_ms, spec)?, context.currency);
     if let Some(sign) = sign.filter(|sign| !currency.is_empty() && !may_be_same(sign, currency)) {
         return Err(format!("the amount is in {sign}, but the cluster's currency is {currency}"));
     }
-    let prefix = format!("{}: ", setting.field);
-    tidy(spec).map_err(|why| {
+    tidy(spec).map_err(|(_, why)| {
         // The next setting must not fail for the same reason.
-        (spec.markets, spec.surfaces) = (Vec::new(), Vec::new());
-        why.trim_start_matches(&prefix).replace('`', "\"")
+        (setting.copy)(&CampaignSpec::default(), spec);
+        why.replace('`', "\"")
     })
 }
 
@@ -230,7 +238,7 @@ fn add_violations(errors: &mut Errors, violations: &[FieldViolation]) {
     for FieldViolation { field, description, .. } in violations {
         let setting = settings::of_path(field);
         if is_complete || setting.is_some_and(|setting| matches!(setting.group, Group::Campaign | Group::Audience)) {
-            errors.add(setting.map_or("", |setting| setting.name), &wording.violation(field, description));
+            errors.add(setting.map_or("", |setting| setting.option), &wording.violation(field, description));
         }
     }
 }

@@ -2,9 +2,13 @@
 
 use std::borrow::Borrow;
 
-use andante_api::v1::{
-    self, BillableKind, Campaign, CampaignPhase, CampaignSpec, CampaignState, CreateCampaignRequest, FieldChange,
-    ImportCampaignsRequest, Role, UpdateCampaignRequest,
+use andante_api::{
+    reason,
+    settings::{Group, Kind, SETTINGS, Setting},
+    v1::{
+        self, BillableKind, Campaign, CampaignPhase, CampaignSpec, CampaignState, CreateCampaignRequest, FieldChange,
+        ImportCampaignsRequest, Role, UpdateCampaignRequest,
+    },
 };
 use askama::Template;
 use axum::{
@@ -16,16 +20,15 @@ use serde_json::json;
 
 use super::{
     campaign_link,
-    control::{Control, Errors},
+    control::{Control, Errors, Input},
     draft::{Context, Draft, Plan},
     require,
-    settings::{self, Group, Setting},
 };
 use crate::{
     console::{
         fields::{Fields, link},
         problem::Problem,
-        text,
+        settings, text,
         visit::{Answer, Section, Visit},
     },
     shared::{
@@ -200,10 +203,10 @@ async fn check(visit: &Visit, plan: &Plan, current: Option<&Campaign>) -> Result
     };
     let checked = visit.client.check_import(v1::CheckImportRequest { campaigns: vec![record] }).await?;
     let Some(failure) = checked.result.and_then(|mut result| result.failures.pop()) else { return Ok(()) };
-    Err(match failure.reason.strip_prefix('`').and_then(|reason| reason.split_once("`: ")) {
-        Some((path, why)) => Failure::invalid(vec![(path.to_owned(), why.to_owned())]),
-        None if failure.reason.starts_with("this name is taken") => taken(),
-        None => Failure::new(REFUSED, settings::wording().text(&failure.reason)),
+    Err(match failure.code.as_str() {
+        reason::ALREADY_EXISTS => taken(),
+        _ if failure.violations.is_empty() => Failure::new(REFUSED, failure.reason),
+        _ => Failure::invalid(failure.violations.into_iter().map(|one| (one.field, one.description)).collect()),
     })
 }
 
@@ -224,9 +227,7 @@ async fn apply(visit: &Visit, plan: &Plan, current: Option<&Campaign>, request_i
 fn errors_of(failure: Failure) -> Result<Errors, Problem> {
     let (wording, mut errors) = (settings::wording(), Errors::default());
     for (path, why) in failure.violations() {
-        // An error of the settings as a whole has no input whose label could precede it.
-        let error = if path == "spec" { wording.text(why) } else { wording.violation(path, why) };
-        errors.add(settings::of_path(path).map_or("", |setting| setting.name), &error);
+        errors.add(settings::of_path(path).map_or("", |setting| setting.option), &wording.violation(path, why));
     }
     match failure.code() {
         Some("UNAUTHENTICATED") => return Err(failure.into()),
@@ -272,16 +273,20 @@ fn place(draft: &Draft) -> Place {
 fn form_page(visit: &Visit, draft: &Draft, errors: Errors) -> FormPage {
     let (place, currency) = (place(draft), &visit.info.currency);
     let control = |setting: &Setting| Control {
-        name: setting.name,
-        label: match setting.group {
-            Group::Money if !currency.is_empty() => format!("{} ({currency})", setting.label),
+        name: setting.option,
+        label: match setting.kind {
+            Kind::Money(_) if !currency.is_empty() => format!("{} ({currency})", setting.label),
             _ => setting.label.to_owned(),
         },
         hint: setting.hint,
-        input: setting.input(),
-        is_required: setting.is_required(place.is_new),
-        value: draft.typed.get(setting.name).to_owned(),
-        error: errors.of(setting.name),
+        input: match setting.kind {
+            Kind::Tracks(_) => Input::Lines,
+            Kind::Billable(_) => Input::Choice(&[("stream", "Streams"), ("impression", "Impressions")]),
+            _ => Input::Line,
+        },
+        is_required: settings::is_required(setting, place.is_new),
+        value: draft.typed.get(setting.option).to_owned(),
+        error: errors.of(setting.option),
     };
     let controls = draft.offered().map(|setting| (setting.group, control(setting))).collect();
     FormPage { place, hidden: draft.hidden(), errors, controls }
@@ -293,19 +298,16 @@ fn review_page(visit: &Visit, draft: &Draft, plan: &Plan, current: Option<&Campa
     let change = |setting: &Setting| plan.review.changes.iter().find(|change| change.field == setting.field);
     let is_listed = |setting: &&Setting| match setting.group {
         _ if !place.is_new => change(setting).is_some(),
-        Group::Money => after.goal_plays == 0,
-        Group::Plays => after.goal_plays > 0,
         Group::More => plan.touched.contains(setting),
-        _ => true,
+        _ => setting.applies_to(after),
     };
     let row = |setting: &Setting| Row {
         label: setting.label,
-        before: before.map(|before| setting.shown(before, currency)).unwrap_or_default(),
-        after: setting.shown(after, currency),
-        detail: change(setting).filter(|_| setting.field == "track_ids").map(difference).unwrap_or_default(),
+        before: before.map(|before| settings::shown(setting, before, currency)).unwrap_or_default(),
+        after: settings::shown(setting, after, currency),
+        detail: change(setting).filter(|_| matches!(setting.kind, Kind::Tracks(_))).map(difference).unwrap_or_default(),
     };
-    let wording = settings::wording();
-    let mut warnings: Vec<String> = plan.review.warnings.iter().map(|why| text::sentence(&wording.text(why))).collect();
+    let mut warnings: Vec<String> = plan.review.warnings.iter().map(|why| text::sentence(why)).collect();
     if before.is_some_and(|before| before.time_zone != after.time_zone) {
         let [start, end] = [after.start_ms, after.end_ms].map(|ms| text::time(ms, &after.time_zone));
         warnings.push(format!("A new time zone does not move the flight. It runs from {start} to {end}."));
@@ -313,7 +315,7 @@ fn review_page(visit: &Visit, draft: &Draft, plan: &Plan, current: Option<&Campa
     ReviewPage {
         hidden: [draft.typed.0.clone(), draft.hidden()].concat(),
         errors,
-        rows: settings::SETTINGS.iter().filter(is_listed).map(row).collect(),
+        rows: SETTINGS.iter().filter(is_listed).map(row).collect(),
         reach: reach(after),
         warnings,
         command: plan.command(place.is_new).line(),

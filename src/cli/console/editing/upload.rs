@@ -18,20 +18,20 @@ use self::sent::{FILE_BYTES_MAX, File, Sent, arguments, fingerprint};
 use super::{
     campaign_link,
     control::{Control, Errors},
-    require, settings,
+    require,
 };
 use crate::{
     console::{
         missing::{shard_outage, unless_down},
         problem::Problem,
-        text,
+        settings, text,
         visit::{Answer, Section, Visit},
     },
     shared::{
         campaign::{
             bulk, file,
             import::{Checked, Imported, Options, Remark, carry_out},
-            sheet::Findings,
+            sheet::{Findings, Reading},
         },
         failure::{Failure, NOT_FOUND, REFUSED},
         json::Given,
@@ -51,18 +51,9 @@ const LISTED_MAX: usize = 100;
 const CALL_MAX: Duration = Duration::from_secs(60);
 const USE_THE_COMMAND: &str = "Split the file, or import it with the command `andante campaign import`";
 
-/// What the command's messages call the options, and what the form calls them.
-const OPTION_LABELS: [(&str, &str); 9] = [
-    ("Import the file with --time-zone, such as --time-zone ", "Enter a time zone below, such as "),
-    ("`campaign import` leaves a column out with --ignore-column", "You can enter it under “Columns to leave out”"),
-    ("the file: line", "line"),
-    ("Import with --update", "Tick “Update existing campaigns”"),
-    ("use --update --overwrite", "tick “Update existing campaigns” and “Overwrite newer changes”"),
-    ("use --overwrite", "tick “Overwrite newer changes”"),
-    ("--sheet selects", "The option “Sheet” selects"),
-    ("use `andante campaign update` with a later end", "give it a later end in its form"),
-    ("`", "\""),
-];
+/// The labels of the options that a failed record may need.
+const OPTION_LABELS: [(&str, &str); 2] =
+    [("update", "“Update existing campaigns”"), ("overwrite", "“Overwrite newer changes”")];
 
 /// Unpacking a workbook takes much more memory than its size, so a node reads one file at a time.
 static READING: Semaphore = Semaphore::const_new(1);
@@ -168,7 +159,8 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
     let fingerprint = fingerprint(file, &options, &versions);
     let is_applied = is_confirmed && sent.fields.get("fingerprint") == fingerprint;
 
-    let (wording, mut checked) = (Wording::of_form(&findings.file_names), Checked::default());
+    let labels = OPTION_LABELS.map(|(option, label)| (option.to_owned(), label.to_owned())).to_vec();
+    let (wording, mut checked) = (Wording::of_form(&labels).with_file(&findings.file_names), Checked::default());
     checked.findings = findings;
     let mut missing = Vec::new();
     for (campaign, index) in campaigns.into_iter().zip(0..) {
@@ -199,7 +191,7 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
         rows.extend(remarks.into_iter().take(LISTED_MAX).map(|Remark { index, name, text }| {
             let exists = versions.get(name).is_some_and(Option::is_some) || verdict == "Created";
             let (line, link) = (lines.get(index as usize).copied().unwrap_or(0), exists.then(|| campaign_link(name)));
-            let (name, text) = (shortened(name).into_owned(), in_form(&text).replace(" -> ", " → "));
+            let (name, text) = (shortened(name).into_owned(), in_form(&text));
             Row { line, name, link: link.unwrap_or_default(), verdict, tone, text }
         }));
     }
@@ -211,7 +203,7 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
         (tense("To skip", "Skipped"), skipped),
         (tense("With errors", "Failed"), result.failed),
     ];
-    let sentences = |all: &[String]| all.iter().map(|one| text::sentence(&in_form(&wording.text(one)))).collect();
+    let sentences = |all: &[String]| all.iter().map(|one| text::sentence(&in_form(one))).collect();
     let outcome = Outcome {
         is_applied,
         is_outdated: is_confirmed && !is_applied,
@@ -232,12 +224,12 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
 async fn read(file: File, options: Options, origin_ms: u64) -> anyhow::Result<(Vec<Given>, Findings)> {
     let place = READING.acquire().await?;
     let read = move || {
-        let (_place, title, reading) = (place, Path::new("the file"), &options.reading);
+        let (_place, title, reading) = (place, Path::new("the file"), &Reading { is_form: true, ..options.reading });
         let sheet = andante_files::sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, reading.sheet.as_deref());
         let mut campaigns = Vec::new();
         let take = |campaign| campaigns.extend((campaigns.len() <= CAMPAIGNS_MAX).then_some(campaign));
         let sheet = sheet.map_err(|error| Failure::usage(error.to_string()))?;
-        let findings = file::each_of(sheet, title, reading, origin_ms, take)?;
+        let findings = file::each_of(sheet, Path::new(""), reading, origin_ms, take)?;
         let why = match campaigns.len() {
             0 => "the file has no campaigns".to_owned(),
             1..=CAMPAIGNS_MAX => return Ok((campaigns, findings)),
@@ -292,17 +284,18 @@ fn created<'a>(
         let has_remark = others.iter().any(|remarks| remarks.iter().any(|remark| remark.index == *index));
         if !has_remark && created.len() < LISTED_MAX && created.iter().all(|remark| remark.name != spec.name) {
             let fields = ["owner", "budget_micros", "price_micros", "goal_plays", "start_ms", "end_ms"];
-            let given = fields.into_iter().filter_map(settings::of_path).filter(|one| !one.typed(spec).is_empty());
-            let parts = given.map(|one| format!("{} {}", one.label.to_lowercase(), one.shown(spec, currency)));
+            let given =
+                fields.into_iter().filter_map(settings::of_path).filter(|one| !settings::typed(one, spec).is_empty());
+            let parts = given.map(|one| format!("{} {}", one.title(), settings::shown(one, spec, currency)));
             created.push(Remark { index: *index, name: &spec.name, text: parts.collect::<Vec<_>>().join("; ") });
         }
     }
     created
 }
 
-/// A message of the command, with the labels of the form instead of the options.
+/// A message with quotation marks in place of the backticks that a terminal shows.
 fn in_form(message: &str) -> String {
-    OPTION_LABELS.iter().fold(message.to_owned(), |message, (option, label)| message.replace(option, label))
+    message.replace('`', "\"")
 }
 
 #[cfg(test)]

@@ -2,7 +2,10 @@
 
 use std::{collections::HashSet, path::Path};
 
-use andante_api::v1::CampaignSpec;
+use andante_api::{
+    settings::{Kind, SETTINGS},
+    v1::CampaignSpec,
+};
 use andante_client::Client;
 use andante_files::{json::Document, sheet::Sheet, value};
 
@@ -30,7 +33,7 @@ pub(crate) fn each(
     each_of(sheet, path, reading, time::command_ms(), take)
 }
 
-/// Like [`each`], for a file that has been read. `path` only names it in errors. Offsets count from `now_ms`.
+/// Like [`each`], for a file that has been read. `path` only names it in errors, and may be empty. Offsets count from `now_ms`.
 pub(crate) fn each_of(
     Sheet { text, note }: Sheet,
     path: &Path,
@@ -42,7 +45,7 @@ pub(crate) fn each_of(
     note.iter().for_each(|note| findings.note("file", 0, || note.clone()));
     let tidied = |campaign: Result<Given, String>| {
         let mut campaign = campaign?;
-        tidy(&mut campaign.spec).map_err(|why| format!("line {}, {why}", campaign.line))?;
+        tidy(&mut campaign.spec).map_err(|(field, why)| format!("line {}, {field}: {why}", campaign.line))?;
         if campaign.spec.time_zone.is_empty() && !campaign.fields.iter().any(|field| field == "time_zone") {
             campaign.spec.time_zone = reading.time_zone.clone().unwrap_or_default();
         }
@@ -64,18 +67,19 @@ pub(crate) fn each_of(
 /// Makes equal what means the same: markets have capitals, surfaces have none, and no restriction is `all`.
 ///
 /// # Errors
-/// `all` stands beside other entries: the campaign would promote where nobody wants it.
-pub(crate) fn tidy(spec: &mut CampaignSpec) -> Result<(), String> {
+/// A field with the reason, if `all` stands beside other entries. The campaign would promote where nobody wants it.
+pub(crate) fn tidy(spec: &mut CampaignSpec) -> Result<(), (&'static str, String)> {
     spec.markets.iter_mut().for_each(|market| market.make_ascii_uppercase());
     spec.surfaces.iter_mut().for_each(|surface| surface.make_ascii_lowercase());
-    for (field, list) in [("markets", &mut spec.markets), ("surfaces", &mut spec.surfaces)] {
+    for setting in SETTINGS {
+        let Kind::Targets(list) = setting.kind else { continue };
+        let (field, list) = (setting.field, list.of_mut(spec));
         if !list.iter().any(|entry| entry.eq_ignore_ascii_case("all")) {
             continue;
         }
         if let Some(other) = list.iter().find(|entry| !entry.eq_ignore_ascii_case("all")) {
-            return Err(format!(
-                "{field}: `all` and {other:?} contradict each other. Write either `all` or a list of {field}"
-            ));
+            let why = format!("`all` and {other:?} contradict each other. Write either `all` or a list of {field}");
+            return Err((field, why));
         }
         list.clear();
     }
@@ -143,7 +147,8 @@ pub(crate) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> 
 
 fn wrong(path: &Path, why: &str) -> Failure {
     let lines: Vec<_> = why.lines().map(crate::shared::look::shortened).collect();
-    Failure::usage(format!("{}: {}", path.display(), lines.join("\n")))
+    let place = if path.as_os_str().is_empty() { String::new() } else { format!("{}: ", path.display()) };
+    Failure::usage(place + &lines.join("\n"))
 }
 
 /// An empty file is one of JSON lines: without any campaign.

@@ -93,8 +93,11 @@ impl Imported {
         let remark = |index: u64, name: &'a str, text: String| Remark { index, name, text };
         let ImportCampaignsResponse { failures, changes, .. } = &self.result;
         [
-            failures.iter().map(|one| remark(one.index, &one.name, wording.text(&one.reason))).collect(),
-            changes.iter().map(|one| remark(one.index, &one.name, changes::lines(&one.changes).join("; "))).collect(),
+            failures.iter().map(|one| remark(one.index, &one.name, wording.import_failure(one))).collect(),
+            changes
+                .iter()
+                .map(|one| remark(one.index, &one.name, changes::lines(&one.changes, wording).join("; ")))
+                .collect(),
             self.skipped.iter().map(|one| remark(one.index, &one.name, one.reason.clone())).collect(),
             self.kept.iter().map(|one| remark(one.index, &one.name, one.sentence())).collect(),
         ]
@@ -198,14 +201,12 @@ async fn send(client: &Client, mut parts: Parts, bar: &ProgressBar, imported: &m
     let dry_run = imported.dry_run;
     let limits = if dry_run { CHECKED_AT_ONCE } else { SENT_AT_ONCE };
     let (mut next, mut done) = (parts.next(limits)?, 0);
-    let records = next.requests.iter().filter_map(|request| request.spec.as_ref().zip(request.given.as_ref()));
-    let names = records.filter(|(spec, given)| older::has_defaults(spec, &given.paths)).map(|(spec, _)| &spec.name);
-    let is_older = older::is_older(client, names).await?;
+    let level = older::level(client).await?;
     loop {
         let Part { indexes, mut requests } = next;
-        for ImportCampaignsRequest { spec, given, .. } in requests.iter_mut().filter(|_| is_older) {
+        for ImportCampaignsRequest { spec, given, .. } in &mut requests {
             if let (Some(spec), Some(given)) = (spec, given) {
-                older::omit_defaults(spec, &mut given.paths);
+                older::omit_defaults(level, spec, &mut given.paths);
             }
         }
         let exported = kept::exported(&indexes, &requests);
@@ -284,7 +285,7 @@ mod tests {
 
     #[test]
     fn answers_about_parts_become_one_about_the_file() {
-        let failure = |index| ImportFailure { index, name: "x".into(), reason: "no".into() };
+        let failure = |index| ImportFailure { index, name: "x".into(), reason: "no".into(), ..Default::default() };
         let failures = vec![failure(0); 60];
         let part = ImportCampaignsResponse { created: 1, failed: 150, failures, ..Default::default() };
         let mut whole = ImportCampaignsResponse::default();

@@ -1,58 +1,23 @@
-//! Lets exports work with a node from before feature level 4.
+//! Lets exports work with a node whose program lacks some of the settings.
 //!
 //! An export has a value for every setting, and such a node refuses a record that names a setting which it does not
 //! know. The settings that have their default are therefore left out for it.
 
-use prost_types::FieldMask;
-
-use andante_api::v1::{CampaignSpec, CheckImportRequest, ImportCampaignsRequest};
+use andante_api::{
+    settings::{self, SETTINGS, Setting},
+    v1::CampaignSpec,
+};
 use andante_client::{CallError, Client};
 
-/// An answer lists this many failures.
-const NAMES_ASKED_MAX: usize = 100;
-
-/// The settings that came with feature level 4, each with whether it differs from its default.
-fn newer_settings(spec: &CampaignSpec) -> [(&'static str, bool); 7] {
-    [
-        ("relative_floor", spec.relative_floor != 0.0),
-        ("display_name", !spec.display_name.is_empty()),
-        ("daily_cap_micros", spec.daily_cap_micros > 0),
-        ("time_zone", !matches!(spec.time_zone.as_str(), "" | "UTC")),
-        ("goal_plays", spec.goal_plays > 0),
-        ("daily_cap_plays", spec.daily_cap_plays > 0),
-        ("late_window_ms", spec.late_window_ms.unwrap_or(0) > 0),
-    ]
+/// The feature level up to which the node knows the settings.
+pub(crate) async fn level(client: &Client) -> Result<u32, CallError> {
+    // Every caller has a role, but only nodes from level 4 on name it. The levels before that have the same settings.
+    Ok(if client.server_info().await?.roles.is_empty() { 3 } else { 4 })
 }
 
-/// Whether these given settings include a newer one that has its default.
-pub(crate) fn has_defaults(spec: &CampaignSpec, given: &[String]) -> bool {
-    given.iter().any(|field| newer_settings(spec).contains(&(field.as_str(), false)))
-}
-
-/// Whether the node lacks the newer settings. It shows that only in its answer about a campaign that exists, so it is
-/// asked about the first of these names.
-pub(crate) async fn is_older(client: &Client, names: impl Iterator<Item = &String>) -> Result<bool, CallError> {
-    let record = |name: &String| ImportCampaignsRequest {
-        spec: Some(CampaignSpec { name: name.clone(), ..CampaignSpec::default() }),
-        given: Some(FieldMask { paths: vec!["late_window_ms".into()] }),
-        ..ImportCampaignsRequest::default()
-    };
-    let campaigns: Vec<ImportCampaignsRequest> = names.take(NAMES_ASKED_MAX).map(record).collect();
-    if campaigns.is_empty() {
-        return Ok(false);
-    }
-    let result = match client.check_import(CheckImportRequest { campaigns }).await {
-        // The call that follows gets the same refusal, or does not need this one.
-        Err(CallError::Refused(_)) => return Ok(false),
-        answer => answer?.result.unwrap_or_default(),
-    };
-    Ok(result.failures.iter().any(|failure| failure.reason.contains("\"late_window_ms\" is no setting")))
-}
-
-/// Removes the newer settings that have their default from a list of given settings.
-pub(crate) fn omit_defaults(spec: &CampaignSpec, given: &mut Vec<String>) {
-    let newer = newer_settings(spec);
-    given.retain(|field| !newer.contains(&(field.as_str(), false)));
+/// Removes from a list of given settings those that a node of this level lacks and that have their default.
+pub(crate) fn omit_defaults(level: u32, spec: &CampaignSpec, given: &mut Vec<String>) {
+    given.retain(|field| settings::named(field).is_none_or(|setting| setting.level <= level || setting.is_set(spec)));
     // An empty list would mean that all settings are given.
     if given.is_empty() {
         given.push("name".to_owned());
@@ -60,7 +25,22 @@ pub(crate) fn omit_defaults(spec: &CampaignSpec, given: &mut Vec<String>) {
 }
 
 /// The settings that a node has ignored when it created a campaign.
-pub(crate) fn ignored(asked: &CampaignSpec, created: &CampaignSpec) -> Vec<&'static str> {
-    let both = newer_settings(asked).into_iter().zip(newer_settings(created));
-    both.filter(|((_, is_asked), (_, is_set))| *is_asked && !is_set).map(|((field, _), _)| field).collect()
+pub(crate) fn ignored(asked: &CampaignSpec, created: &CampaignSpec) -> impl Iterator<Item = &'static Setting> {
+    SETTINGS.iter().filter(|setting| setting.level > 1 && setting.is_set(asked) && !setting.is_set(created))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_defaults_of_newer_settings_are_left_out() {
+        let spec = CampaignSpec { time_zone: "UTC".into(), daily_cap_micros: 5, ..CampaignSpec::default() };
+        let all = ["frequency_cap", "time_zone", "daily_cap_micros"];
+        for (level, expected) in [(3, &["frequency_cap", "daily_cap_micros"][..]), (4, &all)] {
+            let mut given = all.map(String::from).to_vec();
+            omit_defaults(level, &spec, &mut given);
+            assert_eq!(given, expected);
+        }
+    }
 }

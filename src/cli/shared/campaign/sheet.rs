@@ -38,6 +38,9 @@ pub(crate) struct Reading {
     /// The sheet of a workbook to read. Default: the first one.
     #[arg(long, value_name = "NAME")]
     pub(crate) sheet: Option<String>,
+    /// Whether these options come from the console's form, so that errors name its inputs.
+    #[arg(skip)]
+    pub(crate) is_form: bool,
 }
 
 /// What was found out about a file beside its campaigns.

@@ -6,7 +6,10 @@ use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::mask;
-use andante_api::v1;
+use andante_api::{
+    settings::{Kind, SETTINGS},
+    v1,
+};
 use andante_campaign::proto::Content;
 
 /// The settings that a caller gives, as sent: neither defaults matter nor what they are merged with. `paths`: only
@@ -16,8 +19,10 @@ pub(super) fn of(spec: &v1::CampaignSpec, paths: Option<&[String]>) -> Content {
         Some(paths) => mask::merge(v1::CampaignSpec::default(), spec, paths),
         None => spec.clone(),
     };
-    for list in [&mut given.track_ids, &mut given.surfaces, &mut given.markets] {
-        list.sort_unstable();
+    for setting in SETTINGS {
+        if let Kind::Tracks(list) | Kind::Targets(list) = setting.kind {
+            list.of_mut(&mut given).sort_unstable();
+        }
     }
     let (start_ms, end_ms) = (mem::take(&mut given.start_ms), mem::take(&mut given.end_ms));
     let mut names: Vec<&str> = paths.unwrap_or_default().iter().map(String::as_str).collect();

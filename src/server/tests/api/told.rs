@@ -61,10 +61,10 @@ async fn hold_times_that_are_too_short_are_warned_of_with_one_that_works() {
         spec: Some(v1::CampaignSpec { hold_ms, ..spec("c1") }),
     };
     let created = served.campaign().create_campaign(create(10_000)).await.expect("creates").into_inner();
-    assert!(created.warnings.concat().contains("a hold time of at least 35000 ms"), "{:?}", created.warnings);
+    assert!(created.warnings.concat().contains("a hold time of at least 35 seconds"), "{:?}", created.warnings);
     let shorter = update(&served, "hold_ms", v1::CampaignSpec { hold_ms: 60_000, ..Default::default() }).await;
     let warnings = shorter.expect("changes").warnings.concat();
-    assert!(warnings.contains("at least 245000 ms"), "{warnings}");
+    assert!(warnings.contains("at least 245 seconds"), "{warnings}");
     let default = update(&served, "hold_ms", v1::CampaignSpec::default()).await.expect("changes");
     assert_eq!(default.warnings, [""; 0]);
     assert_eq!(default.campaign.and_then(|campaign| campaign.spec).map(|spec| spec.hold_ms), Some(2_700_000));

@@ -2,7 +2,7 @@ use andante_api::v1::BillableKind;
 use clap::Parser as _;
 
 use super::*;
-use crate::{commands::spec_args::SpecArgs, shared::json};
+use crate::commands::spec_args::SpecArgs;
 
 /// 2027-01-15T08:00:00Z.
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -65,13 +65,6 @@ fn parsed(command: &Command) -> (CampaignSpec, Vec<String>) {
         Verb::parse_from(command.arguments[1..].iter().map(|word| if word == "-" { path } else { word.as_str() }));
     let settings = verb.spec.read().unwrap();
     (CampaignSpec { name: verb.name, ..settings.spec }, settings.fields)
-}
-
-#[test]
-fn the_form_has_every_setting() {
-    for (field, _) in json::setting_names() {
-        assert!(settings::of_path(&field).is_some(), "{field}");
-    }
 }
 
 #[test]
@@ -151,7 +144,7 @@ fn a_concurrent_edit_conflicts_only_in_the_same_setting() {
 fn the_command_for_a_new_campaign_creates_the_same_one() {
     let spec = campaign().spec.unwrap();
     let all: Vec<(&str, String)> =
-        settings::SETTINGS.iter().map(|setting| (setting.name, setting.typed(&spec))).collect();
+        SETTINGS.iter().map(|setting| (setting.option, settings::typed(setting, &spec))).collect();
     let mut all: Vec<(&str, &str)> = all.iter().map(|(name, text)| (*name, text.as_str())).collect();
     all.extend([("end", "2027-03-31"), ("surface", "Radio"), ("relative-floor", "0,5")]);
     let goal = [("budget", ""), ("price", ""), ("goal-plays", "5000"), ("daily-cap-plays", "400")];
@@ -164,8 +157,9 @@ fn the_command_for_a_new_campaign_creates_the_same_one() {
 
 #[test]
 fn the_command_for_an_edit_makes_the_same_change() {
-    let optional = settings::offered(campaign().spec.as_ref()).filter(|setting| !setting.is_required(false));
-    let emptied: Vec<(&str, &str)> = optional.map(|setting| (setting.name, "")).collect();
+    let spec = campaign().spec;
+    let optional = settings::offered(spec.as_ref()).filter(|setting| !settings::is_required(setting, false));
+    let emptied: Vec<(&str, &str)> = optional.map(|setting| (setting.option, "")).collect();
     for changed in [&emptied[..], &[("track", "[\"x,y\"]"), ("start", "now"), ("label", "a=b, c=")][..]] {
         let plan = edited(changed).plan(Some(&campaign()), CONTEXT).unwrap();
         let (spec, fields) = parsed(&plan.command(false));

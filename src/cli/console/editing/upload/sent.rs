@@ -109,6 +109,7 @@ impl Sent {
             time_zone: filled("time-zone").map(typed::time_zone).transpose()?,
             ignored: filled("ignore-column").iter().flat_map(|names| names.split(',')).map(str::to_owned).collect(),
             sheet: filled("sheet").map(str::to_owned),
+            ..Reading::default()
         };
         let update = self.is_checked("update");
         Ok(Options { update, overwrite: update && self.is_checked("overwrite"), reading })
@@ -131,7 +132,7 @@ pub(super) fn arguments(title: &str, options: &Options) -> Vec<String> {
     let mut arguments = vec!["campaign".to_owned(), "import".to_owned(), path];
     arguments.extend(options.update.then(|| "--update".to_owned()));
     arguments.extend(options.overwrite.then(|| "--overwrite".to_owned()));
-    let Reading { time_zone, ignored, sheet } = &options.reading;
+    let Reading { time_zone, ignored, sheet, .. } = &options.reading;
     let ignored = (!ignored.is_empty()).then(|| ignored.join(","));
     for (name, value) in [("time-zone", time_zone), ("sheet", sheet), ("ignore-column", &ignored)] {
         arguments.extend(value.iter().flat_map(|value| option(name, value)));

@@ -89,7 +89,11 @@ impl Checked {
                     self.imported.result.unchanged += 1;
                 } else {
                     let reason = format!("line {first_line} has the same name but different settings");
-                    fail(&mut self.imported.result, ImportFailure { index, name: campaign.spec.name, reason });
+                    let (name, code) = (campaign.spec.name, andante_api::reason::INVALID_REQUEST.to_owned());
+                    fail(
+                        &mut self.imported.result,
+                        ImportFailure { index, name, reason, code, violations: Vec::new() },
+                    );
                 }
                 return Ok(());
             }
@@ -192,7 +196,7 @@ mod tests {
             campaign
         };
         let warnings = checked((0..20).map(campaign), 1_000).doubts;
-        assert!(warnings[0].starts_with("line 3, c0: `budget_micros` is only 500 micros"), "{warnings:?}");
+        assert!(warnings[0].starts_with("line 3, c0: the budget is only 0.0005 (500 micros)"), "{warnings:?}");
         assert_eq!(warnings.len(), WARNINGS_MAX);
     }
 

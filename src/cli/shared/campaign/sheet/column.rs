@@ -1,35 +1,9 @@
 //! The columns of a table of campaigns, and the names by which people and programs know them.
 
+use andante_api::settings::{Kind, SETTINGS, Setting};
+
 use super::{Reading, amount};
 
-/// The columns of an export, in their order, each with the setting that it holds.
-pub(super) const SETTINGS: [(&str, &str); 25] = [
-    ("name", "name"),
-    ("owner", "owner"),
-    ("tracks", "track_ids"),
-    ("markets", "markets"),
-    ("surfaces", "surfaces"),
-    ("start", "start_ms"),
-    ("end", "end_ms"),
-    ("budget", "budget_micros"),
-    ("price", "price_micros"),
-    ("billable", "billable"),
-    ("min_stream_ms", "min_stream_ms"),
-    ("hold_ms", "hold_ms"),
-    ("relevance_floor", "relevance_floor"),
-    ("boost_cap", "boost_cap"),
-    ("frequency_cap", "frequency_cap"),
-    ("frequency_window_ms", "frequency_window_ms"),
-    ("expected_billable_share", "expected_billable_share"),
-    ("labels", "labels"),
-    ("relative_floor", "relative_floor"),
-    ("display_name", "display_name"),
-    ("daily_cap", "daily_cap_micros"),
-    ("time_zone", "time_zone"),
-    ("goal_plays", "goal_plays"),
-    ("daily_cap_plays", "daily_cap_plays"),
-    ("late_window", "late_window_ms"),
-];
 /// Columns that an import does not take over.
 pub(super) const TOLD: [&str; 3] = ["state", "settled", "billed"];
 /// They follow this many settings. Newer settings come after them, so that the released columns keep their positions.
@@ -55,16 +29,16 @@ const NOTE_WORDS: [&str; 14] = [
 ];
 
 /// What a column of a file holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Column {
-    /// A setting, by its name in the contract.
-    Setting(&'static str),
+    /// A setting in the usual notation of its kind.
+    Setting(&'static Setting),
     /// Money in micros, not as an amount.
-    Micros(&'static str),
+    Micros(&'static Setting),
     /// A time, in UTC where its cell names no zone.
-    Utc(&'static str),
-    /// The late window, with a number of days in each cell.
-    LateDays,
+    Utc(&'static Setting),
+    /// A window, with a number of days in each cell.
+    Days(&'static Setting),
     /// Decides whether an import takes the campaign.
     State,
     /// The money that had been billed at the export, as an amount.
@@ -88,28 +62,9 @@ impl Column {
     pub(super) fn of(header: &str) -> Option<Self> {
         // Tables made of JSON name the message, too.
         let name = header.strip_prefix("spec.").unwrap_or(header).replace('_', "");
-        if let Some(time) = name.strip_suffix("(utc)").or_else(|| name.strip_suffix("utc"))
-            && let Some(Self::Setting(field @ ("start_ms" | "end_ms"))) = Self::of(time)
-        {
-            return Some(Self::Utc(field));
-        }
         Some(match name.as_str() {
             "" => Self::Nameless,
-            "name" | "campaign" | "campaignname" => Self::Setting("name"),
-            "tracks" | "track" | "trackids" | "trackid" | "trackuris" | "trackuri" => Self::Setting("track_ids"),
-            "markets" | "market" | "countries" | "country" => Self::Setting("markets"),
-            "surfaces" | "surface" => Self::Setting("surfaces"),
-            "start" | "startms" | "starttime" | "startdate" => Self::Setting("start_ms"),
-            "end" | "endms" | "endtime" | "enddate" => Self::Setting("end_ms"),
-            "budget" | "totalbudget" => Self::Setting("budget_micros"),
-            "budgetmicros" => Self::Micros("budget_micros"),
-            "price" => Self::Setting("price_micros"),
-            "pricemicros" => Self::Micros("price_micros"),
-            "dailycap" | "dailybudget" => Self::Setting("daily_cap_micros"),
-            "dailycapmicros" => Self::Micros("daily_cap_micros"),
-            "latewindow" => Self::Setting("late_window_ms"),
-            "latewindowdays" | "latewindow(days)" | "latewindowindays" | "latedays" => Self::LateDays,
-            "labels" | "label" => Self::Setting("labels"),
+            "latedays" => Self::of_setting("latewindowdays")?,
             "state" => Self::State,
             "settled" => Self::Settled,
             "ledger.settledmicros" => Self::SettledMicros,
@@ -118,9 +73,21 @@ impl Column {
             "etag" | "incarnation" | "createdms" | "updatedms" | "deletedms" | "explanation" | "phase"
             | "plannedmicros" | "plannedplays" => Self::Told,
             name if name.starts_with("ledger.") => Self::Told,
-            name => {
-                let is_same = |field: &str| field.replace('_', "") == name;
-                Self::Setting(SETTINGS.iter().find(|(_, field)| is_same(field))?.1)
+            name => Self::of_setting(name)?,
+        })
+    }
+
+    /// The column of a setting, by a header without underscores. The header may end with the unit of the cells.
+    fn of_setting(name: &str) -> Option<Self> {
+        let is = |name: &str, known: &str| known.bytes().filter(|byte| *byte != b'_').eq(name.bytes());
+        SETTINGS.iter().find_map(|setting| {
+            let names = |name: &str| is(name, setting.field) || setting.columns.iter().any(|column| is(name, column));
+            let has_unit = |units: &[&str]| units.iter().filter_map(|unit| name.strip_suffix(unit)).any(names);
+            match setting.kind {
+                Kind::Money(_) if is(name, setting.field) => Some(Self::Micros(setting)),
+                Kind::Start(_) | Kind::End(_) if has_unit(&["(utc)", "utc"]) => Some(Self::Utc(setting)),
+                Kind::Window(_) if has_unit(&["(days)", "indays", "days"]) => Some(Self::Days(setting)),
+                _ => names(name).then_some(Self::Setting(setting)),
             }
         })
     }
@@ -135,22 +102,33 @@ impl Column {
         Self::of(header).map(|column| (column, None)).or_else(priced)
     }
 
-    pub(super) fn setting(self) -> Option<&'static str> {
+    pub(super) fn setting(self) -> Option<&'static Setting> {
         match self {
-            Self::Setting(field) | Self::Micros(field) | Self::Utc(field) => Some(field),
-            Self::LateDays => Some("late_window_ms"),
+            Self::Setting(setting) | Self::Micros(setting) | Self::Utc(setting) | Self::Days(setting) => Some(setting),
             _ => None,
         }
     }
 
+    /// Whether it holds the setting with this field's name.
+    pub(super) fn holds(self, field: &str) -> bool {
+        self.setting().is_some_and(|setting| setting.field == field)
+    }
+
     /// Whether its cells are amounts of money.
     pub(super) fn is_amount(self) -> bool {
-        matches!(self, Self::Setting("budget_micros" | "price_micros" | "daily_cap_micros") | Self::Settled)
+        matches!(self, Self::Setting(Setting { kind: Kind::Money(_), .. }) | Self::Settled)
     }
 
     pub(super) fn is_time(self) -> bool {
-        matches!(self.setting(), Some("start_ms" | "end_ms"))
+        self.setting().is_some_and(|setting| setting.kind.is_moment())
     }
+}
+
+/// The settings in the order of an export's columns.
+pub(super) fn exported() -> impl Iterator<Item = &'static Setting> {
+    let mut settings = Vec::from_iter(SETTINGS);
+    settings.sort_by_key(|setting| setting.position);
+    settings.into_iter()
 }
 
 /// The columns of a header. A column that is neither known nor meant for remarks is refused, because a misspelt
@@ -166,24 +144,26 @@ pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column
     let unknown: Vec<&String> = header.iter().filter(|name| column(name).is_none()).collect();
     if !unknown.is_empty() {
         let quoted: Vec<String> = unknown.iter().map(|name| format!("{name:?}")).collect();
-        let known: Vec<&str> = SETTINGS.iter().map(|(column, _)| *column).chain(TOLD).collect();
+        let known: Vec<&str> = exported().map(|setting| setting.columns[0]).chain(TOLD).collect();
         let (columns, are) = if unknown.len() == 1 { ("column", "is") } else { ("columns", "are") };
+        let advice = match reading.is_form {
+            true => "You can enter it under “Columns to leave out”",
+            false => "`campaign import` leaves a column out with --ignore-column",
+        };
         return Err(format!(
-            "the {columns} {} {are} unknown. `campaign import` leaves a column out with --ignore-column. The header may \
-             contain these columns: {}",
+            "the {columns} {} {are} unknown. {advice}. The header may contain these columns: {}",
             quoted.join(", "),
             known.join(", ")
         ));
     }
     let mut columns: Vec<Column> = Vec::with_capacity(header.len());
     for (name, column) in header.iter().filter_map(|name| Some((name, column(name)?))) {
-        if let Some(first) = column.setting().and_then(|field| columns.iter().position(|c| c.setting() == Some(field)))
-        {
+        if let Some(first) = column.setting().and_then(|setting| columns.iter().position(|c| c.holds(setting.field))) {
             return Err(format!("the columns {:?} and {name:?} set the same thing. Remove one of them", header[first]));
         }
         columns.push(column);
     }
-    if !columns.contains(&Column::Setting("name")) {
+    if !columns.iter().any(|column| column.holds("name")) {
         return Err("the header has no column \"name\", but each campaign needs a name".to_owned());
     }
     Ok(columns)

@@ -29,12 +29,12 @@ pub(super) struct Read {
     pub(super) is_order_inferred: bool,
 }
 
-/// Reads a time as it was written here, by people, or by a spreadsheet. `zone` applies if the cell names none, and is
-/// empty if it is not known. A day without a time begins at its start, or with `is_end` ends at its end. `is_day_first`
+/// Reads a time as it was written here, by people, or by a spreadsheet. `zone` applies if the cell names none, or
+/// says how to give one. A day without a time begins at its start, or with `is_end` ends at its end. `is_day_first`
 /// is called for a date that could have either order.
 pub(super) fn read(
     cell: &str,
-    zone: &str,
+    zone: Result<&str, &str>,
     is_end: bool,
     now_ms: u64,
     is_day_first: impl FnOnce() -> Option<bool>,
@@ -44,7 +44,7 @@ pub(super) fn read(
         Err(why) => why,
     };
     let utc = [" UTC", " GMT"].iter().find(|utc| cell.to_ascii_uppercase().ends_with(**utc));
-    let (text, zone) = utc.map_or((cell, zone), |utc| (cell[..cell.len() - utc.len()].trim_end(), "UTC"));
+    let (text, zone) = utc.map_or((cell, zone), |utc| (cell[..cell.len() - utc.len()].trim_end(), Ok("UTC")));
     let named = MONTH_NAME_FORMATS.iter().find_map(|format| jiff::civil::Date::strptime(format, text).ok());
     let named = named.filter(|date| date.year() >= 1_000).map(|date| date.to_string());
     let text = named.as_deref().unwrap_or(text);
@@ -69,12 +69,7 @@ pub(super) fn read(
     };
     let is_day = clock.is_empty();
     let clock = if is_day { "00:00".to_owned() } else { hours(clock.trim()).ok_or(&*why_none)? };
-    if zone.is_empty() {
-        return Err(format!(
-            "{cell:?} has no time zone. Import the file with --time-zone, such as --time-zone Europe/Stockholm, or add a \
-             column time_zone"
-        ));
-    }
+    let zone = zone.map_err(|advice| format!("{cell:?} has no time zone. {advice}, or add a column time_zone"))?;
     let at_ms = if is_day {
         let days = calendar::period(&day, 0).map_err(|_| format!("{cell:?} is not a date"))?;
         calendar::start_ms(&calendar::zone(zone)?, days.start() + u32::from(is_end))
@@ -146,13 +141,14 @@ mod tests {
     const TIME_MS: u64 = 1_767_600_000_000;
 
     fn read(cell: &str, is_utc: bool, is_end: bool) -> Result<u64, String> {
-        super::read(cell, if is_utc { "UTC" } else { "" }, is_end, 0, || None).map(|read| read.at_ms)
+        super::read(cell, if is_utc { Ok("UTC") } else { Err("Import the file with --time-zone") }, is_end, 0, || None)
+            .map(|read| read.at_ms)
     }
 
     #[test]
     fn a_last_day_is_included_and_a_zone_applies_where_the_cell_has_none() {
         let in_stockholm = |cell, is_end| {
-            super::read(cell, "Europe/Stockholm", is_end, 0, || Some(true)).map(|read| time::show(read.at_ms))
+            super::read(cell, Ok("Europe/Stockholm"), is_end, 0, || Some(true)).map(|read| time::show(read.at_ms))
         };
         for (cell, is_end, expected) in [
             ("2027-03-28", false, "2027-03-27T23:00:00Z"),

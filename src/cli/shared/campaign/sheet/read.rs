@@ -5,7 +5,10 @@
 
 use std::{cell::OnceCell, io::Cursor, sync::Arc};
 
-use andante_api::v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState};
+use andante_api::{
+    settings::{Kind, Presence, SETTINGS, Setting},
+    v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState},
+};
 use andante_campaign::{
     limits::{DISPLAY_NAME_BYTES_MAX, NAME_BYTES_MAX, TRACKS_MAX},
     spec::is_name,
@@ -19,7 +22,7 @@ use clap::ValueEnum;
 
 use super::{
     Findings, Reading, amount, cell,
-    column::{Column, SETTINGS, columns},
+    column::{Column, columns},
     date, list,
 };
 use crate::shared::{json::Given, look::money, time, typed};
@@ -83,9 +86,9 @@ pub(crate) fn campaigns<'a>(
     let columns = columns(table.header(), reading)?;
     let shown = |(name, at): (&String, usize)| if name.is_empty() { format!("column {at}") } else { name.clone() };
     let names: Vec<String> = table.header().iter().zip(1..).map(shown).collect();
-    findings.file_names = Vec::from(SETTINGS.map(|(usual, field)| {
-        let present = columns.iter().position(|column| column.setting() == Some(field));
-        (field.to_owned(), present.map_or(usual, |at| &names[at]).to_owned())
+    findings.file_names = Vec::from_iter(SETTINGS.iter().map(|setting| {
+        let present = columns.iter().position(|column| column.holds(setting.field));
+        (setting.field.to_owned(), present.map_or(setting.columns[0], |at| &names[at]).to_owned())
     }));
     let skipped: Vec<&String> =
         names.iter().zip(&columns).filter(|(_, c)| **c == Column::Skipped).map(|(name, _)| name).collect();
@@ -102,7 +105,7 @@ pub(crate) fn campaigns<'a>(
 /// Reads one setting like a cell that has no neighbours. Dates are in the time zone of `spec`. Returns the sign or code
 /// of the currency, if the text has one.
 pub(crate) fn read_setting(
-    field: &'static str,
+    setting: &'static Setting,
     text: &str,
     now_ms: u64,
     spec: &mut CampaignSpec,
@@ -110,23 +113,20 @@ pub(crate) fn read_setting(
     let mut findings = Findings::default();
     let mut reader = Reader {
         text: Shared(Arc::default()),
-        reading: &Reading::default(),
+        reading: &Reading { is_form: true, ..Reading::default() },
         now_ms,
-        columns: vec![Column::Setting(field)],
-        names: vec![field.to_owned()],
+        columns: vec![Column::Setting(setting)],
+        names: vec![setting.field.to_owned()],
         notation: OnceCell::from(Notation { decimal_marks: vec![None], is_day_first: None }),
         findings: &mut findings,
     };
-    let mut given = Given { spec: std::mem::take(spec), ..Given::default() };
-    let taken = reader.take(0, text, &mut given);
-    *spec = given.spec;
-    taken.map(|()| findings.currency)
+    reader.setting(0, 0, setting, text, spec).map(|()| findings.currency)
 }
 
 /// The names in a table; what else it holds is not looked at.
 pub(crate) fn names(text: String) -> Result<Vec<String>, String> {
     let table = Shared(Arc::new(without_title(text, &mut Findings::default()))).table()?;
-    let is_name = |header: &String| Column::of(header) == Some(Column::Setting("name"));
+    let is_name = |header: &String| Column::of(header).is_some_and(|column| column.holds("name"));
     let missing = "the table has no column \"name\". Add one, or write one name per line";
     let at = table.header().iter().position(is_name).ok_or(missing)?;
     let columns: Vec<Column> = table.header().iter().map(|name| Column::of(name).unwrap_or(Column::Skipped)).collect();
@@ -139,7 +139,7 @@ pub(crate) fn names(text: String) -> Result<Vec<String>, String> {
 
 /// Whether a line is the header of a table with names alone.
 pub(crate) fn is_header_of_names(line: &str) -> bool {
-    Column::of(&line.trim().to_lowercase().replace([' ', '-'], "_")) == Some(Column::Setting("name"))
+    Column::of(&line.trim().to_lowercase().replace([' ', '-'], "_")).is_some_and(|column| column.holds("name"))
 }
 
 /// Empties the lines above the header, which is the line with the most known columns. The line numbers stay the same.
@@ -168,11 +168,10 @@ fn is_total(row: &Row, columns: &[Column]) -> bool {
     let mut cells =
         row.fields.iter().zip(columns).filter(|(cell, _)| !cell.is_empty() && !DASHES.contains(&cell.as_str()));
     let first = cells.next().map(|(cell, _)| cell.to_lowercase()).unwrap_or_default();
-    let is_of_campaign =
-        |column: Column| column.is_time() || matches!(column, Column::Setting("track_ids") | Column::Version);
+    let is_of_campaign = |column: Column| column.is_time() || column.holds("track_ids") || column == Column::Version;
     let mut words = first.split([' ', ':']).filter(|word| !word.is_empty()).map(|word| TOTAL_WORDS.contains(&word));
     words.next() == Some(true)
-        && (columns.contains(&Column::Setting("track_ids")) || words.all(|is_total| is_total))
+        && (columns.iter().any(|column| column.holds("track_ids")) || words.all(|is_total| is_total))
         && !cells.any(|(_, column)| is_of_campaign(*column))
 }
 
@@ -201,7 +200,7 @@ impl Reader<'_> {
         given.spec.time_zone = self.reading.time_zone.clone().unwrap_or_default();
         // The time zone comes first, because the dates depend on it.
         let mut order: Vec<usize> = (0..self.columns.len()).filter(|at| self.columns[*at] != Column::Skipped).collect();
-        order.sort_by_key(|at| self.columns[*at] != Column::Setting("time_zone"));
+        order.sort_by_key(|at| !self.columns[*at].holds("time_zone"));
         for at in order.into_iter().filter(|at| !row.fields[*at].is_empty()) {
             if DASHES.contains(&row.fields[at].to_lowercase().as_str()) {
                 self.findings.note("dash", row.line, || format!("{:?} was read as an empty cell", row.fields[at]));
@@ -209,7 +208,7 @@ impl Reader<'_> {
             }
             let taken = cell::read(&row.fields[at]).and_then(|cell| self.take(at, &cell, &mut given));
             taken.map_err(|why| format!("line {}, {}: {why}", row.line, self.names[at]))?;
-            given.fields.extend(self.columns[at].setting().map(str::to_owned));
+            given.fields.extend(self.columns[at].setting().map(|setting| setting.field.to_owned()));
         }
         let title = std::mem::take(&mut given.spec.name);
         match title.len() {
@@ -230,48 +229,10 @@ impl Reader<'_> {
 
     /// Takes the cell of the column at this position into a campaign.
     fn take(&mut self, at: usize, cell: &str, given: &mut Given) -> Result<(), String> {
-        let (line, spec) = (given.line, &mut given.spec);
         match self.columns[at] {
-            Column::Setting("name") => spec.name = value::clean(cell),
-            Column::Setting("display_name") => spec.display_name = value::clean(cell),
-            Column::Setting("owner") => spec.owner = value::clean(cell),
-            Column::Setting("track_ids") => spec.track_ids = self.tracks(line, cell)?,
-            Column::Setting("markets") => spec.markets = self.targets(line, cell)?,
-            Column::Setting("surfaces") => spec.surfaces = self.targets(line, cell)?,
-            Column::Setting("time_zone") => spec.time_zone = typed::time_zone(cell)?,
-            Column::Setting("start_ms") => spec.start_ms = self.time(line, cell, &spec.time_zone, false)?,
-            Column::Setting("end_ms") => spec.end_ms = self.time(line, cell, &spec.time_zone, true)?,
-            Column::Utc("start_ms") => spec.start_ms = self.time(line, cell, "UTC", false)?,
-            Column::Utc(_) => spec.end_ms = self.time(line, cell, "UTC", true)?,
-            Column::Setting("budget_micros") => spec.budget_micros = self.money(line, at, cell)?,
-            Column::Setting("price_micros") => spec.price_micros = self.money(line, at, cell)?,
-            Column::Setting("daily_cap_micros") if cell.eq_ignore_ascii_case("none") => {}
-            Column::Setting("daily_cap_micros") => spec.daily_cap_micros = self.money(line, at, cell)?,
-            Column::Micros("budget_micros") => spec.budget_micros = value::micros(cell)?,
-            Column::Micros("price_micros") => spec.price_micros = value::micros(cell)?,
-            Column::Micros(_) => spec.daily_cap_micros = value::micros(cell)?,
-            Column::Setting("goal_plays") => spec.goal_plays = value::whole(&self.unambiguous(line, at, cell))?,
-            Column::Setting("daily_cap_plays") => {
-                spec.daily_cap_plays = value::whole(&self.unambiguous(line, at, cell))?
+            Column::Setting(setting) | Column::Micros(setting) | Column::Utc(setting) | Column::Days(setting) => {
+                self.setting(given.line, at, setting, cell, &mut given.spec)?;
             }
-            Column::Setting("billable") => {
-                let wrong = |_| format!("{cell:?} is not STREAM or IMPRESSION");
-                spec.billable = named::<BillableKind>(cell, "billable_kind_").map_err(wrong)?.into();
-            }
-            Column::Setting("min_stream_ms") => spec.min_stream_ms = typed::milliseconds(cell)?,
-            Column::Setting("hold_ms") => spec.hold_ms = typed::milliseconds(cell)?,
-            Column::Setting("late_window_ms") => spec.late_window_ms = Some(typed::late_window(cell)?),
-            Column::LateDays => {
-                let with_unit = value::whole(cell).map_or_else(|_| cell.to_owned(), |days| format!("{days}d"));
-                spec.late_window_ms = Some(typed::late_window(&with_unit)?);
-            }
-            Column::Setting("relevance_floor") => spec.relevance_floor = value::decimal(cell)?,
-            Column::Setting("relative_floor") => spec.relative_floor = value::decimal(cell)?,
-            Column::Setting("boost_cap") => spec.boost_cap = value::decimal(cell)?,
-            Column::Setting("frequency_cap") => spec.frequency_cap = typed::count(cell)?,
-            Column::Setting("frequency_window_ms") => spec.frequency_window_ms = typed::milliseconds(cell)?,
-            Column::Setting("expected_billable_share") => spec.expected_billable_share = value::decimal(cell)?,
-            Column::Setting(_) => spec.labels = list::labels(cell)?,
             Column::State => {
                 let unknown = |_| format!("{cell:?} is not a state. Write ACTIVE, PAUSED, ENDED or DELETING");
                 given.state = Some(named::<CampaignState>(cell, "campaign_state_").map_err(unknown)?);
@@ -290,6 +251,43 @@ impl Reader<'_> {
             Column::Version => given.base = Some(version(cell)?),
             Column::Nameless => return Err("this column has no name in the header".to_owned()),
             Column::Told | Column::Skipped => {}
+        }
+        Ok(())
+    }
+
+    /// Reads a cell by the kind of its setting and the unit of its column.
+    fn setting(
+        &mut self,
+        line: u64,
+        at: usize,
+        setting: &Setting,
+        cell: &str,
+        spec: &mut CampaignSpec,
+    ) -> Result<(), String> {
+        let zone = if matches!(self.columns[at], Column::Utc(_)) { "UTC" } else { &spec.time_zone };
+        let is_removed = setting.presence == Presence::Optional && cell.eq_ignore_ascii_case("none");
+        match (setting.kind, self.columns[at]) {
+            (Kind::Text(field), _) => *field.of_mut(spec) = value::clean(cell),
+            (Kind::TimeZone(field), _) => *field.of_mut(spec) = typed::time_zone(cell)?,
+            (Kind::Tracks(field), _) => *field.of_mut(spec) = self.tracks(line, cell)?,
+            (Kind::Targets(field), _) => *field.of_mut(spec) = self.targets(line, cell)?,
+            (Kind::Labels(field), _) => *field.of_mut(spec) = list::labels(cell)?,
+            (Kind::Start(field), _) => *field.of_mut(spec) = self.time(line, cell, zone, false)?,
+            (Kind::End(field), _) => *field.of_mut(spec) = self.time(line, cell, zone, true)?,
+            (Kind::Money(field), Column::Micros(_)) => *field.of_mut(spec) = value::micros(cell)?,
+            (Kind::Money(field), _) => *field.of_mut(spec) = if is_removed { 0 } else { self.money(line, at, cell)? },
+            (Kind::Plays(field), _) => *field.of_mut(spec) = value::whole(&self.unambiguous(line, at, cell))?,
+            (Kind::Count(field), _) => *field.of_mut(spec) = typed::count(cell)?,
+            (Kind::Duration(field), _) => *field.of_mut(spec) = typed::milliseconds(cell)?,
+            (Kind::Window(field), column) => {
+                let days = value::whole(cell).ok().filter(|_| matches!(column, Column::Days(_)));
+                *field.of_mut(spec) = Some(typed::late_window(&days.map_or(cell.into(), |days| format!("{days}d")))?);
+            }
+            (Kind::Number(field), _) => *field.of_mut(spec) = value::decimal(cell)?,
+            (Kind::Billable(field), _) => {
+                let wrong = |_| format!("{cell:?} is not STREAM or IMPRESSION");
+                *field.of_mut(spec) = named::<BillableKind>(cell, "billable_kind_").map_err(wrong)?.into();
+            }
         }
         Ok(())
     }
@@ -315,6 +313,11 @@ impl Reader<'_> {
     }
 
     fn time(&mut self, line: u64, cell: &str, zone: &str, is_end: bool) -> Result<u64, String> {
+        let zone = match (zone, self.reading.is_form) {
+            ("", true) => Err("Enter a time zone below, such as Europe/Stockholm"),
+            ("", false) => Err("Import the file with --time-zone, such as --time-zone Europe/Stockholm"),
+            _ => Ok(zone),
+        };
         let read = date::read(cell, zone, is_end, self.now_ms, || self.notation().is_day_first)?;
         let shown = || time::show(read.at_ms);
         if read.is_order_inferred {

@@ -1,6 +1,9 @@
-use super::{cell::Dialect, column::SETTINGS, *};
+use super::{cell::Dialect, *};
 use crate::shared::json::{self, Given};
-use andante_api::v1::{self, BillableKind, Campaign, CampaignSpec, CampaignState, Ledger};
+use andante_api::{
+    settings::SETTINGS,
+    v1::{BillableKind, Campaign, CampaignSpec, CampaignState, Ledger},
+};
 
 const COMMAS: Dialect = Dialect::COMMAS;
 const SEMICOLONS: Dialect = Dialect::SEMICOLONS;
@@ -58,18 +61,6 @@ fn read_one(text: &str) -> Given {
 }
 
 #[test]
-fn every_setting_of_the_contract_has_a_column() {
-    use prost::Message as _;
-    let files = prost_types::FileDescriptorSet::decode(v1::FILE_DESCRIPTOR_SET).expect("decodes");
-    let mut messages = files.file.iter().flat_map(|file| &file.message_type);
-    let spec = messages.find(|message| message.name() == "CampaignSpec").expect("it is in the contract");
-    for field in &spec.field {
-        assert!(SETTINGS.iter().any(|(_, setting)| *setting == field.name()), "{} has no column", field.name());
-    }
-    assert_eq!(spec.field.len(), SETTINGS.len());
-}
-
-#[test]
 fn an_export_is_read_as_it_was() {
     for dialect in [COMMAS, SEMICOLONS] {
         let text = format!("{}\n{}\n", header(dialect), row(&campaign(), dialect));
@@ -107,7 +98,8 @@ fn numbers_with_three_decimals_are_no_thousands() {
 
 #[test]
 fn an_export_looks_like_this() {
-    let columns = "name,owner,tracks,markets,surfaces,start,end,budget,price,billable,";
+    let columns = "name,owner,tracks,markets,surfaces,start,end,budget,price,billable,min_stream_ms,hold_ms,\
+                   relevance_floor,boost_cap,frequency_cap,frequency_window_ms,expected_billable_share,labels,";
     assert!(header(COMMAS).starts_with(columns));
     assert!(header(COMMAS).ends_with(",labels,state,settled,billed,relative_floor,display_name,daily_cap,time_zone,goal_plays,daily_cap_plays,late_window,version"));
     let expected = "'2026-01,\"'=Label, \"\"Inc\"\"\",007; nl-02; spotify:track:x,NO; SE,radio,\
@@ -194,6 +186,7 @@ fn a_late_window_has_its_unit_in_the_cell_or_in_the_header() {
         ("Late window", "2 days", two_days),
         ("late_window_ms", "172800000", two_days),
         ("Late window (days)", "2", two_days),
+        ("late_days", "2", two_days),
         ("late_window_days", "48h", two_days),
         ("late_window", "none", Some(0)),
         ("late_window", "", None),
@@ -234,7 +227,8 @@ fn a_plan_as_a_label_keeps_it_is_read_and_every_interpretation_is_said() {
                 Été à Paris,o,nl-01 nl-02,Worldwide,01/03/2027,31/03/2027,\"€5,000\",0.02,ask the artist,x\n\
                 春のEP,o,\"{nl-03,nl-04}\",SE|NO,01/03/2027,31/03/2027,\"12,500.00 €\",0.02,,\n\
                 Total:,,-,,,,\"17,500.00\",,,\n";
-    let reading = Reading { time_zone: Some("Europe/Paris".into()), ignored: vec!["Channel".into()], sheet: None };
+    let reading =
+        Reading { time_zone: Some("Europe/Paris".into()), ignored: vec!["Channel".into()], ..Reading::default() };
     let mut findings = Findings::default();
     let read = json::all(campaigns(text.to_owned(), &reading, 0, &mut findings).expect("the header is found"));
     let [first, second] = &read.expect("the rows are read")[..] else { panic!("there are two campaigns") };

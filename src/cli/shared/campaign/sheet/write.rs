@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use andante_api::v1::{Campaign, CampaignSpec};
+use andante_api::{
+    settings::{Kind, Setting},
+    v1::{Campaign, CampaignSpec},
+};
 
 use super::{
     cell::{self, Dialect, line},
-    column::{SETTINGS, TOLD, TOLD_AFTER, VERSION},
+    column::{TOLD, TOLD_AFTER, VERSION, exported},
     date, list,
 };
 use crate::shared::{json, look::money, time};
@@ -14,7 +17,7 @@ use crate::shared::{json, look::money, time};
 /// The first row of an export.
 pub(crate) fn header(dialect: Dialect) -> String {
     with_told(
-        SETTINGS.iter().map(|(column, _)| (*column).to_owned()),
+        exported().map(|setting| setting.columns[0].to_owned()),
         TOLD.map(str::to_owned),
         VERSION.to_owned(),
         dialect,
@@ -37,11 +40,11 @@ fn with_told(
 pub(crate) fn row(campaign: &Campaign, dialect: Dialect) -> String {
     let (spec, ledger) = (campaign.spec.clone().unwrap_or_default(), campaign.ledger.unwrap_or_default());
     let decimal = |number: String| number.replace('.', &dialect.decimal.to_string());
-    let settings = SETTINGS.iter().map(|(_, field)| match (*field, setting_text(&spec, field)) {
-        ("name" | "display_name" | "owner" | "time_zone", text) => cell::write(&text),
-        ("track_ids" | "markets" | "surfaces" | "labels", text) => cell::write(&text),
-        ("budget_micros" | "price_micros" | "daily_cap_micros", text) => decimal(text),
-        ("relevance_floor" | "relative_floor" | "boost_cap" | "expected_billable_share", text) => decimal(text),
+    let settings = exported().map(|setting| match (setting.kind, setting_text(&spec, setting)) {
+        (Kind::Text(_) | Kind::TimeZone(_) | Kind::Tracks(_) | Kind::Targets(_) | Kind::Labels(_), text) => {
+            cell::write(&text)
+        }
+        (Kind::Money(_) | Kind::Number(_), text) => decimal(text),
         (_, text) => text,
     });
     let told = [json::name(campaign.state()), decimal(money(ledger.settled_micros)), ledger.billed.to_string()];
@@ -49,36 +52,18 @@ pub(crate) fn row(campaign: &Campaign, dialect: Dialect) -> String {
 }
 
 /// A setting as text that is read back as the same value.
-pub(crate) fn setting_text(spec: &CampaignSpec, field: &str) -> String {
-    match field {
-        "name" => spec.name.clone(),
-        "owner" => spec.owner.clone(),
-        "track_ids" => list::joined(&spec.track_ids),
-        "markets" if spec.markets.is_empty() => "all".to_owned(),
-        "markets" => list::joined(&spec.markets),
-        "surfaces" if spec.surfaces.is_empty() => "all".to_owned(),
-        "surfaces" => list::joined(&spec.surfaces),
-        "start_ms" => date::write(spec.start_ms),
-        "end_ms" => date::write(spec.end_ms),
-        "budget_micros" => money(spec.budget_micros),
-        "price_micros" => money(spec.price_micros),
-        "billable" => json::name(spec.billable()),
-        "min_stream_ms" => spec.min_stream_ms.to_string(),
-        "hold_ms" => spec.hold_ms.to_string(),
-        "relevance_floor" => fraction(spec.relevance_floor),
-        "relative_floor" => fraction(spec.relative_floor),
-        "boost_cap" => fraction(spec.boost_cap),
-        "frequency_cap" => spec.frequency_cap.to_string(),
-        "frequency_window_ms" => spec.frequency_window_ms.to_string(),
-        "expected_billable_share" => fraction(spec.expected_billable_share),
-        "display_name" => spec.display_name.clone(),
-        "daily_cap_micros" => money(spec.daily_cap_micros),
-        "time_zone" if spec.time_zone.is_empty() => "UTC".to_owned(),
-        "time_zone" => spec.time_zone.clone(),
-        "goal_plays" => spec.goal_plays.to_string(),
-        "daily_cap_plays" => spec.daily_cap_plays.to_string(),
-        "late_window_ms" => spec.late_window_ms.map(time::window).unwrap_or_default(),
-        _ => joined_labels(&spec.labels),
+pub(crate) fn setting_text(spec: &CampaignSpec, setting: &Setting) -> String {
+    match setting.kind {
+        Kind::TimeZone(field) if field.of(spec).is_empty() => "UTC".to_owned(),
+        Kind::Targets(field) if field.of(spec).is_empty() => "all".to_owned(),
+        Kind::Tracks(field) | Kind::Targets(field) => list::joined(field.of(spec)),
+        Kind::Labels(field) => joined_labels(field.of(spec)),
+        Kind::Start(field) | Kind::End(field) => date::write(*field.of(spec)),
+        Kind::Money(field) => money(*field.of(spec)),
+        Kind::Window(field) => field.of(spec).map(time::window).unwrap_or_default(),
+        Kind::Number(field) => fraction(*field.of(spec)),
+        Kind::Billable(_) => json::name(spec.billable()),
+        Kind::Text(_) | Kind::TimeZone(_) | Kind::Plays(_) | Kind::Count(_) | Kind::Duration(_) => setting.text(spec),
     }
 }
 

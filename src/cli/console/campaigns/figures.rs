@@ -1,0 +1,39 @@
+//! A campaign's key figures in words.
+
+use andante_api::v1::{BillableKind, Campaign, CampaignSpec};
+
+use crate::{
+    console::{chart::Unit, text::count},
+    shared::{
+        campaign::list::progress,
+        look::{counted, of_plan},
+    },
+};
+
+/// Each key figure with its title and a remark.
+pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> Vec<(&'static str, String, String)> {
+    let (ledger, (delivered, planned)) = (campaign.ledger.unwrap_or_default(), progress(campaign));
+    let of_budget = format!("of {}", unit.show(spec.budget_micros.max(spec.goal_plays)));
+    let pace = if planned < spec.price_micros.max(1) {
+        "No delivery is due yet".to_owned()
+    } else {
+        format!("{} of it is reached", of_plan(delivered, planned))
+    };
+    let mut figures = vec![
+        (unit.verb(), unit.show(delivered), of_budget),
+        ("Plan so far", unit.show_about(planned), pace),
+        ("Streams", count(ledger.streams), String::new()),
+        ("Skips", count(ledger.skips), String::new()),
+        ("Saves", count(ledger.saves), String::new()),
+    ];
+    if spec.billable() == BillableKind::Impression {
+        figures.insert(2, ("Impressions", count(ledger.impressions), String::new()));
+    }
+    if spec.goal_plays == 0 {
+        figures.insert(2, ("Reserved", unit.show(ledger.open_micros), "for upcoming plays".into()));
+    }
+    if ledger.credited_micros > 0 {
+        figures.push(("Credited", unit.show(ledger.credited_micros), counted(ledger.reversed, "reversed play")));
+    }
+    figures
+}
