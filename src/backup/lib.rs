@@ -2,7 +2,8 @@
 //!
 //! - [`create`] backs up a running cluster through its public API. [`create_offline`] reads the disk of a stopped node.
 //! - [`verify`] checks the files of a backup without a cluster. [`restore`] loads them into a new cluster.
-//! - [`Scheduler`] makes backups at a fixed interval and keeps them in a [`Target`].
+//! - [`Scheduler`] makes backups at a fixed interval and keeps them in a [`Target`](andante_store::Target).
+//!   [`list`] and [`fetch`] find them there.
 //! - [`recover`] turns one stopped node into a cluster of its own after the majority of the nodes is lost.
 //!
 //! This crate moves files and calls the cluster. The rules about money are in [`andante_campaign::book`].
@@ -50,5 +51,5 @@ pub use restore::{LaterSpend, Restored, restore};
 pub use schedule::{Schedule, ScheduleEvent, Scheduler, end_schedule};
 pub use settings::BackupSettings;
 pub use stall::create_and_report_stalls;
-pub use store::{BucketOptions, StoredBackup, Target, TargetError};
+pub use store::{StoredBackup, TargetError, fetch, list};
 pub use verify::verify;

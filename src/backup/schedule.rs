@@ -25,14 +25,16 @@ use async_recursion::async_recursion as boxed;
 use tokio::{fs, time::sleep};
 
 use crate::{
-    BackupError, Manifest, StoredBackup, Target, TargetError, create_and_report_stalls, files,
+    BackupError, Manifest, StoredBackup, TargetError, create_and_report_stalls, files,
     store::{
+        self, former_name,
         listing::{is_in_the_future, newest, obsolete},
-        normalize, verify_async,
+        verify_async,
     },
 };
 use andante_api::v1;
 use andante_client::Client;
+use andante_store::{StoreError, Target, normalize};
 
 const MAKING: &str = "making";
 const LOCK: &str = "andante-backup.lock";
@@ -110,11 +112,11 @@ impl Scheduler {
             (Target::Bucket(_), Some(staging)) => normalize(&staging).map_err(BackupError::io(&staging))?,
             (Target::Directory(_), Some(_)) => {
                 let why = "--staging applies only to buckets. Leave it out when the target is a directory";
-                return Err(TargetError::Invalid(why.to_owned()));
+                return Err(StoreError::Invalid(why.to_owned()).into());
             }
             (Target::Bucket(_), None) => {
                 let why = "a bucket requires --staging DIR, a local directory with enough space for one backup";
-                return Err(TargetError::Invalid(why.to_owned()));
+                return Err(StoreError::Invalid(why.to_owned()).into());
             }
         };
         let lock = lock(&work_dir).map_err(BackupError::io(&work_dir))?;
@@ -204,7 +206,7 @@ impl Scheduler {
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<bool, TargetError> {
         if state.latest_ms.is_none_or(|latest_ms| is_in_the_future(latest_ms, now_ms)) {
-            let stored = self.target.list().await?;
+            let stored = store::list(&self.target).await?;
             state.latest_ms = Some(newest(&stored, cluster_id, now_ms).map_or(0, |backup| backup.begun_ms));
         }
         // The report fails on older nodes, and when the directory has no leader. A backup is especially valuable in the
@@ -232,7 +234,7 @@ impl Scheduler {
         };
         let v1::ReportBackupsResponse { other_keeper, targets } = self.client.report_backups(&request).await?;
         // After an upgrade the schedule continues under its new name, and the old name must not become overdue.
-        if let Some(former) = self.target.former_name().filter(|_| !targets.contains(&request.target))
+        if let Some(former) = former_name(&self.target).filter(|_| !targets.contains(&request.target))
             && targets.iter().any(|target| target == former)
         {
             forget(&self.client, former).await?;
@@ -282,7 +284,8 @@ impl Scheduler {
                 verify_async(&making).await?
             }
         };
-        let stored = self.target.put(&making, &manifest, &|bytes| notify(ScheduleEvent::Stored(bytes))).await?;
+        let stored =
+            store::put(&self.target, &making, &manifest, &|bytes| notify(ScheduleEvent::Stored(bytes))).await?;
         notify(ScheduleEvent::Made(&stored, &manifest));
         Ok(stored)
     }
@@ -293,8 +296,8 @@ impl Scheduler {
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<(), TargetError> {
         let now_ms = self.info().await?.now_ms;
-        for old in obsolete(self.target.list().await?, cluster_id, self.schedule.keep, now_ms) {
-            self.target.remove(&old.name).await?;
+        for old in obsolete(store::list(&self.target).await?, cluster_id, self.schedule.keep, now_ms) {
+            store::remove(&self.target, &old.name).await?;
             notify(ScheduleEvent::Removed(&old.name));
         }
         Ok(())
@@ -312,7 +315,7 @@ pub async fn end_schedule(client: &Client, target: &Target) -> Result<(), Target
     if targets.contains(&name) {
         return Ok(());
     }
-    match target.former_name().filter(|former| targets.iter().any(|target| target == former)) {
+    match former_name(target).filter(|former| targets.iter().any(|target| target == former)) {
         Some(former) => Ok(forget(client, former).await.map(drop)?),
         None => Err(TargetError::NoSchedule { target: name, targets }),
     }

@@ -134,7 +134,7 @@ enum Command {
 
 /// Parses the process's arguments and runs the command. `commit` is the one from which the program was built, or empty.
 pub fn main(commit: &'static str) -> ExitCode {
-    run(std::env::args_os(), commit)
+    andante_files::sheet::run_if_child().unwrap_or_else(|| run(std::env::args_os(), commit))
 }
 
 /// All commands and their options, in a program that was built from this commit.

@@ -1,7 +1,7 @@
 //! The errors of an export. None of them loses or repeats a row.
 
-use andante_backup::TargetError;
 use andante_client::CallError;
+use andante_store::StoreError;
 
 /// Why an export, or one step of it, has failed.
 #[derive(Debug, thiserror::Error)]
@@ -11,7 +11,7 @@ pub enum ExportError {
     Cluster(#[from] CallError),
     /// The target could not be read or written.
     #[error(transparent)]
-    Target(#[from] TargetError),
+    Target(#[from] StoreError),
     /// The target belongs to another reader, or the options contradict the reader. The message says what to change.
     #[error("{0}")]
     Mismatch(String),

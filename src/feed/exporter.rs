@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use andante_api::v1::{FeedReader, GetFeedStatusResponse};
-use andante_backup::Target;
 use andante_client::Client;
 use andante_env::Backoff;
+use andante_store::Target;
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};

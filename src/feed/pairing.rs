@@ -4,8 +4,8 @@
 //! reader with two targets would leave each of them with a part of the rows.
 
 use andante_api::v1::{CreateFeedReaderRequest, FeedReader};
-use andante_backup::Target;
 use andante_client::Client;
+use andante_store::Target;
 use async_recursion::async_recursion as boxed;
 
 use crate::{

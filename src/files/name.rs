@@ -2,6 +2,8 @@
 
 /// Likeness from which on a name may be meant by another one, from 0 to 1.
 const LIKENESS_MIN: f64 = 0.7;
+/// A longer name is not a misspelling, and comparing it would be slow.
+const MISSPELT_BYTES_MAX: usize = 200;
 
 /// Whether two names mean the same: `budgetMicros`, `Budget micros` and `budget-micros` are `budget_micros`.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
@@ -14,6 +16,9 @@ pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {
 
 /// The known name that an unknown one most likely stands for.
 pub(crate) fn nearest<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    if unknown.len() > MISSPELT_BYTES_MAX {
+        return None;
+    }
     let likely = known.map(|name| (strsim::jaro_winkler(unknown, name), name));
     let likely = likely.filter(|(likeness, _)| *likeness >= LIKENESS_MIN);
     likely.max_by(|(one, _), (other, _)| one.total_cmp(other)).map(|(_, name)| name)
@@ -41,6 +46,7 @@ mod tests {
             ("start", Some("start_ms")),
             ("nam", Some("name")),
             ("xyz", None),
+            (&"budget_micros".repeat(20), None),
         ] {
             assert_eq!(nearest(unknown, known.into_iter()), meant, "{unknown}");
         }

@@ -1,6 +1,10 @@
 //! Files as spreadsheets save them. Besides all that [`text`](crate::text) reads, these are Excel's workbooks and its
 //! plain CSV, which is in Windows-1252.
+//!
+//! A child process reads each workbook, so the program must call [`run_if_child`] when it starts. A test binary does
+//! not do that, and gets an error for every workbook.
 
+mod child;
 mod workbook;
 
 use std::{
@@ -10,9 +14,13 @@ use std::{
 
 use encoding_rs::WINDOWS_1252;
 
-use self::workbook::UNPACKED_BYTES_MAX;
+pub use self::child::run_if_child;
+use self::child::{ChildError, Limits};
 use crate::text::{self, FileError, Input, LINE_BYTES_MAX, ZIP};
 
+/// The largest workbook, and the largest size of its unpacked parts. That is enough for some 300,000 campaigns.
+const PACKED_BYTES_MAX: u64 = 64 << 20;
+const UNPACKED_BYTES_MAX: u64 = 256 << 20;
 /// The first bytes of an `.xls` file, and of a workbook with a password.
 const COMPOUND_FILE: [u8; 4] = [0xd0, 0xcf, 0x11, 0xe0];
 /// The bytes to which Windows-1252 assigns no letter.
@@ -35,29 +43,53 @@ pub struct Sheet {
 /// # Errors
 /// See [`FileError`].
 pub fn read(path: &Path, bytes_max: u64, name: Option<&str>) -> Result<Sheet, FileError> {
-    of_input(path, text::open(path, bytes_max)?, bytes_max, UNPACKED_BYTES_MAX, name)
+    let limits = Limits {
+        text_bytes: bytes_max,
+        unpacked_bytes: UNPACKED_BYTES_MAX,
+        memory_mib: 4_096,
+        cpu_s: 900,
+        wall_s: 3_600,
+    };
+    of_input(path, text::open(path, bytes_max)?, limits, name, &|| false)
 }
 
-/// Like [`read`], for a file that is in memory. `title` only names it in errors. A workbook may unpack to at most eight
-/// times `bytes_max`.
+/// Like [`read`], for an upload of a few megabytes to a node. `title` only names it in errors. A workbook has lower
+/// limits here, and may unpack to at most eight times `bytes_max`. Reading it stops once `is_cancelled` returns true.
 ///
 /// # Errors
 /// See [`FileError`].
-pub fn decode(title: &Path, bytes: &[u8], bytes_max: u64, name: Option<&str>) -> Result<Sheet, FileError> {
+pub fn decode(
+    title: &Path,
+    bytes: &[u8],
+    bytes_max: u64,
+    name: Option<&str>,
+    is_cancelled: &dyn Fn() -> bool,
+) -> Result<Sheet, FileError> {
     let head = bytes[..bytes.len().min(ZIP.len())].to_vec();
-    of_input(title, (head, Box::new(bytes)), bytes_max, bytes_max.saturating_mul(8), name)
+    let unpacked_bytes = bytes_max.saturating_mul(8);
+    let limits = Limits { text_bytes: bytes_max, unpacked_bytes, memory_mib: 256, cpu_s: 30, wall_s: 90 };
+    of_input(title, (head, Box::new(bytes)), limits, name, is_cancelled)
 }
 
 fn of_input(
     path: &Path,
     (head, input): (Vec<u8>, Input<'_>),
-    bytes_max: u64,
-    unpacked_bytes_max: u64,
+    limits: Limits,
     name: Option<&str>,
+    is_cancelled: &dyn Fn() -> bool,
 ) -> Result<Sheet, FileError> {
     let no_text = |detail: String| FileError::NoText { path: path.to_owned(), detail };
     if head == ZIP {
-        return workbook::read(input, bytes_max, unpacked_bytes_max, name).map_err(no_text);
+        let (mut bytes, unreadable) = (Vec::new(), |cause| FileError::Unreadable { path: path.to_owned(), cause });
+        input.take(PACKED_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+        if bytes.len() as u64 > PACKED_BYTES_MAX {
+            let why = format!("the workbook is larger than {PACKED_BYTES_MAX} bytes. Save the sheet as \"CSV UTF-8\"");
+            return Err(no_text(why));
+        }
+        return child::read(&bytes, name, limits, is_cancelled).map_err(|error| match error {
+            ChildError::Refused(why) => no_text(why),
+            ChildError::Failed(cause) => unreadable(cause),
+        });
     }
     if head == COMPOUND_FILE {
         let why = "this is an old Excel file or a workbook with a password. Save it as .xlsx without a password";
@@ -66,7 +98,7 @@ fn of_input(
     if name.is_some() {
         return Err(no_text("this is not a workbook, so it has no sheets to choose from".into()));
     }
-    let bytes = lines(path, input, bytes_max)?;
+    let bytes = lines(path, input, limits.text_bytes)?;
     if str::from_utf8(&bytes).is_ok() || !is_windows_1252(&bytes) {
         return Ok(Sheet { text: text::text(bytes).map_err(no_text)?, note: None });
     }
@@ -111,7 +143,7 @@ fn is_windows_1252(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    pub(super) fn read_bytes(bytes: &[u8], name: Option<&str>) -> Result<Sheet, String> {
+    fn read_bytes(bytes: &[u8], name: Option<&str>) -> Result<Sheet, String> {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(&file, bytes).expect("it can be written");
         read(file.path(), 4 << 20, name).map_err(|error| error.to_string())
@@ -142,5 +174,11 @@ mod tests {
         let error = read_bytes(format!("name\n{long}").as_bytes(), None).expect_err("the line is too long");
         assert!(error.ends_with("line 2: the line is longer than 1048576 bytes"), "{error}");
         assert!(read_bytes(format!("\n[\"{long}\"]").as_bytes(), None).is_ok(), "JSON has no limit on lines");
+    }
+
+    #[test]
+    fn an_old_excel_file_is_refused_with_the_cause() {
+        let error = read_bytes(b"\xd0\xcf\x11\xe0\xa1\xb1", None).expect_err("it is an .xls file");
+        assert!(error.contains("old Excel file"), "{error}");
     }
 }

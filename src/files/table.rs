@@ -15,6 +15,9 @@ mod cells;
 
 use cells::Cells;
 
+/// The most columns of a table. A spreadsheet has no more.
+const COLUMNS_MAX: usize = 16_384;
+
 /// Why a table can't be read further.
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
@@ -59,7 +62,7 @@ impl Table {
     /// Reads the header. The input is UTF-8 with `\n` at line ends, as [`reader`](super::text::reader) gives it.
     ///
     /// # Errors
-    /// There is no header, or it names a column twice.
+    /// There is no header, or it has too many columns, or it names a column twice.
     pub fn new(input: Box<dyn BufRead + Send>) -> Result<Self, TableError> {
         let mut table = Table { input, separator: ',', header: Vec::new(), line: 0, has_failed: false };
         let first = loop {
@@ -78,6 +81,9 @@ impl Table {
         }
         table.separator = separator(&first);
         let names = table.row(&first)?.fields;
+        if names.len() > COLUMNS_MAX {
+            return Err(table.error(format!("the header has more than {COLUMNS_MAX} columns")));
+        }
         table.header = names.iter().map(|name| name.to_lowercase().replace([' ', '-'], "_")).collect();
         let mut seen = HashSet::new();
         for name in &table.header {
@@ -179,6 +185,8 @@ fn separator(header: &str) -> char {
 mod tests {
     use std::io::Cursor;
 
+    use proptest::prelude::*;
+
     use super::*;
 
     fn read(text: &str) -> Result<(Vec<String>, Vec<Row>), String> {
@@ -228,6 +236,7 @@ mod tests {
         for (text, expected) in [
             ("", "line 1: the table is empty"),
             ("\n ,,\n", "line 2: the table is empty"),
+            (&format!("a{}", ",".repeat(COLUMNS_MAX)), "line 1: the header has more than 16384 columns"),
             ("a,b,A\n", "line 1: the header names `a` twice"),
             ("a,b\n1,2\n0,5,1\n", "line 3: expected 2 fields as in the header, got 3. If a value contains a comma"),
             ("a,b\n\n1\n", "line 3: expected 2 fields as in the header, got 1"),
@@ -247,5 +256,21 @@ mod tests {
     fn an_open_quote_does_not_fill_the_memory() {
         let text = format!("a,b\n1,\"x\n{}", "2,3\n".repeat(LINE_BYTES_MAX));
         assert_eq!(read(&text).expect_err("is open"), "line 2: a quote is opened and never closed");
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_has_rows_as_wide_as_its_header_or_an_error_with_a_line(text in "[a-c,;\t\n\" é]{0,24}") {
+            match read(&text) {
+                Ok((header, rows)) => prop_assert!(rows.iter().all(|row| row.fields.len() == header.len())),
+                Err(error) => prop_assert!(error.starts_with("line "), "{error}"),
+            }
+        }
+
+        #[test]
+        fn a_quoted_field_comes_back(field in "[a,;\t\n\" é]{0,12}") {
+            let (_, rows) = read(&format!("a,b\n1,\"{}\"\n", field.replace('"', "\"\""))).expect("is a table");
+            prop_assert_eq!(rows, [Row { line: 2, fields: vec!["1".to_owned(), clean(&field)] }]);
+        }
     }
 }

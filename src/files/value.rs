@@ -201,6 +201,8 @@ fn fitting(text: &str, number: &Number, places: i64) -> Result<u64, String> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -329,5 +331,18 @@ mod tests {
         }
         assert_eq!(clean("👩\u{200d}🎤"), "👩\u{200d}🎤");
         assert_eq!(clean("\t a  b \n"), "a  b");
+    }
+
+    proptest! {
+        #[test]
+        fn the_readers_of_numbers_agree_on_any_text(text in "([0-9]{1,3}|[0-9]{18}|[-+.,' eE_−é]){0,5}") {
+            if let Ok(number) = whole(&text) {
+                prop_assert_eq!(decimal(&text), Ok(number as f64));
+                prop_assert_eq!(money(&text).ok(), number.checked_mul(UNIT_MICROS));
+            }
+            if let Ok(amount) = money(&text) {
+                prop_assert_eq!(money(&money_text(amount)), Ok(amount));
+            }
+        }
     }
 }

@@ -7,6 +7,8 @@
 mod cluster;
 mod http;
 mod safety;
+#[cfg(target_os = "linux")]
+mod workbooks;
 
 use std::{
     collections::BTreeSet,

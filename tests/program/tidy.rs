@@ -3,6 +3,7 @@
 //! - Time, threads, sockets and randomness come only from `cluster/env/`. A simulated run must depend on nothing but its
 //!   seed; one forgotten call would make runs differ, which is found weeks later.
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
+//! - The client and the exporter build without the server.
 //! - No modules of the command line import each other, at any depth.
 
 use std::{
@@ -70,6 +71,8 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("src/backup/", "threads", "a client"),
     ("src/cli/", "threads", "the command line is not a node"),
     ("src/feed/", "threads", "a client"),
+    ("src/files/sheet/child.rs", "monotonic time", "the deadline of a real process, which the simulation never starts"),
+    ("src/store/", "threads", "a client"),
     ("src/tools/load/", "threads", "a client"),
     ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/demo/", "threads", "a client"),
@@ -213,6 +216,28 @@ fn no_modules_of_the_command_line_import_each_other() {
         imports.remove(&loose);
     }
     assert!(imports.is_empty(), "these imports form cycles: {imports:?}");
+}
+
+#[test]
+fn crates_that_use_only_the_public_api_do_not_depend_on_the_server() {
+    for name in ["andante-client", "andante-feed", "andante-store"] {
+        let mut inner = dependencies(name);
+        inner.retain(|used| ["andante-server", "andante-cluster"].contains(&used.as_str()));
+        assert!(inner.is_empty(), "{name} depends on {inner:?}");
+    }
+    assert!(dependencies("andante-feed").contains("andante-files"), "indirect dependencies are found");
+}
+
+/// The project's crates that a crate needs, directly or through others. Those of its tests do not count.
+fn dependencies(name: &str) -> BTreeSet<String> {
+    let manifest = |folder: &str| fs::read_to_string(root().join(folder).join("Cargo.toml")).expect("a manifest");
+    let (workspace, entry) = (manifest("."), format!("{name} = {{ path = \""));
+    let folder = workspace.lines().find_map(|line| line.strip_prefix(&entry)?.split('"').next());
+    let own = manifest(folder.expect("the workspace lists the crate"));
+    let section = own.lines().skip_while(|line| *line != "[dependencies]").skip(1);
+    let names = section.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split([' ', '.']).next());
+    let direct = names.filter(|name| name.starts_with("andante-"));
+    direct.flat_map(|used| dependencies(used).into_iter().chain([used.to_owned()])).collect()
 }
 
 /// Cargo compiles only the test files that a `mod` line names. A file without one would silently never run.

@@ -121,6 +121,8 @@ impl fmt::Debug for JoinToken {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn token() -> JoinToken {
@@ -171,6 +173,16 @@ mod tests {
         ];
         for (what, text, expected) in table {
             assert_eq!(JoinToken::parse(&text), Err(expected), "{what}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_token_with_a_changed_character_is_refused(at in any::<prop::sample::Index>(), other in "[ -~é]?") {
+            let (mut text, original) = (token().encode(), token().encode());
+            let at = at.index(text.len());
+            text.replace_range(at..=at, &other);
+            prop_assert_eq!(JoinToken::parse(&text).is_ok(), text == original);
         }
     }
 }

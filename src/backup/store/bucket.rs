@@ -1,18 +1,16 @@
 //! Stores backups in a bucket. Each object is read back after its upload.
 
-use std::{collections::BTreeMap, error::Error, iter::successors, path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path};
 
+use andante_store::{Bucket, StoreError, failed};
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt as _, client::HttpError, path::Path as Key};
+use object_store::{MultipartUpload, ObjectStoreExt as _, path::Path as Key};
 use tokio::{
     fs::{self, File},
     io::{AsyncReadExt as _, AsyncWriteExt as _},
 };
 
-use super::{
-    listing::backups,
-    service::{self, BucketOptions, NO_CREDENTIALS},
-};
+use super::listing::backups;
 use crate::{BackupError, MANIFEST, Manifest, StoredBackup, TargetError, files};
 
 /// Larger files are uploaded in parts of at least this size, and one part is in memory at a time. S3 requires parts of
@@ -24,40 +22,16 @@ const PARTS_MAX: u64 = 10_000;
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 /// The maximum number of objects that a listing may return. It is enough for 1,000 backups of 256 shards each.
 const OBJECTS_MAX: usize = 1_000_000;
-/// The maximum number of characters that a message quotes from a service's error.
-const ERROR_CHARS_MAX: usize = 400;
 
-/// A bucket and a prefix in it.
-pub struct Bucket {
-    pub(super) store: Arc<dyn ObjectStore>,
-    pub(super) prefix: Key,
-    /// The target as a user would type it, such as `s3://music/andante`.
-    pub(crate) url: String,
-    /// The URL of the service, unless it is Amazon's or Google's. It contains no secrets.
-    pub(crate) endpoint: Option<String>,
-}
+/// The backups in a bucket.
+pub(super) struct InBucket<'a>(pub(super) &'a Bucket);
 
-impl Bucket {
-    /// `scheme` is `s3` or `gs`, and `place` is `BUCKET/PREFIX`.
-    pub(super) fn new(scheme: &str, place: &str, options: &BucketOptions) -> Result<Self, TargetError> {
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-        let invalid = |why: String| TargetError::Invalid(format!("{why}. Write {scheme}://BUCKET/PREFIX"));
-        if bucket.is_empty() || !bucket.bytes().all(|c| c.is_ascii_alphanumeric() || b".-_".contains(&c)) {
-            return Err(invalid("the target has no valid bucket name".to_owned()));
-        }
-        let prefix =
-            Key::parse(prefix.trim_matches('/')).map_err(|error| invalid(format!("the prefix is invalid: {error}")))?;
-        let (store, endpoint) =
-            if scheme == "gs" { service::google(bucket, options) } else { service::s3(bucket, options) }?;
-        let url = format!("{scheme}://{bucket}/{prefix}").trim_end_matches('/').to_owned();
-        Ok(Self { store, prefix, url, endpoint })
-    }
-
+impl InBucket<'_> {
     /// Lists all backups, oldest first.
     pub(super) async fn list(&self) -> Result<Vec<StoredBackup>, TargetError> {
         let mut folders = BTreeMap::new();
-        for key in self.objects(&self.prefix).await?.into_keys() {
-            let parts: Vec<_> = key.prefix_match(&self.prefix).into_iter().flatten().collect();
+        for key in self.objects(&self.0.prefix).await?.into_keys() {
+            let parts: Vec<_> = key.prefix_match(&self.0.prefix).into_iter().flatten().collect();
             if let [folder, file] = &parts[..] {
                 *folders.entry(folder.as_ref().to_owned()).or_default() |= file.as_ref() == MANIFEST;
             }
@@ -94,7 +68,7 @@ impl Bucket {
         // A backup that the listing lacks could be neither fetched nor removed.
         if !self.objects(&self.folder(name)).await?.contains_key(&key) {
             let why = format!("the service stored {key}, but does not list it");
-            return Err(TargetError::Unavailable { what: format!("listing {}", self.url), why });
+            return Err(StoreError::Unavailable { what: format!("listing {}", self.0.url), why }.into());
         }
         Ok(())
     }
@@ -119,32 +93,32 @@ impl Bucket {
         let mut keys: Vec<Key> = self.objects(&self.folder(name)).await?.into_keys().collect();
         keys.sort_by_key(|key| key.filename() != Some(MANIFEST));
         for key in &keys {
-            match self.store.delete(key).await {
+            match self.0.store.delete(key).await {
                 Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(failed("removing", key)(error)),
+                Err(error) => return Err(failed("removing", key)(error).into()),
             }
         }
         Ok(())
     }
 
     fn folder(&self, name: &str) -> Key {
-        self.prefix.clone().join(name)
+        self.0.prefix.clone().join(name)
     }
 
     /// Returns the key and size of each object below a prefix.
     async fn objects(&self, prefix: &Key) -> Result<BTreeMap<Key, u64>, TargetError> {
-        let listed = self.store.list(Some(prefix)).take(OBJECTS_MAX).map_ok(|object| (object.location, object.size));
-        let listed: Vec<(Key, u64)> = listed.try_collect().await.map_err(failed("listing", &self.url))?;
+        let listed = self.0.store.list(Some(prefix)).take(OBJECTS_MAX).map_ok(|object| (object.location, object.size));
+        let listed: Vec<(Key, u64)> = listed.try_collect().await.map_err(failed("listing", &self.0.url))?;
         if listed.len() == OBJECTS_MAX {
             let why = "there are too many objects. Use a prefix that holds only backups".to_owned();
-            return Err(TargetError::Refused { what: format!("listing {}", self.url), why });
+            return Err(StoreError::Refused { what: format!("listing {}", self.0.url), why }.into());
         }
         Ok(listed.into_iter().collect())
     }
 
     async fn manifest(&self, name: &str) -> Result<Vec<u8>, TargetError> {
         let key = self.folder(name).join(MANIFEST);
-        let object = self.store.get(&key).await.map_err(failed("reading", &key))?;
+        let object = self.0.store.get(&key).await.map_err(failed("reading", &key))?;
         if object.meta.size > MANIFEST_BYTES_MAX {
             return Err(
                 BackupError::Damaged(vec![format!("{MANIFEST}: it has more than {MANIFEST_BYTES_MAX} bytes")]).into()
@@ -158,9 +132,9 @@ impl Bucket {
         let bytes = fs::metadata(path).await.map_err(BackupError::io(path))?.len();
         if bytes <= PART_BYTES {
             let content = fs::read(path).await.map_err(BackupError::io(path))?;
-            return self.store.put(key, content.into()).await.map(drop).map_err(failed("uploading", key));
+            return Ok(self.0.store.put(key, content.into()).await.map(drop).map_err(failed("uploading", key))?);
         }
-        let mut upload = self.store.put_multipart(key).await.map_err(failed("uploading", key))?;
+        let mut upload = self.0.store.put_multipart(key).await.map_err(failed("uploading", key))?;
         let sent = upload_parts(&mut *upload, key, path, bytes).await;
         if sent.is_err() {
             // If the abort fails too, the parts keep using space. The first error is more useful to the user.
@@ -172,7 +146,7 @@ impl Bucket {
     /// Returns the BLAKE3 hash of an object, and writes the object to a file on request. It stops reading once the
     /// object has turned out to be longer than `bytes`.
     async fn download(&self, key: &Key, bytes: u64, to: Option<&Path>) -> Result<String, TargetError> {
-        let mut chunks = self.store.get(key).await.map_err(failed("reading", key))?.into_stream();
+        let mut chunks = self.0.store.get(key).await.map_err(failed("reading", key))?.into_stream();
         let create =
             |path| files::private_file(path).map(|file| (File::from_std(file), path)).map_err(BackupError::io(path));
         let (mut file, mut hash) = (to.map(create).transpose()?, blake3::Hasher::new());
@@ -200,61 +174,5 @@ async fn upload_parts(upload: &mut dyn MultipartUpload, key: &Key, path: &Path, 
         left -= part.len() as u64;
         upload.put_part(part.into()).await.map_err(failed("uploading", key))?;
     }
-    upload.complete().await.map(drop).map_err(failed("uploading", key))
-}
-
-fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    successors(Some(error as &(dyn Error + 'static)), |&cause| cause.source())
-}
-
-/// Returns a function for `map_err` that names the request and says whether a retry can help.
-pub(super) fn failed(action: &str, subject: &impl ToString) -> impl FnOnce(object_store::Error) -> TargetError {
-    let what = format!("{action} {}", subject.to_string());
-    move |error| {
-        // The library has no public type for the status of an answer, or for the step that failed.
-        let text = error.to_string();
-        let is_network = causes(&error).any(|cause| cause.is::<HttpError>());
-        if is_network && ["/latest/api/token", "/computeMetadata/"].iter().any(|path| text.contains(path)) {
-            return TargetError::Invalid(format!("{NO_CREDENTIALS}. The metadata service did not answer"));
-        }
-        let transient = ["status code: 5", "status code: 408", "status code: 429", "returned error response"];
-        match is_network || transient.iter().any(|sign| text.contains(sign)) {
-            true => TargetError::Unavailable { what, why: describe(&error) },
-            false => TargetError::Refused { what, why: describe(&error) },
-        }
-    }
-}
-
-/// Describes an error in one line. Of a service's answer it keeps only the code and the message, because the rest can
-/// repeat the request with its credentials. The same holds for the URLs in the outer causes.
-pub(super) fn describe(error: &object_store::Error) -> String {
-    let text = causes(error).last().map(ToString::to_string).unwrap_or_default();
-    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-    let text = match (element("Code"), element("Message")) {
-        (Some(code), Some(message)) => format!("{code}: {message}"),
-        (Some(code), None) => code.to_owned(),
-        (None, _) => text.split_whitespace().collect::<Vec<_>>().join(" "),
-    };
-    text.chars().take(ERROR_CHARS_MAX).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn answered(text: &str) -> TargetError {
-        failed("reading", &"x")(object_store::Error::Generic { store: "S3", source: text.into() })
-    }
-
-    #[test]
-    fn an_error_says_whether_a_retry_helps_and_repeats_no_credentials() {
-        let body = "<Error><Code>SignatureDoesNotMatch</Code><Message>Check your key.</Message>\
-                    <CanonicalRequest>x-amz-security-token:secret</CanonicalRequest></Error>";
-        let refused = answered(&format!("Server returned non-2xx status code: 403 Forbidden: {body}"));
-        assert_eq!(refused.to_string(), "reading x failed: SignatureDoesNotMatch: Check your key.");
-        assert!(refused.is_final());
-        for busy in ["non-2xx status code: 503: ", "non-2xx status code: 429: ", "Server returned error response: "] {
-            assert!(!answered(busy).is_final(), "{busy}");
-        }
-    }
+    Ok(upload.complete().await.map(drop).map_err(failed("uploading", key))?)
 }

@@ -2,30 +2,16 @@
 
 use std::path::PathBuf;
 
+use andante_store::StoreError;
+
 use crate::BackupError;
 
 /// Why an operation on a target failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
-    /// An argument is invalid. The user must correct it.
-    #[error("{0}")]
-    Invalid(String),
-    /// The storage service refused a request and would refuse it again. Check names, permissions and credentials.
-    #[error("{what} failed: {why}")]
-    Refused {
-        /// The request, such as `listing s3://music`.
-        what: String,
-        /// The reason that the service gave.
-        why: String,
-    },
-    /// The storage service is unreachable or busy. Retry later.
-    #[error("{what} failed: {why}")]
-    Unavailable {
-        /// The request, such as `listing s3://music`.
-        what: String,
-        /// The error of the last attempt.
-        why: String,
-    },
+    /// An argument is invalid, or the directory or the storage service has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
     /// The named object had a different content when it was read back. Retry.
     #[error("the object {0} was uploaded, but reading it back returned different content")]
     Differs(String),
@@ -56,13 +42,10 @@ impl TargetError {
     /// Returns whether a retry would fail in the same way.
     pub fn is_final(&self) -> bool {
         match self {
-            Self::Invalid(_)
-            | Self::Refused { .. }
-            | Self::NoSuchBackup(_)
-            | Self::NoSchedule { .. }
-            | Self::Busy(_) => true,
+            Self::Store(error) => error.is_final(),
+            Self::NoSuchBackup(_) | Self::NoSchedule { .. } | Self::Busy(_) => true,
             Self::Backup(BackupError::Call(error)) => !error.transient(),
-            Self::Unavailable { .. } | Self::Differs(_) | Self::Backup(_) => false,
+            Self::Differs(_) | Self::Backup(_) => false,
         }
     }
 }

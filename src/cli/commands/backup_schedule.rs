@@ -13,8 +13,9 @@ use crate::shared::{
     time, typed,
 };
 use andante_backup::{
-    BucketOptions, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, Target, TargetError, end_schedule,
+    self as backup, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, TargetError, end_schedule,
 };
+use andante_store::{BucketOptions, StoreError, Target};
 
 /// The shortest interval between backups. A scheduler reports to the cluster only once a minute.
 const EVERY_MIN_MS: u64 = 60_000;
@@ -197,14 +198,25 @@ impl TargetArgs {
     }
 }
 
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        let exit = match error {
+            StoreError::Invalid(_) => USAGE,
+            StoreError::Refused { .. } => REFUSED,
+            StoreError::Unavailable { .. } => UNAVAILABLE,
+            StoreError::Io { .. } => FAILED,
+        };
+        Failure::new(exit, error.to_string())
+    }
+}
+
 impl From<TargetError> for Failure {
     fn from(error: TargetError) -> Self {
         let exit = match error {
             TargetError::Backup(error) => return error.into(),
-            TargetError::Invalid(_) => USAGE,
+            TargetError::Store(error) => return error.into(),
             TargetError::NoSuchBackup(_) | TargetError::NoSchedule { .. } => NOT_FOUND,
-            TargetError::Refused { .. } | TargetError::Busy(_) => REFUSED,
-            TargetError::Unavailable { .. } => UNAVAILABLE,
+            TargetError::Busy(_) => REFUSED,
             TargetError::Differs(_) => FAILED,
         };
         Failure::new(exit, error.to_string())
@@ -233,11 +245,11 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Run(args) => return make(args, output).await,
         Command::List(List { target_args, .. }) => {
-            let stored = target_args.target()?.list().await.map_err(Failure::from)?;
+            let stored = backup::list(&target_args.target()?).await.map_err(Failure::from)?;
             output.result(&stored, |stored| describe(stored))?;
         }
         Command::Fetch(Fetch { target_args, dir, name, .. }) => {
-            let manifest = target_args.target()?.fetch(name.as_deref(), &dir).await.map_err(Failure::from)?;
+            let manifest = backup::fetch(&target_args.target()?, name.as_deref(), &dir).await.map_err(Failure::from)?;
             output.result(&manifest, |manifest| {
                 let (dir, begun) = (dir.display(), time::show(manifest.begun_ms));
                 let campaigns = counted(manifest.campaigns, "campaign");
@@ -337,9 +349,9 @@ mod tests {
     fn the_exit_code_says_whose_fault_it_is() {
         let (what, why) = ("listing s3://music".to_owned(), "no".to_owned());
         let table = [
-            (TargetError::Invalid("x".into()), USAGE),
-            (TargetError::Refused { what: what.clone(), why: why.clone() }, REFUSED),
-            (TargetError::Unavailable { what, why }, UNAVAILABLE),
+            (StoreError::Invalid("x".into()).into(), USAGE),
+            (StoreError::Refused { what: what.clone(), why: why.clone() }.into(), REFUSED),
+            (StoreError::Unavailable { what, why }.into(), UNAVAILABLE),
             (TargetError::NoSuchBackup("/backups".into()), NOT_FOUND),
             (TargetError::Busy("/backups".into()), REFUSED),
         ];

@@ -37,6 +37,8 @@ const LOOKUP_MAX: Duration = Duration::from_secs(4);
 /// The largest form without a file. An edit sends a campaign twice, as it was and as it was typed, and both copies
 /// must fit even with the most tracks.
 const FORM_BYTES_MAX: usize = 2 << 20;
+/// The most fields of a form. Each lookup of a field searches all of them.
+const FORM_FIELDS_MAX: usize = 1_000;
 
 /// What a handler returns.
 pub(super) type Answer = Result<Response, Problem>;
@@ -90,7 +92,12 @@ pub(super) fn cookie_name(protection: &Protection) -> &'static str {
 pub(super) async fn read_form(request: Request, bytes_max: usize) -> Result<Fields, Problem> {
     let too_large = format!("The form was cut off or is larger than {} KiB.", bytes_max >> 10);
     let body = to_bytes(request.into_body(), bytes_max).await;
-    Ok(Fields::parse(&body.map_err(|_| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_large))?))
+    let body = body.map_err(|_| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_large))?;
+    if body.split(|byte| *byte == b'&').nth(FORM_FIELDS_MAX).is_some() {
+        let too_many = format!("The form has more than {FORM_FIELDS_MAX} fields.");
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_many));
+    }
+    Ok(Fields::parse(&body))
 }
 
 impl<S: Sync> FromRequest<S> for Fields {

@@ -1,7 +1,7 @@
 //! Records of JSON files as messages of the contract, and the names of its enums. What is printed as JSON are the
 //! messages of `andante.v1` themselves.
 
-use std::sync::LazyLock;
+use std::{iter::once, sync::LazyLock};
 
 use clap::ValueEnum as _;
 use serde::{Serialize, de::DeserializeOwned};
@@ -123,9 +123,8 @@ pub(crate) fn campaigns<'a>(
     document: &'a Document<'a>,
     now_ms: u64,
 ) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
-    let mut found = Vec::new();
-    document.values()?.into_iter().try_for_each(|node| add(node, &AROUND, &mut found))?;
-    Ok(found.into_iter().map(move |Found { node, around }| {
+    Ok(document.values()?.into_iter().flat_map(|node| find(node, &AROUND)).map(move |found| {
+        let Found { node, around } = found?;
         let line = node.line();
         let (spec, fields) = SCHEMA.read(&full_name("CampaignSpec"), node, now_ms)?;
         Ok(Given { spec, fields, line, ..around })
@@ -139,13 +138,19 @@ struct Found<'a> {
     around: Given,
 }
 
-fn add<'a>(node: Node<'a>, around: &[&str], found: &mut Vec<Found<'a>>) -> Result<(), String> {
+/// The campaigns in a value. They are found one at a time, because a [`Found`] is far larger than `{}`.
+type Finds<'a> = Box<dyn Iterator<Item = Result<Found<'a>, String>> + 'a>;
+
+fn find<'a>(node: Node<'a>, around: &'static [&str]) -> Finds<'a> {
+    try_find(node, around).unwrap_or_else(|why| Box::new(once(Err(why))))
+}
+
+fn try_find<'a>(node: Node<'a>, around: &'static [&str]) -> Result<Finds<'a>, String> {
     let members = node.members()?;
     let member = |name: &str| members.iter().find(|(key, _)| key == name).map(|(_, member)| *member);
     let wrapped = around.iter().enumerate().find_map(|(depth, name)| Some((depth, member(name)?)));
     let Some((depth, inner)) = wrapped else {
-        found.push(Found { node, around: Given::default() });
-        return Ok(());
+        return Ok(Box::new(once(Ok(Found { node, around: Given::default() }))));
     };
     let (name, deeper) = (around[depth], &around[depth + 1..]);
     // It would be lost: somebody has edited the output of a command in the wrong place.
@@ -154,11 +159,13 @@ fn add<'a>(node: Node<'a>, around: &[&str], found: &mut Vec<Found<'a>>) -> Resul
     }
     match name {
         "campaigns" => {
-            inner.items()?.into_iter().try_for_each(|campaign| add(campaign, deeper, found))?;
-            if let Some(last) = found.last_mut() {
-                last.around.is_cut = member("more").is_some_and(Node::is_true);
-            }
-            Ok(())
+            let (campaigns, has_more) = (inner.items()?, member("more").is_some_and(Node::is_true));
+            let count = campaigns.len();
+            Ok(Box::new(campaigns.into_iter().zip(1..).flat_map(move |(campaign, number)| {
+                let is_cut = has_more && number == count;
+                let marked = move |Found { node, around }| Found { node, around: Given { is_cut, ..around } };
+                find(campaign, deeper).map(move |found| found.map(marked))
+            })))
         }
         "spec" => {
             let ledger = member("ledger").and_then(|ledger| ledger.members().ok()).unwrap_or_default();
@@ -172,10 +179,9 @@ fn add<'a>(node: Node<'a>, around: &[&str], found: &mut Vec<Found<'a>>) -> Resul
                 billed: count("billed").unwrap_or(0),
                 ..Given::default()
             };
-            found.push(Found { node: inner, around });
-            Ok(())
+            Ok(Box::new(once(Ok(Found { node: inner, around }))))
         }
-        _ => add(inner, deeper, found),
+        _ => try_find(inner, deeper),
     }
 }
 

@@ -158,11 +158,11 @@ pub(crate) fn labels(option: &str, typed: &[String]) -> Result<Option<BTreeMap<S
 
 /// Entries like `key=value` as labels.
 pub(crate) fn pairs(entries: &[String]) -> Result<BTreeMap<String, String>, String> {
-    let mut labels = BTreeMap::new();
+    let (mut labels, has_values) = (BTreeMap::new(), entries.iter().any(|entry| entry.contains('=')));
     for entry in entries {
         let (key, value) = label(entry)?;
         // `note=this, that`: nobody means a label `that` without a value.
-        if !entry.contains('=') && entries.iter().any(|other| other.contains('=')) {
+        if !entry.contains('=') && has_values {
             return Err(format!(
                 "{entry:?} has no value. Write each label as KEY=VALUE. If a value contains a comma, use a JSON file"
             ));

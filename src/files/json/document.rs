@@ -18,7 +18,7 @@ const SHOWN_CHARS: usize = 40;
 pub struct Document<'a> {
     text: &'a str,
     first_line: u64,
-    /// An offset and the line ends before it. Values are asked for their lines in order, mostly.
+    /// The offset that was last asked for its line, and the line ends before it. The next one is usually nearby.
     counted: Cell<(usize, u64)>,
 }
 
@@ -74,10 +74,12 @@ impl<'a> Node<'a> {
         let Document { text, first_line, counted } = self.document;
         // It is a part of the text.
         let offset = self.raw.as_ptr().addr() - text.as_ptr().addr();
-        let (from, before) = Some(counted.get()).filter(|(from, _)| *from <= offset).unwrap_or_default();
-        let line_ends = text.as_bytes()[from..offset].iter().filter(|byte| **byte == b'\n').count();
-        counted.set((offset, before + line_ends as u64));
-        first_line + before + line_ends as u64
+        let (from, before) = counted.get();
+        let between = &text.as_bytes()[from.min(offset)..from.max(offset)];
+        let passed = between.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let line_ends = if from <= offset { before + passed } else { before - passed };
+        counted.set((offset, line_ends));
+        first_line + line_ends
     }
 
     /// The entries of an array.
@@ -192,6 +194,8 @@ impl<'de> Deserialize<'de> for Members<'de> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn values(text: &str) -> Result<Vec<(u64, String)>, String> {
@@ -246,5 +250,31 @@ mod tests {
         let document = Document::new("7");
         let error = document.values().expect("is JSON")[0].members().expect_err("is no object");
         assert_eq!(error.to_string(), "line 1: expected an object {…}, got 7");
+    }
+
+    /// Counting from the start for each step back would take many minutes.
+    #[test]
+    fn a_step_back_counts_only_the_lines_in_between() {
+        let text = "1\n".repeat(300_000);
+        let document = Document::new(&text);
+        let values = document.values().expect("is JSON");
+        assert!(values.into_iter().rev().map(Node::line).eq((1..=300_000).rev()));
+    }
+
+    #[test]
+    fn deep_nesting_needs_no_stack() {
+        let nested = "[".repeat(200_000) + &"]".repeat(200_000);
+        assert_eq!(values(&nested).map(|values| values.len()), Ok(1));
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_has_values_or_an_error_on_one_of_its_lines(text in r#"([\[\]{}:,\n 1é"\\]|"a":|\{\}|null){0,12}"#) {
+            let (document, lines) = (Document::new(&text), 1..=text.split('\n').count() as u64);
+            match document.values() {
+                Ok(values) => prop_assert!(values.iter().all(|node| lines.contains(&node.line()))),
+                Err(error) => prop_assert!(lines.contains(&error.line), "{error}"),
+            }
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Turns one sheet of an `.xlsx` workbook into a CSV table.
+//! Turns one sheet of an `.xlsx` workbook into a CSV table. This code runs only in the process that
+//! [`child`](super::child) starts.
 
 use std::io::{self, BufRead as _, BufReader, Cursor, Read as _};
 
@@ -6,11 +7,7 @@ use calamine::{DataRef, ExcelDateTime, Reader as _, SheetVisible, Xlsx};
 use zip::ZipArchive;
 
 use super::Sheet;
-use crate::text::Input;
 
-/// The largest workbook, and the largest size of its unpacked parts. That is enough for some 300,000 campaigns.
-const PACKED_BYTES_MAX: u64 = 64 << 20;
-pub(super) const UNPACKED_BYTES_MAX: u64 = 256 << 20;
 /// The rows that a sheet can have, and the columns that are read of it.
 const ROWS_MAX: u32 = 1 << 20;
 const COLUMNS_MAX: u32 = 256;
@@ -20,17 +17,14 @@ const DIGITS: usize = 15;
 type Workbook = Xlsx<Cursor<Vec<u8>>>;
 
 pub(super) fn read(
-    input: Input<'_>,
+    bytes: Vec<u8>,
     bytes_max: u64,
     unpacked_bytes_max: u64,
     wanted: Option<&str>,
 ) -> Result<Sheet, String> {
-    let mut bytes = Vec::new();
-    input.take(PACKED_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-    if bytes.len() as u64 > PACKED_BYTES_MAX || !unpacks_within(&bytes, unpacked_bytes_max).map_err(unreadable)? {
+    if !unpacks_within(&bytes, unpacked_bytes_max).map_err(unreadable)? {
         return Err(format!(
-            "the workbook is larger than {PACKED_BYTES_MAX} bytes, or than {unpacked_bytes_max} bytes when it is unpacked. \
-             Save the sheet as \"CSV UTF-8\""
+            "the workbook is larger than {unpacked_bytes_max} bytes when it is unpacked. Save the sheet as \"CSV UTF-8\""
         ));
     }
     let hides_rows = hides_rows(&bytes).map_err(unreadable)?;
@@ -103,7 +97,7 @@ fn table(workbook: &mut Workbook, name: &str, bytes_max: u64) -> Result<String, 
     let mut cells = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
     // Each row so far, with the column in which it ends.
     let (mut rows, mut bytes): (Vec<(String, u32)>, u64) = (Vec::new(), 0);
-    let too_large = || format!("the sheet {name:?} is larger than {bytes_max} bytes");
+    let too_large = || format!("the sheet {name:?} is larger than {bytes_max} bytes as a CSV table");
     while let Some(cell) = cells.next_cell_with_formula().map_err(unreadable)? {
         // A program may have written a formula without its result. Such a cell must not count as empty.
         let formula = cell.formula.filter(|_| cell.value == DataRef::Empty);
@@ -120,20 +114,30 @@ fn table(workbook: &mut Workbook, name: &str, bytes_max: u64) -> Result<String, 
         }
         rows.resize(rows.len().max(row as usize + 1), Default::default());
         let (line, ends) = &mut rows[row as usize];
+        let bytes_before = line.len();
         let gap = column.checked_sub(*ends).filter(|gap| *gap > 0 || line.is_empty());
         line.extend(std::iter::repeat_n(',', gap.ok_or_else(|| unreadable("its cells are out of order"))? as usize));
         // A line break separates the entries of a list, and a semicolon does the same without shifting the line
         // numbers.
         line.push_str(&format!("\"{}\"", text.trim().replace('"', "\"\"").replace('\r', "").replace('\n', "; ")));
         *ends = column;
-        bytes += text.len() as u64;
+        bytes += (line.len() - bytes_before) as u64;
         if bytes > bytes_max {
             return Err(too_large());
         }
     }
     let last = rows.iter().map(|(_, ends)| *ends).max().unwrap_or(0);
-    let padding = |line: &str, ends: u32| ",".repeat(if line.is_empty() { 0 } else { (last - ends) as usize });
-    Ok(rows.into_iter().map(|(line, ends)| format!("{line}{}\n", padding(&line, ends))).collect())
+    let padding = |(line, ends): &(String, u32)| if line.is_empty() { 0 } else { (last - ends) as usize };
+    // One far cell makes every row wide.
+    bytes += rows.iter().map(|row| padding(row) as u64 + 1).sum::<u64>();
+    if bytes > bytes_max {
+        return Err(too_large());
+    }
+    let mut table = String::with_capacity(bytes as usize);
+    for row in rows {
+        table.extend([&row.0, &",".repeat(padding(&row)), "\n"]);
+    }
+    Ok(table)
 }
 
 /// A cell's value, written so that it can be read in only one way.
@@ -180,7 +184,11 @@ mod tests {
 
     use zip::{ZipWriter, write::SimpleFileOptions};
 
-    use super::{super::tests::read_bytes, *};
+    use super::*;
+
+    fn read_bytes(bytes: &[u8], name: Option<&str>) -> Result<Sheet, String> {
+        read(bytes.to_vec(), 1 << 20, 1 << 20, name)
+    }
 
     /// A workbook with these sheets, each given by its name and its rows in XML. Style 1 is a date, and a sheet
     /// with the name `Hidden` is hidden.
@@ -251,13 +259,23 @@ mod tests {
     }
 
     #[test]
-    fn a_workbook_in_memory_has_a_lower_limit() {
+    fn a_workbook_that_unpacks_to_too_much_is_refused() {
         let rows = format!(r#"<row r="1"><c r="A1"><v>7</v></c></row>{}"#, " ".repeat(10_000));
-        let bytes = workbook(&[("Plan", &rows)]);
-        let decode = |bytes_max| super::super::decode("plan.xlsx".as_ref(), &bytes, bytes_max, None);
-        assert_eq!(decode(2_000).expect("it is small enough").text, "\"7\"\n");
-        let error = decode(1_000).expect_err("it unpacks to more").to_string();
-        assert!(error.starts_with("plan.xlsx, ") && error.contains("8000 bytes when it is unpacked"), "{error}");
+        let read = |unpacked_bytes_max| read(workbook(&[("Plan", &rows)]), 1_000, unpacked_bytes_max, None);
+        assert_eq!(read(16_000).expect("it is small enough").text, "\"7\"\n");
+        let error = read(8_000).expect_err("it unpacks to more");
+        assert!(error.contains("8000 bytes when it is unpacked"), "{error}");
+    }
+
+    #[test]
+    fn the_limit_of_the_text_counts_empty_cells_and_rows() {
+        let (near, far) = (r#"<c r="A1"><v>7</v></c>"#, r#"<c r="IV900"><v>7</v></c>"#);
+        let bytes = workbook(&[("Plan", &format!(r#"<row r="1">{near}</row><row r="900">{far}</row>"#))]);
+        let text_bytes = 2 * ("\"7\"".len() + 255) + 900;
+        let read =
+            |bytes_max: usize| read(bytes.clone(), bytes_max as u64, 1 << 20, None).map(|sheet| sheet.text.len());
+        assert_eq!(read(text_bytes), Ok(text_bytes));
+        assert_eq!(read(text_bytes - 1), Err("the sheet \"Plan\" is larger than 1415 bytes as a CSV table".into()));
     }
 
     #[test]
@@ -265,7 +283,5 @@ mod tests {
         let bytes = workbook(&[("Plan", "")]);
         let error = read_bytes(&bytes[..bytes.len() / 2], None).expect_err("it is incomplete");
         assert!(error.contains("not a readable .xlsx workbook"), "{error}");
-        let error = read_bytes(b"\xd0\xcf\x11\xe0\xa1\xb1", None).expect_err("it is an .xls file");
-        assert!(error.contains("old Excel file"), "{error}");
     }
 }

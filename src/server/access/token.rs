@@ -88,6 +88,7 @@ pub(crate) fn parse_id(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use andante_cluster::env::SystemRng;
+    use proptest::prelude::*;
 
     use super::*;
 
@@ -116,5 +117,14 @@ mod tests {
     fn its_debug_form_has_the_id_alone() {
         let token = AccessToken { id: 0xab, secret: [7; 32] };
         assert_eq!(format!("{token:?}"), "AccessToken(00000000000000ab)");
+    }
+
+    proptest! {
+        #[test]
+        fn a_token_has_only_one_text(at in 0..TOKEN_CHARS - 1, other in "[ -~]{2}|é") {
+            let mut text = AccessToken { id: 7, secret: [9; 32] }.reveal();
+            text.replace_range(at..at + 2, &other);
+            prop_assert!(AccessToken::parse(&text).ok().is_none_or(|token| token.reveal() == text), "{text}");
+        }
     }
 }

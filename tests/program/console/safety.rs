@@ -166,6 +166,7 @@ fn a_node_without_tokens_refuses_other_sites_and_large_uploads() {
     let upload = visitor.upload("/campaigns/upload", &"a".repeat((1 << 20) + 1));
     assert!(upload.body.contains("larger than 1 MiB"), "{upload:?}");
     assert_eq!(visitor.post("/campaigns/new", &"a".repeat((2 << 20) + 1)).status, 413);
+    assert!(visitor.post("/campaigns/new", &"a&".repeat(1_000)).body.contains("more than 1000 fields"));
 
     cluster.kill(0);
     cluster.members[0].env.push(("ANDANTE_CONSOLE", "false".into()));

@@ -9,10 +9,15 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use andante_api::v1::{BaseVersion, CampaignSpec, ImportCampaignsRequest, Role};
 use andante_client::Deadlines;
+use andante_files::sheet;
 use askama::Template;
 use axum::http::StatusCode;
 use serde_json::json;
-use tokio::{sync::Semaphore, task::spawn_blocking};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    task::spawn_blocking,
+};
+use tokio_util::sync::CancellationToken;
 
 use self::sent::{FILE_BYTES_MAX, File, Sent, arguments, fingerprint};
 use super::{
@@ -34,6 +39,7 @@ use crate::{
             sheet::{Findings, Reading},
         },
         failure::{Failure, NOT_FOUND, REFUSED},
+        input::unread,
         json::Given,
         look::shortened,
         output::Output,
@@ -55,8 +61,9 @@ const USE_THE_COMMAND: &str = "Split the file, or import it with the command `an
 const OPTION_LABELS: [(&str, &str); 2] =
     [("update", "“Update existing campaigns”"), ("overwrite", "“Overwrite newer changes”")];
 
-/// Unpacking a workbook takes much more memory than its size, so a node reads one file at a time.
-static READING: Semaphore = Semaphore::const_new(1);
+/// The imports that a node runs at once. The campaigns of a file take much more memory than its size, and each workbook
+/// needs a process of its own.
+static IMPORTS: Semaphore = Semaphore::const_new(2);
 
 /// The version of each campaign of a file, or `None` if it does not exist.
 type Versions = BTreeMap<String, Option<BaseVersion>>;
@@ -153,7 +160,7 @@ fn show(visit: &Visit, sent: &Sent, errors: Errors, outcome: Option<Outcome>, da
 async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Result<(Outcome, Imported), Failure> {
     let (is_confirmed, now_ms) = (sent.fields.get("step") == "apply", visit.info.now_ms);
     let origin_ms = sent.fields.get("reviewed-at").parse().ok().filter(|_| is_confirmed).unwrap_or(now_ms);
-    let (campaigns, findings) = read(file.clone(), options.clone(), origin_ms).await?;
+    let (campaigns, findings, _place) = read(file.clone(), options.clone(), origin_ms).await?;
     let versions =
         unless_down(versions(visit, &campaigns), shard_outage(visit)).await.map_err(|problem| *problem.failure)?;
     let fingerprint = fingerprint(file, &options, &versions);
@@ -221,18 +228,24 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
     Ok((outcome, imported))
 }
 
-async fn read(file: File, options: Options, origin_ms: u64) -> anyhow::Result<(Vec<Given>, Findings)> {
-    let place = READING.acquire().await?;
+/// Waits for a place among the [`IMPORTS`] and reads the file. The place stays taken until the reading has stopped, even
+/// if the request is dropped.
+async fn read(
+    file: File,
+    options: Options,
+    origin_ms: u64,
+) -> anyhow::Result<(Vec<Given>, Findings, SemaphorePermit<'static>)> {
+    let (place, dropped) = (IMPORTS.acquire().await?, CancellationToken::new());
+    let _request = dropped.clone().drop_guard();
     let read = move || {
-        let (_place, title, reading) = (place, Path::new("the file"), &Reading { is_form: true, ..options.reading });
-        let sheet = andante_files::sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, reading.sheet.as_deref());
+        let (title, reading) = (Path::new("the file"), &Reading { is_form: true, ..options.reading });
+        let sheet = sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, reading.sheet.as_deref(), &|| dropped.is_cancelled());
         let mut campaigns = Vec::new();
-        let take = |campaign| campaigns.extend((campaigns.len() <= CAMPAIGNS_MAX).then_some(campaign));
-        let sheet = sheet.map_err(|error| Failure::usage(error.to_string()))?;
-        let findings = file::each_of(sheet, Path::new(""), reading, origin_ms, take)?;
+        let take = |campaign| campaigns.push(campaign);
+        let findings = file::each_of(sheet.map_err(unread)?, Path::new(""), reading, origin_ms, CAMPAIGNS_MAX + 1, take)?;
         let why = match campaigns.len() {
             0 => "the file has no campaigns".to_owned(),
-            1..=CAMPAIGNS_MAX => return Ok((campaigns, findings)),
+            1..=CAMPAIGNS_MAX => return Ok((campaigns, findings, place)),
             _ => format!("the file has more than {} campaigns. {USE_THE_COMMAND}", text::count(CAMPAIGNS_MAX as u64)),
         };
         Err(Failure::usage(why).into())
@@ -327,7 +340,9 @@ mod tests {
             ("name,end\na,2027-03-31\n".to_owned(), "line 2, end: \"2027-03-31\" has no time zone. Enter a time zone"),
             ("name,colour\na,red\n".to_owned(), "under “Columns to leave out”"),
             ("name,end\n".to_owned(), "has no campaigns"),
-            (format!("name\n{}", "a\n".repeat(CAMPAIGNS_MAX + 1)), "more than 5,000 campaigns"),
+            // Reading stops at the limit, so the last record is never seen.
+            (format!("name\n{}a,b", "a\n".repeat(CAMPAIGNS_MAX + 1)), "more than 5,000 campaigns"),
+            ("{}".repeat(CAMPAIGNS_MAX + 1) + "7", "more than 5,000 campaigns"),
         ] {
             let error = read(content).await.unwrap_err();
             assert!(error.contains(expected) && !error.contains("--"), "{error}");

@@ -20,6 +20,8 @@ use crate::shared::{
 
 /// Largest file with names: millions of them.
 const NAMES_BYTES_MAX: u64 = 64 << 20;
+/// The most lines of an error. It may quote a cell with any number of line breaks.
+const ERROR_LINES_MAX: usize = 40;
 
 /// Hands over each campaign of a file, or of standard input for `-`, even if a later one is wrong. Only the text stays
 /// in memory.
@@ -30,15 +32,17 @@ pub(crate) fn each(
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
     let sheet = andante_files::sheet::read(path, bytes_max, reading.sheet.as_deref()).map_err(unread)?;
-    each_of(sheet, path, reading, time::command_ms(), take)
+    each_of(sheet, path, reading, time::command_ms(), usize::MAX, take)
 }
 
-/// Like [`each`], for a file that has been read. `path` only names it in errors, and may be empty. Offsets count from `now_ms`.
+/// Like [`each`], for a file that has been read. `path` only names it in errors, and may be empty. Offsets count from
+/// `now_ms`. Reading stops after `records_max` records.
 pub(crate) fn each_of(
     Sheet { text, note }: Sheet,
     path: &Path,
     reading: &Reading,
     now_ms: u64,
+    records_max: usize,
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
     let mut findings = Findings::default();
@@ -53,11 +57,12 @@ pub(crate) fn each_of(
     };
     let read = if is_table(&text) {
         sheet::campaigns(text, reading, now_ms, &mut findings)
-            .and_then(|campaigns| json::each(campaigns.map(tidied), take))
+            .and_then(|campaigns| json::each(campaigns.take(records_max).map(tidied), take))
     } else {
         findings.file_names = json::setting_names();
         let document = Document::new(&text);
-        json::campaigns(&document, now_ms).and_then(|campaigns| json::each(campaigns.map(tidied), take))
+        json::campaigns(&document, now_ms)
+            .and_then(|campaigns| json::each(campaigns.take(records_max).map(tidied), take))
     };
     // The cause may be the sheet or the encoding that was chosen.
     read.map_err(|why| wrong(path, &note.iter().fold(why, |why, note| format!("{why}\nnote: {note}"))))?;
@@ -146,7 +151,7 @@ pub(crate) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> 
 }
 
 fn wrong(path: &Path, why: &str) -> Failure {
-    let lines: Vec<_> = why.lines().map(crate::shared::look::shortened).collect();
+    let lines: Vec<_> = why.lines().take(ERROR_LINES_MAX).map(crate::shared::look::shortened).collect();
     let place = if path.as_os_str().is_empty() { String::new() } else { format!("{}: ", path.display()) };
     Failure::usage(place + &lines.join("\n"))
 }
@@ -157,7 +162,9 @@ fn is_table(text: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn file(name: &str, text: &str) -> (tempfile::TempDir, std::path::PathBuf) {
@@ -190,7 +197,7 @@ mod tests {
     fn offsets_count_from_the_time_that_the_caller_gives() {
         for text in ["name,end\nc,+1s\n", r#"{"name": "c", "end_ms": "+1s"}"#] {
             let (sheet, mut ends_ms) = (Sheet { text: text.into(), note: None }, Vec::new());
-            each_of(sheet, Path::new("f"), &Reading::default(), 5_000, |given| ends_ms.push(given.spec.end_ms))
+            each_of(sheet, Path::new("f"), &Reading::default(), 5_000, 1, |given| ends_ms.push(given.spec.end_ms))
                 .expect("reads");
             assert_eq!(ends_ms, [6_000], "{text}");
         }
@@ -213,5 +220,49 @@ mod tests {
         // The cells of a table without names may be those of other campaigns.
         let (_dir, path) = file("names", "a,b\nc,d\n");
         assert!(names(&path, Output::new(true)).is_err());
+    }
+
+    fn of_text(text: &str) -> Result<Vec<Given>, String> {
+        let (sheet, mut campaigns) = (Sheet { text: text.into(), note: None }, Vec::new());
+        let read = each_of(sheet, Path::new("f"), &Reading::default(), 5_000, usize::MAX, |one| campaigns.push(one));
+        read.map(|_| campaigns).map_err(|error| error.to_string())
+    }
+
+    /// Recursion would overflow the stack here, and quadratic work would take many minutes.
+    #[test]
+    fn long_repetitions_are_read_in_one_pass() {
+        let apostrophes = "'".repeat(200_000);
+        let owner = |cell: &str| of_text(&format!("name,owner\na,{cell}")).expect("reads").remove(0).spec.owner;
+        assert!(owner(&format!("{apostrophes}x")) == format!("{apostrophes}x"));
+        assert!(owner(&format!("'{apostrophes}=x")) == format!("{apostrophes}=x"));
+
+        let error = of_text(&format!("name,end{}\n", "utc".repeat(100_000))).expect_err("the column is unknown");
+        assert!(error.starts_with("f: the column \"endutcutc"), "{error}");
+
+        let labels: String = (0..120_000).map(|number| format!("k{number};")).collect();
+        assert_eq!(of_text(&format!("name,labels\na,{labels}")).expect("reads")[0].spec.labels.len(), 120_000);
+    }
+
+    #[test]
+    fn an_error_stays_short_whatever_it_quotes() {
+        let name = format!("\"a{}b\"", "\n".repeat(10_000));
+        let error = of_text(&format!("{name},{name}\n")).expect_err("the column comes twice");
+        assert!(error.contains("the header names") && error.lines().count() <= ERROR_LINES_MAX, "{}", error.len());
+    }
+
+    /// Pieces of the values that cells and inputs hold.
+    pub(crate) const VALUE: &str = "([0-9]{1,4}|[0-9]{18,21}|[-+.,:;/ 'eETZ=|€é\u{2212}\u{a0}\\[\\]{}]|2027-03-28|31/12/9999|02:30|\
+                                    pm| UTC|Jan|d|h|kr|none|all|v1@){0,6}";
+
+    proptest! {
+        #[test]
+        fn any_value_of_any_setting_is_read_or_refused_with_its_line(value in VALUE) {
+            for (field, _) in json::setting_names().iter().filter(|(field, _)| field != "name") {
+                let (table, json) = (format!("name,{field}\na,\"{value}\""), format!("\n{}", serde_json::json!({field: value})));
+                for error in [table, json].iter().filter_map(|text| of_text(text).err()) {
+                    prop_assert!(error.starts_with("f: line 2, "), "{error}");
+                }
+            }
+        }
     }
 }

@@ -1,8 +1,9 @@
 use andante_api::v1::BillableKind;
 use clap::Parser as _;
+use proptest::prelude::*;
 
 use super::*;
-use crate::commands::spec_args::SpecArgs;
+use crate::{commands::spec_args::SpecArgs, shared::campaign::file::tests::VALUE};
 
 /// 2027-01-15T08:00:00Z.
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -165,5 +166,20 @@ fn the_command_for_an_edit_makes_the_same_change() {
         let (spec, fields) = parsed(&plan.command(false));
         assert!(plan.review.changes.len() >= 3);
         assert_eq!(review_update(&campaign(), &spec, &fields, NOW_MS).unwrap(), plan.review);
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_text_in_any_input_gives_a_plan_or_an_error(text in VALUE) {
+        let campaign = campaign();
+        let opened = Draft::of_campaign(&campaign);
+        for setting in opened.offered() {
+            let draft = Draft { typed: opened.typed.with(setting.name, &text), ..opened.clone() };
+            match draft.plan(Some(&campaign), CONTEXT) {
+                Ok(plan) => prop_assert!(plan.paths().iter().all(|path| path == setting.field), "{plan:?}"),
+                Err(errors) => prop_assert!(!errors.is_empty(), "{}", setting.name),
+            }
+        }
     }
 }

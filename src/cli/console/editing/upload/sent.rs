@@ -1,12 +1,16 @@
 //! The form of an upload. After the first dry run a hidden input carries the file, so the node keeps nothing.
 
+use std::convert::Infallible;
+
 use andante_api::json::{token_from_text, token_to_text};
 use andante_campaign::token::campaign_key;
 use axum::{
+    body::Body,
     extract::{FromRequest, Request},
     http::{StatusCode, header::CONTENT_TYPE},
 };
-use multer::{Constraints, Field, Multipart, SizeLimit};
+use futures::{TryStreamExt as _, stream};
+use multer::{Field, Multipart};
 
 use crate::{
     console::{editing::command::option, fields::Fields, problem::Problem},
@@ -18,9 +22,11 @@ use crate::{
 
 /// The largest file. It holds several thousand campaigns.
 pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
-/// A larger file is still read up to this size and dropped, because a browser shows no answer until it has sent all.
-const BODY_BYTES_MAX: u64 = 32 << 20;
-/// The other inputs, and the most bytes that each may have.
+/// The largest form. It has room for a new file and for the one that is carried.
+const FORM_BYTES_MAX: usize = 4 << 20;
+/// A larger form is still read up to this size and dropped, because a browser shows no answer until it has sent all.
+const BODY_BYTES_MAX: usize = 32 << 20;
+/// The other inputs, and the most bytes that each name and each value may have.
 const INPUTS_MAX: usize = 16;
 const INPUT_BYTES_MAX: usize = 1 << 10;
 
@@ -59,14 +65,27 @@ impl<S: Sync> FromRequest<S> for Sent {
         let damaged = || Problem::new(StatusCode::BAD_REQUEST, "The upload was cut off or is not the console's form.");
         let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let boundary = kind.and_then(|kind| multer::parse_boundary(kind).ok()).ok_or_else(damaged)?;
-        let limits = Constraints::new().size_limit(SizeLimit::new().whole_stream(BODY_BYTES_MAX));
-        let parts = Multipart::with_constraints(request.into_body().into_data_stream(), boundary, limits);
-        match Self::read(parts).await {
-            Ok(sent) => sent.ok_or_else(damaged),
-            Err(multer::Error::StreamSizeExceeded { .. }) => Ok(Self { is_too_large: true, ..Self::default() }),
-            Err(_) => Err(damaged()),
+        let Some(form) = whole(request.into_body()).await.map_err(|_| damaged())? else {
+            return Ok(Self { is_too_large: true, ..Self::default() });
+        };
+        let parts = Multipart::new(stream::iter([Ok::<_, Infallible>(form)]), boundary);
+        Self::read(parts).await.ok().flatten().ok_or_else(damaged)
+    }
+}
+
+/// The body of a form, or `None` if it is too large. The parser gets it in one piece, because it would otherwise search
+/// all that it holds for the end of a header whenever another byte arrives.
+async fn whole(body: Body) -> Result<Option<Vec<u8>>, axum::Error> {
+    let (mut chunks, mut form, mut bytes) = (body.into_data_stream(), Vec::new(), 0);
+    while bytes <= BODY_BYTES_MAX
+        && let Some(chunk) = chunks.try_next().await?
+    {
+        bytes += chunk.len();
+        if bytes <= FORM_BYTES_MAX {
+            form.extend_from_slice(&chunk);
         }
     }
+    Ok((bytes <= FORM_BYTES_MAX).then_some(form))
 }
 
 impl Sent {
@@ -85,7 +104,7 @@ impl Sent {
                     carried = text.and_then(|text| token_from_text(str::from_utf8(&text).ok()?).ok());
                 }
                 _ => match content(part, INPUT_BYTES_MAX).await? {
-                    Some(value) if sent.fields.0.len() < INPUTS_MAX => {
+                    Some(value) if sent.fields.0.len() < INPUTS_MAX && name.len() <= INPUT_BYTES_MAX => {
                         sent.fields.0.push((name, String::from_utf8_lossy(&value).into_owned()));
                     }
                     _ => return Ok(None),
@@ -147,7 +166,6 @@ pub(super) fn fingerprint(file: &File, options: &Options, versions: &impl std::f
 
 #[cfg(test)]
 mod tests {
-    use axum::body::Body;
     use clap::Parser as _;
 
     use super::*;
@@ -182,6 +200,14 @@ mod tests {
         let sent = sent(&[("carried", None, b"AA"), ("file", Some("a.csv"), &large), ("update", None, b"on")]).await;
         let sent = sent.unwrap();
         assert!(sent.is_too_large && sent.file.is_none() && sent.is_checked("update"));
+    }
+
+    #[tokio::test]
+    async fn headers_count_towards_the_limits() {
+        let with_name = async |bytes| sent(&[(&"n".repeat(bytes), None, b"on")]).await;
+        assert_eq!(with_name(INPUT_BYTES_MAX).await.unwrap().fields.0.len(), 1);
+        assert_eq!(with_name(INPUT_BYTES_MAX + 1).await.unwrap_err().status, StatusCode::BAD_REQUEST);
+        assert!(with_name(FORM_BYTES_MAX).await.unwrap().is_too_large);
     }
 
     #[test]

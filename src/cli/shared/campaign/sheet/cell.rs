@@ -110,6 +110,8 @@ fn is_error(cell: &str) -> bool {
 
 /// Whether a spreadsheet would run this text, or turn it into a number, a date, a truth value or an error.
 fn is_changed(text: &str) -> bool {
+    // Apostrophes in front do not count, so that one of the text itself can be told from one that was added.
+    let text = text.trim_start_matches('\'');
     let lower = text.to_lowercase();
     let mut words = lower.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty());
     let of_number = |word: &str| {
@@ -119,8 +121,6 @@ fn is_changed(text: &str) -> bool {
         || matches!(lower.as_str(), "true" | "false")
         || is_error(text)
         || (text.contains(|c: char| c.is_ascii_digit()) && words.all(of_number))
-        // So that an apostrophe of the text itself is told from one that was added.
-        || text.strip_prefix('\'').is_some_and(is_changed)
 }
 
 /// `1.23E+11`: how spreadsheets show long numbers.

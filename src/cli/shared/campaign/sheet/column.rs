@@ -1,5 +1,7 @@
 //! The columns of a table of campaigns, and the names by which people and programs know them.
 
+use std::collections::HashSet;
+
 use andante_api::settings::{Kind, SETTINGS, Setting};
 
 use super::{Reading, amount};
@@ -134,9 +136,10 @@ pub(super) fn exported() -> impl Iterator<Item = &'static Setting> {
 /// The columns of a header. A column that is neither known nor meant for remarks is refused, because a misspelt
 /// `markets` would otherwise promote in every country.
 pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column>, String> {
+    let ignored: HashSet<String> =
+        reading.ignored.iter().map(|name| name.trim().to_lowercase().replace([' ', '-'], "_")).collect();
     let column = |name: &String| {
-        let is_ignored =
-            reading.ignored.iter().any(|ignored| ignored.trim().to_lowercase().replace([' ', '-'], "_") == *name);
+        let is_ignored = ignored.contains(name);
         let is_note = || name.split(|c: char| !c.is_alphabetic()).any(|word| NOTE_WORDS.contains(&word));
         let known = Column::with_currency(name).map(|(column, _)| column).filter(|_| !is_ignored);
         known.or_else(|| (is_ignored || is_note()).then_some(Column::Skipped))

@@ -10,8 +10,10 @@ use object_store::{
     gcp::GoogleCloudStorageBuilder,
 };
 
-use super::credentials::{CredentialsFile, DEFAULT_PROFILE};
-use crate::TargetError;
+use crate::{
+    StoreError,
+    credentials::{CredentialsFile, DEFAULT_PROFILE},
+};
 
 /// A request fails if no answer arrives for this long. It is enough to upload one part at 64 KiB per second.
 const SILENCE_MAX: Duration = Duration::from_secs(160);
@@ -40,7 +42,7 @@ pub struct BucketOptions {
 }
 
 /// A bucket's client, and the service's URL unless that is the default one.
-pub(super) type Connected = (Arc<dyn ObjectStore>, Option<String>);
+pub(crate) type Connected = (Arc<dyn ObjectStore>, Option<String>);
 
 impl BucketOptions {
     /// The first of these variables that is set. An empty variable counts as unset.
@@ -55,17 +57,17 @@ impl BucketOptions {
     }
 
     /// The service's URL without a final slash, from the flag or one of these variables.
-    fn endpoint(&self, names: &[&str]) -> Result<Option<String>, TargetError> {
+    fn endpoint(&self, names: &[&str]) -> Result<Option<String>, StoreError> {
         let Some(endpoint) = self.endpoint.clone().filter(|url| !url.is_empty()).or_else(|| self.variable(names))
         else {
             return Ok(None);
         };
         if endpoint.contains('@') {
-            return Err(TargetError::Invalid("the endpoint must not contain a user name or a password".to_owned()));
+            return Err(StoreError::Invalid("the endpoint must not contain a user name or a password".to_owned()));
         }
         if !endpoint.parse::<Uri>().is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https"))) {
             let why = "is not a valid URL. An example is https://minio.example:9000";
-            return Err(TargetError::Invalid(format!("--endpoint {endpoint:?} {why}")));
+            return Err(StoreError::Invalid(format!("--endpoint {endpoint:?} {why}")));
         }
         Ok(Some(endpoint.trim_end_matches('/').to_owned()))
     }
@@ -73,7 +75,7 @@ impl BucketOptions {
     /// Chooses the credentials file for S3, or returns `None` if the library should find the credentials itself. As in
     /// the AWS tools, `--credentials` comes first, then credentials in the environment, and then the shared file. The
     /// last resort is the machine's metadata service.
-    fn s3_credentials(&self) -> Result<Option<CredentialsFile>, TargetError> {
+    fn s3_credentials(&self) -> Result<Option<CredentialsFile>, StoreError> {
         let profile = self.variable(&["AWS_PROFILE"]);
         let file =
             |path| CredentialsFile { path, profile: profile.clone().unwrap_or_else(|| DEFAULT_PROFILE.to_owned()) };
@@ -95,14 +97,14 @@ impl BucketOptions {
             self.variable(&["AWS_EC2_METADATA_DISABLED"]).is_some_and(|off| off.eq_ignore_ascii_case("true"));
         match chosen {
             Some(file) => file.read().map(|_| Some(file)),
-            None if has_no_metadata => Err(TargetError::Invalid(NO_CREDENTIALS.to_owned())),
+            None if has_no_metadata => Err(StoreError::Invalid(NO_CREDENTIALS.to_owned())),
             None => Ok(None),
         }
     }
 }
 
 /// The message if nothing supplies credentials.
-pub(super) const NO_CREDENTIALS: &str = "no credentials were found. Pass --credentials FILE, set the service's standard \
+pub(crate) const NO_CREDENTIALS: &str = "no credentials were found. Pass --credentials FILE, set the service's standard \
                                          environment variables, or give this machine or pod a workload identity";
 
 fn client_options() -> ClientOptions {
@@ -117,12 +119,12 @@ fn retries() -> RetryConfig {
     RetryConfig { backoff, max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT }
 }
 
-fn invalid(error: object_store::Error) -> TargetError {
-    TargetError::Invalid(format!("the storage service is configured wrongly: {}", super::bucket::describe(&error)))
+fn invalid(error: object_store::Error) -> StoreError {
+    StoreError::Invalid(format!("the storage service is configured wrongly: {}", super::bucket::describe(&error)))
 }
 
 /// Configures a bucket of Amazon S3 or a compatible store. It opens no connection.
-pub(super) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, TargetError> {
+pub(crate) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, StoreError> {
     let endpoint = options.endpoint(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])?;
     let region = options.region.clone().filter(|region| !region.is_empty());
     let region = region.or_else(|| options.variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
@@ -155,7 +157,7 @@ pub(super) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, Tar
 }
 
 /// Configures a bucket of Google Cloud Storage. It opens no connection.
-pub(super) fn google(bucket: &str, options: &BucketOptions) -> Result<Connected, TargetError> {
+pub(crate) fn google(bucket: &str, options: &BucketOptions) -> Result<Connected, StoreError> {
     let endpoint = options.endpoint(&["GOOGLE_BASE_URL"])?;
     let defaults = GoogleCloudStorageBuilder::new().with_client_options(client_options()).with_retry(retries());
     let settings = options.settings("GOOGLE_");

@@ -6,26 +6,26 @@ use andante_files::text;
 use async_trait::async_trait;
 use object_store::{CredentialProvider, aws::AwsCredential};
 
-use crate::{BackupError, TargetError};
+use crate::StoreError;
 
 /// The profile that applies if `AWS_PROFILE` names none.
-pub(super) const DEFAULT_PROFILE: &str = "default";
+pub(crate) const DEFAULT_PROFILE: &str = "default";
 
 /// One profile of a credentials file.
 #[derive(Debug)]
-pub(super) struct CredentialsFile {
-    pub(super) path: PathBuf,
-    pub(super) profile: String,
+pub(crate) struct CredentialsFile {
+    pub(crate) path: PathBuf,
+    pub(crate) profile: String,
 }
 
 impl CredentialsFile {
     /// Reads the credentials. The file is small, so the call blocks only briefly.
-    pub(super) fn read(&self) -> Result<AwsCredential, TargetError> {
+    pub(crate) fn read(&self) -> Result<AwsCredential, StoreError> {
         let Self { path, profile } = self;
-        let bytes = std::fs::read(path).map_err(BackupError::io(path))?;
-        let text = text::decode(&bytes).map_err(|why| TargetError::Invalid(format!("{}: {why}", path.display())))?;
+        let bytes = std::fs::read(path).map_err(StoreError::io(path))?;
+        let text = text::decode(&bytes).map_err(|why| StoreError::Invalid(format!("{}: {why}", path.display())))?;
         parse(&text, profile).ok_or_else(|| {
-            TargetError::Invalid(format!(
+            StoreError::Invalid(format!(
                 "{} contains no credentials. The file needs the lines `[{profile}]`, `aws_access_key_id = ...` and \
                  `aws_secret_access_key = ...`",
                 path.display()

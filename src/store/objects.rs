@@ -16,11 +16,10 @@ use futures::{StreamExt as _, TryStreamExt as _, future::ready};
 use object_store::{Error, ObjectStoreExt as _, PutMode, path::Path as Key};
 use tokio::task::spawn_blocking;
 
-use super::{
-    Target, TargetError,
+use crate::{
+    StoreError, Target,
     bucket::{Bucket, failed},
 };
-use crate::BackupError;
 
 /// The folder of a directory target in which files are written before they get their names.
 const PARTIAL: &str = "_partial";
@@ -34,9 +33,9 @@ impl Target {
     /// afterwards. Nobody ever sees a part of it.
     ///
     /// # Errors
-    /// See [`TargetError`].
+    /// See [`StoreError`].
     #[boxed]
-    pub async fn create_file(&self, path: &str, content: Bytes) -> Result<bool, TargetError> {
+    pub async fn create_file(&self, path: &str, content: Bytes) -> Result<bool, StoreError> {
         match self {
             Self::Directory(root) => on_disk(root, path, move |root, file| create(root, file, &content)).await,
             Self::Bucket(bucket) => bucket.create(&bucket.key(path)?, content).await,
@@ -46,9 +45,9 @@ impl Target {
     /// Returns the text of a small file, or `None` if there is no such file.
     ///
     /// # Errors
-    /// See [`TargetError`].
+    /// See [`StoreError`].
     #[boxed]
-    pub async fn read_text(&self, path: &str) -> Result<Option<String>, TargetError> {
+    pub async fn read_text(&self, path: &str) -> Result<Option<String>, StoreError> {
         let bytes = match self {
             Self::Directory(root) => on_disk(root, path, |_, file| read(file)).await?,
             Self::Bucket(bucket) => bucket.read(&bucket.key(path)?).await?,
@@ -59,9 +58,9 @@ impl Target {
     /// Returns the name of any one file below a folder whose name ends with `suffix`.
     ///
     /// # Errors
-    /// See [`TargetError`].
+    /// See [`StoreError`].
     #[boxed]
-    pub async fn find_file(&self, folder: &str, suffix: &'static str) -> Result<Option<String>, TargetError> {
+    pub async fn find_file(&self, folder: &str, suffix: &'static str) -> Result<Option<String>, StoreError> {
         let bucket = match self {
             Self::Directory(root) => return on_disk(root, folder, move |_, folder| find(folder, suffix)).await,
             Self::Bucket(bucket) => bucket,
@@ -74,11 +73,11 @@ impl Target {
 }
 
 impl Bucket {
-    fn key(&self, path: &str) -> Result<Key, TargetError> {
-        Key::parse(format!("{}/{path}", self.prefix)).map_err(|error| TargetError::Invalid(error.to_string()))
+    fn key(&self, path: &str) -> Result<Key, StoreError> {
+        Key::parse(format!("{}/{path}", self.prefix)).map_err(|error| StoreError::Invalid(error.to_string()))
     }
 
-    async fn exists(&self, key: &Key) -> Result<bool, TargetError> {
+    async fn exists(&self, key: &Key) -> Result<bool, StoreError> {
         match self.store.head(key).await {
             Ok(_) => Ok(true),
             Err(Error::NotFound { .. }) => Ok(false),
@@ -86,7 +85,7 @@ impl Bucket {
         }
     }
 
-    async fn create(&self, key: &Key, content: Bytes) -> Result<bool, TargetError> {
+    async fn create(&self, key: &Key, content: Bytes) -> Result<bool, StoreError> {
         // Some compatible stores ignore the condition of an upload.
         if self.exists(key).await? {
             return Ok(false);
@@ -100,7 +99,7 @@ impl Bucket {
             Ok(_) => Ok(true),
             // S3 gives the same answer while another upload is under way, and that upload may still fail.
             Err(Error::AlreadyExists { .. }) if self.exists(key).await? => Ok(false),
-            Err(Error::AlreadyExists { .. }) => Err(TargetError::Unavailable {
+            Err(Error::AlreadyExists { .. }) => Err(StoreError::Unavailable {
                 what: format!("uploading {key}"),
                 why: "another process is uploading the same object".to_owned(),
             }),
@@ -108,7 +107,7 @@ impl Bucket {
         }
     }
 
-    async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, TargetError> {
+    async fn read(&self, key: &Key) -> Result<Option<Vec<u8>>, StoreError> {
         let bytes = match self.store.get(key).await {
             Ok(object) if object.meta.size > TEXT_BYTES_MAX => self.store.get_range(key, 0..TEXT_BYTES_MAX).await,
             Ok(object) => object.bytes().await,
@@ -124,10 +123,10 @@ async fn on_disk<T: Send + 'static>(
     root: &Path,
     path: &str,
     work: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
-) -> Result<T, TargetError> {
+) -> Result<T, StoreError> {
     let (root, path) = (root.to_owned(), root.join(path));
-    let done = spawn_blocking(move || work(&root, &path).map_err(BackupError::io(&path)));
-    Ok(done.await.expect("the task does not panic")?)
+    let done = spawn_blocking(move || work(&root, &path).map_err(StoreError::io(&path)));
+    done.await.expect("the task does not panic")
 }
 
 fn create(root: &Path, file: &Path, content: &[u8]) -> io::Result<bool> {
