@@ -14,5 +14,6 @@ mod ops;
 mod plays;
 mod properties;
 mod purity;
+mod recorded;
 mod stage;
 mod stories;

@@ -1,0 +1,342 @@
+//! Draws logs in which a few campaigns meet all commands, with retries, wrong clocks and mistakes.
+
+use andante_campaign::{
+    book::Book,
+    day::DAY_MS,
+    proto::{
+        Allowance, Author, Caller, Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete, FeedBatch,
+        FieldChange, Kind as OutcomeKind, Outcome, OwnerCommand, Recall, Restore, RestoreBegin, RestoreCampaigns,
+        RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State, Tick, Update, command::Kind,
+        feed_command::Action, owner_command, restore::Step,
+    },
+    token::{TRACK_MASK, campaign_key, track_key},
+    traffic::HOUR_MS,
+};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+
+use super::recorder::Recorder;
+use crate::stage::{self, MARKETS, SURFACES, TRACKS};
+
+const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+const OWNERS: [&str; 2] = ["north", "south"];
+
+/// Some weeks at the latest level.
+pub(super) fn weeks(seed: u64) -> Recorder {
+    let mut draw = Draw::new(seed);
+    draw.steps(4, 2_500);
+    draw.recorder
+}
+
+/// A shard that begins at level 1 and is upgraded level by level.
+pub(super) fn upgraded(seed: u64) -> Recorder {
+    let mut draw = Draw::new(seed);
+    (1..=4).for_each(|level| draw.steps(level, 300));
+    draw.recorder
+}
+
+/// A shard that is restored from the backup of a book, with steps out of order and other commands in between.
+pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
+    let (mut draw, backup) = (Draw::new(seed), original.back_up());
+    draw.recorder.now_ms = original.shard_time_ms();
+    draw.recorder.feed("first", 1, Some(Action::Create(true)));
+    let campaigns =
+        RestoreCampaigns { campaigns: backup.campaigns().collect(), final_ledgers: backup.removed().collect() };
+    let finish = |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16] });
+    let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation });
+    let (all, count) = (Step::Campaigns(campaigns.clone()), campaigns.campaigns.len());
+    let twice = Step::Campaigns(RestoreCampaigns { campaigns: [&campaigns.campaigns[..]; 2].concat(), ..campaigns });
+    let restore = |id: u8, step: &Step| Kind::Restore(Restore { backup_id: vec![id; 16], step: Some(step.clone()) });
+    draw.recorder.apply(restore(1, &all));
+    for (id, step) in [(1, &begin), (1, &begin), (2, &begin), (1, &twice), (1, &all), (1, &all), (1, &finish(99))] {
+        draw.recorder.apply(restore(id, step));
+        draw.steps(4, 3);
+    }
+    for _ in 0..2 {
+        draw.recorder.apply(restore(1, &finish(count)));
+        draw.steps(4, 150);
+    }
+    draw.recorder
+}
+
+struct Draw {
+    recorder: Recorder,
+    rng: StdRng,
+    level: u32,
+    /// An outcome for each token that was issued, oldest first.
+    tokens: Vec<Outcome>,
+}
+
+impl Draw {
+    fn new(seed: u64) -> Self {
+        Self { recorder: Recorder::new(), rng: StdRng::seed_from_u64(seed), level: 1, tokens: Vec::new() }
+    }
+
+    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.rng.random_range(0..values.len())]
+    }
+
+    fn one_in(&mut self, n: u32) -> bool {
+        self.rng.random_ratio(1, n)
+    }
+
+    /// The value at the levels that have it, and the default before.
+    fn since<T: Default>(&self, level: u32, value: T) -> T {
+        if self.level >= level { value } else { T::default() }
+    }
+
+    fn steps(&mut self, level: u32, count: usize) {
+        self.level = level;
+        for _ in 0..count {
+            self.recorder.now_ms += self.pick(&[0, 700, 4_000, 20_000]);
+            match self.rng.random_range(0..100) {
+                0..14 => self.change(),
+                14..32 => self.tick(),
+                32..45 => {
+                    let ms =
+                        self.pick(&[0, 15_000, 90_000, 600_000, 700_000, HOUR_MS, HOUR_MS, 5 * HOUR_MS, DAY_MS / 2]);
+                    self.recorder.wait(ms);
+                }
+                45..49 => self.repeat(),
+                49 => self.wrong_clock(),
+                50..57 if level >= 4 => self.reverse(),
+                57..62 if level >= 4 => self.feed(),
+                62 if level >= 4 => self.recall(),
+                _ => {
+                    let settle = self.settle();
+                    self.recorder.apply(Kind::Settle(settle));
+                }
+            }
+        }
+    }
+
+    fn repeat(&mut self) {
+        let back = self.rng.random_range(0..8);
+        let command =
+            self.recorder.log.steps.iter().rev().nth(back).map_or_else(Command::default, super::Step::command);
+        self.recorder.apply_command(&command);
+    }
+
+    fn wrong_clock(&mut self) {
+        self.recorder.now_ms -= self.pick(&[1_000, 100_000, 2 * HOUR_MS]);
+        self.recorder.apply(Kind::SetShardTime(SetShardTime { now_ms: self.recorder.now_ms }));
+    }
+
+    fn spec(&mut self, name: &str) -> Spec {
+        let (start_ms, counts_plays) = (self.recorder.now_ms + self.pick(&[0, 0, 30_000]), self.one_in(6));
+        let counts_plays = self.since(4, counts_plays);
+        let mut spec = Spec {
+            name: name.into(),
+            start_ms,
+            end_ms: start_ms + self.pick(&[DAY_MS, 6 * DAY_MS, 20 * DAY_MS]),
+            billable: self.pick(&[OutcomeKind::Stream, OutcomeKind::Stream, OutcomeKind::Impression]).into(),
+            counts_plays,
+            frequency_window_ms: self.pick(&[60_000, DAY_MS]),
+            ..stage::spec(0)
+        };
+        (0..8).for_each(|setting| self.vary(&mut spec, setting));
+        spec
+    }
+
+    fn vary(&mut self, spec: &mut Spec, setting: u32) {
+        match setting {
+            0 => spec.price_micros = if spec.counts_plays { 1 } else { self.pick(&[7, 20_000, 33_333]) },
+            1 => spec.budget_micros = spec.price_micros * self.pick(&[12, 60, 5_000, 1_000_000]),
+            2 => spec.owner = self.pick(&OWNERS).into(),
+            3 => (spec.hold_ms, spec.min_stream_ms) = self.pick(&[(10_000, 1), (600_000, 30_000), (HOUR_MS, 45_000)]),
+            4 => spec.frequency_cap = self.pick(&[0, 1, 3]),
+            5 => spec.tracks = TRACKS[self.rng.random_range(0..3)..].iter().map(|track| (*track).into()).collect(),
+            6 if self.level >= 4 => spec.daily_cap_micros = spec.price_micros * self.pick(&[0, 0, 6, 4_000]),
+            7 if self.level >= 4 => spec.late_window_ms = self.pick(&[0, HOUR_MS, 3 * DAY_MS, 35 * DAY_MS]),
+            8 if self.level >= 4 => spec.time_zone = self.pick(&["", "Europe/Stockholm"]).into(),
+            _ => spec.end_ms += DAY_MS,
+        }
+    }
+
+    /// Creates, updates, pauses, resumes, ends or deletes a campaign.
+    fn change(&mut self) {
+        let (name, now_ms) = (self.pick(&NAMES), self.recorder.now_ms);
+        let request_id = self.rng.random_range(0..60).to_string().replace('0', "");
+        let existing = self.recorder.book.campaign_by_name(name).cloned().filter(|_| !self.one_in(12));
+        let Some(existing) = existing else {
+            let create = Create { request_id, spec: Some(self.spec(name)), now_ms };
+            return self.ask(owner_command::Command::Create(create));
+        };
+        let (incarnation, revision) = (existing.incarnation, existing.revision);
+        let versions = [(0, 0), (incarnation, revision), (incarnation, 0), (0, revision + 1), (incarnation + 1, 0)];
+        let choices = if self.one_in(5) { 5 } else { 3 };
+        let (expected_incarnation, expected_revision) = self.pick(&versions[..choices]);
+        let (expected_incarnation, replans) = (self.since(2, expected_incarnation), self.level >= 3);
+        let state = match existing.state {
+            State::Active => self.pick(
+                &[[None; 8].as_slice(), &[Some(State::Paused), Some(State::Ended), Some(State::Deleting)]].concat(),
+            ),
+            State::Paused => self.pick(&[None, Some(State::Paused), Some(State::Active), Some(State::Active)]),
+            _ => self.pick(&[None, Some(State::Active), Some(State::Deleting), Some(State::Deleting)]),
+        };
+        let name = name.into();
+        let command = match state {
+            None => {
+                let (mut spec, setting) = ((*existing.spec).clone(), self.rng.random_range(0..10));
+                self.vary(&mut spec, setting);
+                let (spec, recalls) = (Some(spec), self.level >= 4);
+                let update =
+                    Update { request_id, spec, expected_revision, now_ms, expected_incarnation, replans, recalls };
+                owner_command::Command::Update(update)
+            }
+            Some(State::Deleting) if self.level >= 2 => {
+                let delete = Delete { request_id, name, expected_revision, now_ms, expected_incarnation };
+                owner_command::Command::Delete(delete)
+            }
+            Some(state) => owner_command::Command::SetState(SetState {
+                request_id,
+                name,
+                state: state.into(),
+                expected_revision,
+                now_ms,
+                expected_incarnation,
+                remember_unchanged: self.level >= 2,
+                replans,
+            }),
+        };
+        self.ask(command);
+    }
+
+    /// Proposes a change in the form of the level.
+    fn ask(&mut self, command: owner_command::Command) {
+        let owners = if self.one_in(4) { vec![self.pick(&OWNERS).into()] } else { Vec::new() };
+        let author = Some(Author { name: "editor".into(), token_id: 7, imports: self.one_in(3) });
+        let change = FieldChange { field: "hold_ms".into(), before: "1".into(), after: "2".into(), before_hash: 3 };
+        let caller = self.since(4, Some(Caller { author, owners, changes: vec![change] }));
+        let (asked_ms, hash) = (self.recorder.now_ms, self.pick(&[1, 1, 2]));
+        let content = Content { hash, start_ms: 0, end_ms: asked_ms + self.pick(&[DAY_MS, DAY_MS + 50_000]), asked_ms };
+        let kind = match command {
+            owner_command::Command::Create(create) if self.level >= 3 && self.one_in(3) => {
+                let name = self.pick(&NAMES);
+                let other = Create { spec: Some(self.spec(name)), ..create.clone() };
+                Kind::CreateMany(CreateMany { campaigns: vec![create, other], caller })
+            }
+            command if self.level >= 3 => {
+                Kind::Owner(OwnerCommand { content: Some(content), command: Some(command), caller })
+            }
+            owner_command::Command::Create(create) => Kind::Create(create),
+            owner_command::Command::Update(update) => Kind::Update(update),
+            owner_command::Command::SetState(set) => Kind::SetState(set),
+            owner_command::Command::Delete(delete) => Kind::Delete(delete),
+        };
+        self.recorder.apply(kind);
+    }
+
+    fn tick(&mut self) {
+        let now_ms = self.recorder.now_ms;
+        let mut tick =
+            Tick { now_ms, freezes_terms: self.level >= 3, ahead_ms: self.since(3, 20_000), ..Tick::default() };
+        for _ in 0..2 {
+            let (name, n, life_ms) =
+                (self.pick(&NAMES), self.pick(&[1, 2, 5, 9]), self.pick(&[5_000, 60_000, HOUR_MS]));
+            let mut grant = self.recorder.grant(name, n, life_ms);
+            // Some days end during the allowance's life.
+            let day = grant.day.map(|day| if self.one_in(4) { Day { ends_ms: now_ms + 30_000, ..day } } else { day });
+            grant.day = self.since(4, day).filter(|_| !self.one_in(20));
+            let (campaign, incarnation, holder) = (grant.campaign, grant.incarnation, grant.holder);
+            if self.one_in(5) {
+                let issued = self.rng.random_range(0..4);
+                tick.shrinks.push(Shrink { campaign, incarnation, number: grant.number - 1, issued, holder });
+            }
+            if self.one_in(8) {
+                let control =
+                    Control { mu: self.pick(&[0.25, 3.0, f64::INFINITY]), estimates: vec![1, 2], learned: None };
+                tick.checkpoints.push(Checkpoint { campaign, incarnation, control: Some(control) });
+            }
+            tick.grants.push(grant);
+        }
+        let reply = self.recorder.apply(Kind::Tick(tick));
+        reply.grants.iter().filter_map(|grant| grant.allowance.as_ref()).for_each(|allowance| self.issue(allowance));
+    }
+
+    fn issue(&mut self, allowance: &Allowance) {
+        let Allowance { campaign, incarnation, number, granted_ms, issue_until_ms, .. } = *allowance;
+        for sequence in 0..allowance.n {
+            let listener = self.rng.random_range(1..40_u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let listener = self.since(3, listener);
+            let plain = Outcome { campaign, incarnation, number, sequence, listener, ..Outcome::default() };
+            let hold_out = self.one_in(8);
+            let detailed = Outcome {
+                hold_out,
+                measured: hold_out || self.one_in(2),
+                on_time_only: self.one_in(10),
+                track: track_key(self.pick(&TRACKS)) & TRACK_MASK,
+                surface: self.rng.random_range(0..5),
+                market: u16::from_be_bytes(*self.pick(&MARKETS)).into(),
+                arm: self.rng.random_range(0..3),
+                issued_s: (self.pick(&[granted_ms, issue_until_ms]) / 1_000) as u32,
+                ..plain
+            };
+            let is_version_2 = self.level >= 4 && !self.one_in(15);
+            self.tokens.push(if is_version_2 { detailed } else { plain });
+        }
+    }
+
+    /// An outcome of a recent token, an old one, or one that was never issued.
+    fn outcome(&mut self) -> Outcome {
+        let reach = self.pick(&[8, 8, 20, 20, 60, 300, 2_000]).min(self.tokens.len()).max(1);
+        let mut outcome = self.tokens.iter().rev().nth(self.rng.random_range(0..reach)).copied().unwrap_or_default();
+        match self.rng.random_range(0..100) {
+            0 => outcome.sequence += 9,
+            1 => outcome.number += 9_000,
+            2 => outcome.incarnation += 9_000,
+            3 => outcome.campaign = campaign_key("none"),
+            _ => {}
+        }
+        let (last, usual_skips_permille) = (self.one_in(2), self.pick(&[0, 250, 1_500]));
+        Outcome {
+            kind: if self.one_in(2) {
+                OutcomeKind::Stream.into()
+            } else {
+                self.rng.random_range(0..=self.since(4, 1) + 6)
+            },
+            stream_ms: self.pick(&[0, 29_999, 30_000, 187_000, 187_000]),
+            last: self.since(4, last),
+            usual_skips_permille: self.since(4, usual_skips_permille),
+            ..outcome
+        }
+    }
+
+    fn settle(&mut self) -> Settle {
+        Settle {
+            outcomes: (0..self.rng.random_range(1..8)).map(|_| self.outcome()).collect(),
+            one_play: self.level >= 3,
+            now_ms: self.since(3, self.recorder.now_ms),
+            overflows: self.level >= 4,
+            archives: self.level >= 4,
+            surfaces: self.since(4, (1..).zip(SURFACES.map(str::to_owned)).collect()),
+        }
+    }
+
+    fn reverse(&mut self) {
+        let tokens = Some(self.settle()).filter(|_| !self.one_in(40));
+        self.recorder.apply(Kind::Reverse(Reverse { tokens, reason: "fraud".into(), author: "auditor".into() }));
+    }
+
+    fn recall(&mut self) {
+        let name = self.pick(&NAMES);
+        let grant = self.recorder.grant(name, 1, 0);
+        let recall = Recall { campaign: grant.campaign, incarnation: grant.incarnation, now_ms: self.recorder.now_ms };
+        self.recorder.apply(Kind::Recall(recall));
+    }
+
+    fn feed(&mut self) {
+        let (reader, reader_id) = (self.pick(&["first", "second"]), if self.one_in(10) { 2 } else { 1 });
+        let page = self.recorder.book.feed_page(reader, 0, 1 << 20);
+        let (from, until) = page.map_or((0, 0), |page| (page.from, page.until));
+        let until = self.pick(&[until, until, from.midpoint(until), until + 1_000_000]);
+        let action = match self.rng.random_range(0..12) {
+            0..3 => Action::Create(reader == "first"),
+            3 => Action::Delete(true),
+            4 => Action::MarkExported(true),
+            5 => Action::LimitBytes(self.pick(&[16 << 10, 1 << 20])),
+            6 | 7 => Action::Reserve(FeedBatch { from, until, name: "part".into() }),
+            _ => Action::Acknowledge(until),
+        };
+        self.recorder.feed(reader, reader_id, Some(action));
+    }
+}
