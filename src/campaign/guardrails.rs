@@ -4,9 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-mod heard;
-
-pub use heard::{FrequencyLimit, Heard, Play};
+pub use crate::book::heard::groups::{FrequencyLimit, Heard, Play};
 
 /// Tokens without an outcome that are counted per campaign. Beyond it nobody gets the campaign until some have theirs or
 /// expire. About 100 bytes each.

@@ -4,28 +4,22 @@
 //! `tests/purity.rs` searches for what the standard library offers. Everything is a function of values; time is an
 //! argument.
 //!
-//! - Money: [`ledger`] and [`allowance`] (with its [`bitmap`]) per campaign, all campaigns of a shard in the [`book`].
-//!   [`spec`] checks settings against [`limits`]; a [`quote`] proves an offer, and a [`token`] proves a placement; a
-//!   repeated [`request`] is recognised, and a change can expect a [`version`]; digests compare the campaigns of a
-//!   [`backup`]. An allowance belongs to a [`day`], and the [`history`] tells when and where money was spent.
-//!   Grants leave a reserve for [`late`] plays, and [`lift`] estimates what the promotion has added.
+//! The [`book`] has all the code that `apply` runs, and imports nothing from the other modules. Its results are frozen,
+//! because replicas of different versions apply the same log. Everything else may be tuned.
+//!
+//! - Money: the [`book`] holds the [`ledger`], the [`allowance`]s and the [`history`] of each campaign of a shard.
+//!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
+//!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 
-pub mod allowance;
 pub mod backup;
-pub mod bitmap;
 pub mod book;
 pub mod controller;
-pub mod day;
 pub mod explain;
 pub mod guardrails;
-pub mod history;
-pub mod key_hash;
-pub mod late;
-pub mod ledger;
 pub mod lift;
 pub mod limits;
 pub mod markets;
@@ -35,13 +29,13 @@ mod packed;
 pub mod quality;
 pub mod quote;
 pub mod relevance;
-pub mod request;
 pub mod score;
 pub mod spec;
 pub mod token;
 pub mod traffic;
-pub mod version;
 pub mod week;
+
+pub use book::{allowance, day, history, key_hash, ledger, request, version};
 
 /// Commands, replies and records (`andante.book.v1`).
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all)]

@@ -2,14 +2,17 @@
 //!
 //! Both groups are selected alike, so the held-out listeners show how many of the promoted placements would have been
 //! streamed anyway. The plays of one listener are not independent. A campaign therefore counts its listeners in
-//! [`BUCKETS`] buckets, and the variance comes from the differences between the buckets (the delta method for a ratio).
+//! 20 buckets, and the variance comes from the differences between the buckets (the delta method for a ratio).
 //! Each campaign is compared with its own hold-outs. A listener has the same bucket in all campaigns, so their
 //! deviations can be added up.
 
 use std::ops::AddAssign;
 
-/// The buckets of listeners.
-pub const BUCKETS: usize = 20;
+use crate::history::{
+    History,
+    buckets::{BUCKETS, COUNTS, Count},
+};
+
 /// The 97.5 % quantile of Student's t-distribution with `BUCKETS - 1` degrees of freedom.
 const QUANTILE: f64 = 2.093;
 /// The fewest placements in each group for an estimate.
@@ -17,26 +20,6 @@ const PLACEMENTS_MIN: f64 = 100.0;
 /// The hold-outs must be enough for this many streams at the promoted rate. With fewer streams, the buckets say little
 /// about the variance.
 const STREAMS_MIN: f64 = 10.0;
-/// The counts of one bucket.
-pub(crate) const COUNTS: usize = 5;
-
-/// One of the counts of a bucket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Count {
-    Placements,
-    Streams,
-    HeldOut,
-    HeldOutStreams,
-    Micros,
-}
-
-impl Count {
-    /// Its position among the counts of all buckets.
-    pub(crate) fn position(self, listener: u64) -> usize {
-        (listener % BUCKETS as u64) as usize * COUNTS + self as usize
-    }
-}
-
 /// The placements of one group of listeners.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Group {
@@ -88,9 +71,16 @@ pub struct Needed {
     pub held_out: u64,
 }
 
+impl History {
+    /// The sums from which its lift follows.
+    pub fn lift(&self) -> Lift {
+        Lift::of(self.buckets(), self.campaign.spec.as_ref().is_some_and(|spec| !spec.counts_plays))
+    }
+}
+
 impl Lift {
     /// The sums of one campaign, from the counts of its buckets. Without counts they are empty.
-    pub(crate) fn of(counts: &[u64], is_money: bool) -> Self {
+    fn of(counts: &[u64], is_money: bool) -> Self {
         let (buckets, _) = counts.as_chunks::<COUNTS>();
         if buckets.len() != BUCKETS {
             return Self::default();

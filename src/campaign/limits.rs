@@ -1,130 +1,54 @@
 //! Every bound of the core, with its reason.
 //!
-//! Bounds that `apply` checks are part of what commands mean and never change. Those checked only before a command is
-//! proposed (marked *proposer*) may change.
+//! The bounds in this file apply before a command is proposed, so they may change. Those of the book may not.
 
-/// Bytes of a campaign's name. Names travel in every placement.
-pub const NAME_BYTES_MAX: usize = 63;
-/// Bytes of an owner. *proposer*
+pub use crate::book::limits::*;
+
+/// Bytes of an owner.
 pub const OWNER_BYTES_MAX: usize = 63;
-/// Bytes of a display name: a long title of 100 letters in a script with three bytes each. *proposer*
+/// Bytes of a display name: a long title of 100 letters in a script with three bytes each.
 pub const DISPLAY_NAME_BYTES_MAX: usize = 300;
-/// Labels of a campaign. *proposer*
+/// Labels of a campaign.
 pub const LABELS_MAX: usize = 16;
-/// Bytes of a label's key and of its value. *proposer*
+/// Bytes of a label's key and of its value.
 pub const LABEL_BYTES_MAX: usize = 63;
-/// Tracks of a campaign: the catalog holds one entry for each. *proposer*
+/// Tracks of a campaign: the catalog holds one entry for each.
 pub const TRACKS_MAX: usize = 500;
-/// Bytes of a track id. *proposer*
+/// Bytes of a track id.
 pub const TRACK_BYTES_MAX: usize = 64;
-/// Surfaces a campaign may name. *proposer*
+/// Surfaces a campaign may name.
 pub const SURFACES_MAX: usize = 32;
-/// Characters of a surface. *proposer*
+/// Characters of a surface.
 pub const SURFACE_BYTES_MAX: usize = 32;
-/// Markets a campaign may name: there are fewer countries. *proposer*
+/// Markets a campaign may name: there are fewer countries.
 pub const MARKETS_MAX: usize = 250;
-
-/// Largest amount of money in micros: what a double, hence JSON, carries exactly.
-pub const MICROS_MAX: u64 = (1 << 53) - 1;
-/// Latest time: the end of the year 9999. Sums of two times stay far from the end of u64.
-pub const TIME_MAX_MS: u64 = 253_402_300_799_999;
-/// Longest flight: a leap year. *proposer*
+/// Longest flight: a leap year.
 pub const FLIGHT_MAX_MS: u64 = 366 * 24 * 3_600_000;
-/// Shortest hold time: below it, ordinary network trouble would eat the promise.
-pub const HOLD_MIN_MS: u64 = 10_000;
-/// Longest hold time: money of lost tokens is stranded for as long.
-pub const HOLD_MAX_MS: u64 = 3_600_000;
 /// Hold time where the owner names none: a slate of half an hour whose last track is reported at its end.
 pub const HOLD_DEFAULT_MS: u64 = 2_700_000;
-/// Longest late window. Devices must go online once in 30 days to keep their downloads, and pipelines add some days.
-pub const LATE_WINDOW_MAX_MS: u64 = 35 * 24 * 3_600_000;
-/// What a hold time leaves for the report of an outcome: clients collect events, and networks falter. *proposer*
+/// What a hold time leaves for the report of an outcome: clients collect events, and networks falter.
 pub const REPORTING_MS: u64 = 5_000;
-/// Length of a usual track: clients that report streams at their end need a hold time beyond it. *proposer*
+/// Length of a usual track: clients that report streams at their end need a hold time beyond it.
 pub const USUAL_TRACK_MS: u64 = 240_000;
-/// Shortest minimum length of a stream.
-pub const MIN_STREAM_MIN_MS: u64 = 1;
-/// Longest minimum length of a stream: nothing that long is a track.
-pub const MIN_STREAM_MAX_MS: u64 = 3_600_000;
 /// Minimum length of a stream where the owner names none: the industry counts from 30 s on.
 pub const MIN_STREAM_DEFAULT_MS: u64 = 30_000;
-/// Highest relevance, of a candidate and hence of a floor. *proposer*
+/// Highest relevance, of a candidate and hence of a floor.
 pub const RELEVANCE_MAX: f64 = 1_000_000.0;
-/// Highest relative floor. Hardly any candidate is this many times as relevant as a typical one. *proposer*
+/// Highest relative floor. Hardly any candidate is this many times as relevant as a typical one.
 pub const RELATIVE_FLOOR_MAX: f64 = 100.0;
-/// Highest promotion score. *proposer*
+/// Highest promotion score.
 pub const BOOST_CAP_MAX: f64 = 10.0;
 /// Highest promotion score where the owner names none.
 pub const BOOST_CAP_DEFAULT: f64 = 1.0;
-/// Highest frequency cap: counters saturate far above. *proposer*
+/// Highest frequency cap: counters saturate far above.
 pub const FREQUENCY_CAP_MAX: u32 = 1_000;
-/// Shortest frequency window. *proposer*
+/// Shortest frequency window.
 pub const FREQUENCY_WINDOW_MIN_MS: u64 = 60_000;
-/// Longest frequency window, a week: counters are kept in memory for as long. *proposer*
+/// Longest frequency window, a week: counters are kept in memory for as long.
 pub const FREQUENCY_WINDOW_MAX_MS: u64 = 604_800_000;
 /// Frequency window where the owner names a cap alone: a day.
 pub const FREQUENCY_WINDOW_DEFAULT_MS: u64 = 86_400_000;
 /// Expected billable share where the owner names none.
 pub const BILLABLE_SHARE_DEFAULT: f64 = 0.5;
-
-/// Bytes of a client's request id.
-pub const REQUEST_ID_BYTES_MAX: usize = 64;
-/// Starts and ends that callers count from the moment of their request may differ by this between its repetitions: a
-/// call may take a while to reach the shard's leader.
-pub const ASKED_TIMES_APART_MS: u64 = 60_000;
-/// Write requests remembered per campaign: more than one client retries at a time.
-pub const REQUESTS_REMEMBERED: usize = 16;
-/// Deletions remembered per shard, for retries that come after the campaign is gone: some a second with the default
-/// settings. Beyond that the oldest are forgotten early.
-pub const DELETIONS_REMEMBERED: usize = 4_096;
-/// Closed allowances of deleted campaigns remembered per shard, of all together; beyond that the oldest deletions are
-/// forgotten early. Ten times what one campaign can leave behind.
-pub const DELETED_ALLOWANCES_REMEMBERED: usize = 10 * (CLOSED_ALLOWANCES_MAX + OPEN_ALLOWANCES_MAX);
-/// Final ledgers of deleted campaigns kept per shard; beyond that the oldest go early. A tenth of the campaigns.
-pub const FINAL_LEDGERS_KEPT: usize = 10_000;
-/// Tokens of one allowance: ten bitmaps of 8 KiB each at most.
-pub const ALLOWANCE_TOKENS_MAX: u32 = 65_536;
-/// Open allowances per campaign; the next grant waits for a closing.
-pub const OPEN_ALLOWANCES_MAX: usize = 64;
-/// Closed allowances per campaign whose bitmaps are kept; the next grant waits until one is forgotten. Five seconds of
-/// life for over an hour of hold and retry window make fewer than 1,000.
-pub const CLOSED_ALLOWANCES_MAX: usize = 4_096;
 /// Shortest life of an allowance: grants travel in ticks of the shard.
 pub const ALLOWANCE_LIFE_MIN_MS: u64 = 5_000;
-/// Longest life of an allowance.
-pub const ALLOWANCE_LIFE_MAX_MS: u64 = 3_600_000;
-/// How long a campaign gets no allowance after a recall. Holders need some ticks to return their tokens.
-pub const RECALL_MS: u64 = 3_000;
-/// Campaigns per shard: what one snapshot copies and one catalog feed carries.
-pub const CAMPAIGNS_PER_SHARD_MAX: usize = 100_000;
-/// Outcomes per command: some milliseconds of applying at most.
-pub const OUTCOMES_PER_COMMAND_MAX: usize = 4_096;
-/// Tracks of a campaign whose plays are remembered. That leaves room for tracks that were replaced.
-pub const TRACKS_REMEMBERED: usize = 1_024;
-/// Surfaces, and arms of experiments, that have a row of their own in a campaign's history.
-pub const HISTORY_SURFACES_MAX: usize = 64;
-/// Hours of a campaign's history that are kept before its latest one.
-pub const HISTORY_HOURS: u64 = 48;
-/// How much longer than the purge age the history of a removed campaign with billings is kept. The statements of a
-/// whole year can then still be printed.
-pub const HISTORY_KEPT_MS: u64 = 400 * 24 * 3_600_000;
-/// Bytes of a campaign's change log, which is some 700 changes of a budget. Beyond that the oldest changes are dropped.
-pub const CHANGE_LOG_BYTES_MAX: usize = 64 << 10;
-/// Readers of the feed.
-pub const FEED_READERS_MAX: usize = 8;
-/// The limit of a shard's backlog until an operator sets another one. That is some 600,000 rows.
-pub const FEED_LIMIT_DEFAULT_BYTES: u64 = 64 << 20;
-/// The lowest limit of a backlog, which is a few of its records.
-pub const FEED_LIMIT_MIN_BYTES: u64 = 16 << 10;
-/// The highest limit of a backlog. Every replica keeps it in memory.
-pub const FEED_LIMIT_MAX_BYTES: u64 = 4 << 30;
-/// Bytes of the name of a reader's batch, which is usually the path of a file.
-pub const FEED_BATCH_NAME_BYTES_MAX: usize = 500;
-/// Bytes of a campaign's encoded traffic estimates.
-pub const ESTIMATES_BYTES_MAX: usize = 65_536;
-/// Allowances closed, and allowances forgotten, by one command; the rest by the next. Keeps a command after a long
-/// outage at tens of milliseconds.
-pub const CLOSINGS_PER_COMMAND_MAX: usize = 16_384;
-/// Campaigns purged, and deletions and final ledgers forgotten, by one command; the rest by the next. Each drops up to
-/// some thousand allowance records.
-pub const PURGES_PER_COMMAND_MAX: usize = 256;

@@ -19,11 +19,8 @@
 use std::sync::Arc;
 
 use super::{
-    allowance::allowance_life_ms,
-    book::CampaignState,
-    day::DAY_MS,
+    book::{self, CampaignState, LateReserve},
     explain::{Diagnosis, Funnel, Money, NO_TRAFFIC_MS},
-    late::LateReserve,
     proto::{Campaign, Control, Counters, Spec},
     score::Weights,
     traffic::{Ratio, Shape, Traffic},
@@ -33,9 +30,12 @@ mod billable;
 mod claims;
 mod estimates;
 mod input;
+mod life;
 mod plan;
 mod previews;
 mod ratios;
+
+pub use life::allowance_life_ms;
 
 use billable::BillableShare;
 use claims::ClaimedShare;
@@ -133,18 +133,13 @@ impl Settings {
 
     /// The time from which the plan runs.
     pub fn plan_starts_ms(&self) -> u64 {
-        self.plan_from_ms.max(self.start_ms).min(self.end_ms)
+        book::plan::starts_ms(self.plan_from_ms, self.start_ms, self.end_ms)
     }
 
     /// The money that the plan spends from then on. It is the rest of the budget, unless the daily cap allows less.
     pub fn plan_micros(&self) -> u64 {
         let rest_micros = self.budget_micros.saturating_sub(self.plan_from_micros);
-        let days = (self.end_ms - self.plan_starts_ms()).div_ceil(DAY_MS);
-        if self.daily_cap_micros == 0 {
-            rest_micros
-        } else {
-            rest_micros.min(self.daily_cap_micros.saturating_mul(days))
-        }
+        book::plan::micros(rest_micros, self.daily_cap_micros, self.end_ms - self.plan_starts_ms())
     }
 
     /// What should be billed by `now_ms`: what was spent at the latest change, and the money of the plan, spread over

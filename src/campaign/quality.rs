@@ -105,11 +105,11 @@ pub fn of_campaign(tracks: &[TrackPlays], now_ms: u64) -> f64 {
 mod tests {
     use proptest::prelude::*;
 
-    use super::{
-        plays::{Change, record},
-        *,
+    use super::*;
+    use crate::{
+        book::plays::{Change, record},
+        traffic::HOUR_MS,
     };
-    use crate::traffic::HOUR_MS;
 
     const MARGIN: f64 = 0.3;
 

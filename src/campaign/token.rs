@@ -32,6 +32,7 @@ use std::ops::Deref;
 use constant_time_eq::constant_time_eq;
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use crate::book::keys::{TRACK_MASK, campaign_key, track_key};
 use crate::{
     limits::ALLOWANCE_TOKENS_MAX,
     packed::{Reader, Writer},
@@ -44,9 +45,6 @@ pub const TOKEN_V1_BYTES: usize = 58;
 pub const TOKEN_V2_BYTES: usize = 64;
 /// The most keys that are valid at once. A late window keeps several retired keys in use.
 pub const TOKEN_KEYS_MAX: usize = 16;
-/// The bits of a track's hash that a token keeps. Two of a campaign's 500 tracks share them once in nine million
-/// campaigns.
-pub const TRACK_MASK: u64 = (1 << 40) - 1;
 
 const MAC_BYTES: usize = 16;
 /// The expiry has 48 bits: enough until the year 10889.
@@ -56,11 +54,6 @@ const OWN_HOLD: u64 = 2;
 const MEASURED: u64 = 4;
 
 const _: () = assert!(ALLOWANCE_TOKENS_MAX <= 1 << 16, "a sequence number has two bytes in version 2");
-
-/// The hash of a campaign's name: its key everywhere, and (modulo 4096) its bucket. Fixed for ever.
-pub fn campaign_key(name: &str) -> u64 {
-    xxh3_64(name.as_bytes())
-}
 
 /// The hash of a listener's id. Fixed for ever.
 pub fn listener_hash(listener_id: &str) -> u64 {
@@ -73,12 +66,6 @@ pub fn pseudonym(key: &[u8; 32], listener: u64) -> impl Deref<Target = str> + us
     let mut name = blake3::keyed_hash(key, &listener.to_be_bytes()).to_hex();
     name.truncate(16);
     name
-}
-
-/// The hash of a track's id. Fixed for ever.
-#[inline]
-pub fn track_key(track_id: impl AsRef<[u8]>) -> u64 {
-    xxh3_64(track_id.as_ref())
 }
 
 /// The hash of a surface. Fixed for ever.

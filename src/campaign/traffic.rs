@@ -10,11 +10,10 @@ mod fit;
 
 use fit::fit;
 
+pub use crate::day::HOUR_MS;
+
 /// Hours of a week.
 pub const HOURS: usize = 168;
-
-/// Milliseconds of an hour.
-pub const HOUR_MS: u64 = 3_600_000;
 
 /// Monday 00:00 UTC is hour 0; the epoch was a Thursday.
 const EPOCH_HOUR: u64 = 72;

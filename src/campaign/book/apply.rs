@@ -4,23 +4,23 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_machine::mutant;
 
-use super::{
-    super::{
-        guardrails::Heard,
+use crate::{
+    book::{
+        Book, CampaignState, Effect, backup,
+        heard::groups::Heard,
+        keys::campaign_key,
         late::LateReserve,
         ledger::Ledger,
         limits::*,
-        proto::{
-            Campaign, Command, Counters, Create, CreateMany, FeedEvent, NotCreated, Operation, OwnerCommand, Refusal,
-            Reply, SetState, Spec, State, Update, command::Kind, owner_command,
-        },
+        records::Part,
         request::{Asked, Known},
-        spec::check_safe,
-        token::campaign_key,
+        safe::check_safe,
         version::Version,
     },
-    Book, CampaignState, Effect, backup,
-    records::Part,
+    proto::{
+        Campaign, Command, Counters, Create, CreateMany, FeedEvent, NotCreated, Operation, OwnerCommand, Refusal,
+        Reply, SetState, Spec, State, Update, command::Kind, owner_command,
+    },
 };
 
 /// The request of a command that has neither a fingerprint nor a caller. The command adds its id.

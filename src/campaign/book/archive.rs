@@ -15,13 +15,13 @@ use std::{
 use andante_machine::{Record, RecordChange};
 use prost::Message;
 
-use super::{
-    super::{
+use crate::{
+    book::{
         history::recent::Recent,
         key_hash::KeyState,
-        proto::{ArchiveRecord, RecentHistory},
+        records::{FEED, HISTORY, TAIL},
     },
-    records::{FEED, HISTORY, TAIL},
+    proto::{ArchiveRecord, RecentHistory},
 };
 
 /// The recent histories that a book keeps decoded. Each takes about 2 KB.

@@ -10,23 +10,24 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState, Effect, Loss, StoredCampaign,
         allowance::{Allowance, Note},
+        apply::refused,
+        archive::{Archive, Records},
+        check::removed_campaign,
+        expiring::Expiring,
+        keys::campaign_key,
         limits::*,
-        proto::{
-            self, CampaignBackup, FeedEvent, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration, Restore,
-            RestoreCampaigns, RestoreFinish, command::Kind, restore::Step,
-        },
-        token::campaign_key,
+        records::Part,
+        restore::campaign_state,
     },
-    Book, CampaignState, Effect, Loss, StoredCampaign,
-    apply::refused,
-    archive::{Archive, Records},
-    check::removed_campaign,
-    expiring::Expiring,
-    records::Part,
-    restore::campaign_state,
+    proto,
+    proto::{
+        CampaignBackup, FeedEvent, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration, Restore,
+        RestoreCampaigns, RestoreFinish, command::Kind, restore::Step,
+    },
 };
 
 const VALID: &str = "the entry was checked before";

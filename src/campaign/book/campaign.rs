@@ -2,16 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::super::{
-    allowance::{Allowance, TokenState},
-    day::Today,
-    guardrails::Heard,
-    history::Tally,
-    late::LateReserve,
-    ledger::Ledger,
-    limits::{RECALL_MS, REQUESTS_REMEMBERED},
-    proto::{self, Author, Control, Counters, Operation, Request, Spec, State, TrackPlays},
-    request::{Asked, Known},
+use crate::{
+    book::{
+        allowance::{Allowance, TokenState},
+        day::Today,
+        heard::groups::Heard,
+        history::Tally,
+        late::LateReserve,
+        ledger::Ledger,
+        limits::{RECALL_MS, REQUESTS_REMEMBERED},
+        request::{Asked, Known},
+    },
+    proto,
+    proto::{Author, Control, Counters, Operation, Request, Spec, State, TrackPlays},
 };
 
 /// A campaign with its ledger and allowances. Only the book changes it.

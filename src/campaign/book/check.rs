@@ -1,18 +1,18 @@
 //! Checks the invariants of a book from scratch.
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState, Due,
+        archive::{CampaignId, Records},
+        feed::Feed,
+        histories,
+        keys::campaign_key,
         ledger::Totals,
         limits::*,
-        proto::{Campaign, State},
-        spec::check_safe,
-        token::campaign_key,
+        safe::check_safe,
+        tails::Tails,
     },
-    Book, CampaignState, Due,
-    archive::{CampaignId, Records},
-    feed::Feed,
-    histories,
-    tails::Tails,
+    proto::{Campaign, State},
 };
 
 impl Book {

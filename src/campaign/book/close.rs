@@ -2,13 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{
-    super::{
-        limits::*,
-        proto::{CloseExpired, Reply},
-    },
-    Book, Due, Effect,
-    records::Part,
+use crate::{
+    book::{Book, Due, Effect, limits::*, records::Part},
+    proto::{CloseExpired, Reply},
 };
 
 impl Book {

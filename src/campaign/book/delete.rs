@@ -5,17 +5,17 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState,
         allowance::Allowance,
+        expiring::{Expiring, ExpiringMap},
         limits::*,
-        proto::{Delete, Deletion, Operation, Reply, State},
+        records::{Changes, Part},
         request::{Asked, Known},
         version::Version,
     },
-    Book, CampaignState,
-    expiring::{Expiring, ExpiringMap},
-    records::{Changes, Part},
+    proto::{Delete, Deletion, Operation, Reply, State},
 };
 
 /// A campaign's key and the incarnation that was deleted.

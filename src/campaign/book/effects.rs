@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{
-    super::{
-        proto::{Counters, Spec},
-        quality::plays::Change,
-    },
-    Book,
+use crate::{
+    book::{Book, plays::Change},
+    proto::{Counters, Spec},
 };
 
 /// What one command changed.

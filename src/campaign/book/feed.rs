@@ -15,13 +15,13 @@ use prost::Message as _;
 
 pub use self::page::{Backlog, FeedPage};
 pub(super) use self::rows::TokenRow;
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book,
+        archive::{Archive, CHECKED, Key},
         limits::{FEED_LIMIT_DEFAULT_BYTES, FEED_READERS_MAX},
-        proto::{FeedChunk, FeedRow, FeedState},
     },
-    Book,
-    archive::{Archive, CHECKED, Key},
+    proto::{FeedChunk, FeedRow, FeedState},
 };
 
 /// The latest rows move to the archive once they have this size. sled handles values below 4 KiB best.

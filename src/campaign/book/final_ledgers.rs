@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState,
+        expiring::{Expiring, ExpiringMap},
+        keys::campaign_key,
         ledger::Ledger,
         limits::{FINAL_LEDGERS_KEPT, TIME_MAX_MS},
-        proto::Campaign,
-        spec::check_safe,
-        token::campaign_key,
+        records::Changes,
+        safe::check_safe,
     },
-    Book, CampaignState,
-    expiring::{Expiring, ExpiringMap},
-    records::Changes,
+    proto::Campaign,
 };
 
 /// Deleted campaigns by key, each in the state in which it was removed.

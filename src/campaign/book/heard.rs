@@ -1,15 +1,17 @@
 //! Records which listeners played a campaign that has a frequency cap. The book keeps each play for as long as the cap
 //! counts it, so caps survive restarts, leader changes and shard moves.
 
+pub(crate) mod groups;
+
 use std::{mem, sync::Arc};
 
-use super::{
-    super::{
-        guardrails::{FrequencyLimit, Play},
+use crate::{
+    book::{
+        Book, Effect, Reported,
+        heard::groups::{FrequencyLimit, Play},
         limits::CLOSINGS_PER_COMMAND_MAX,
-        proto::{HeardGroup, Outcome},
     },
-    Book, Effect, Reported,
+    proto::{HeardGroup, Outcome},
 };
 
 impl Book {

@@ -5,20 +5,20 @@ use std::{ops::Bound, sync::Arc};
 use andante_machine::mutant;
 use prost::Message as _;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState, StoredCampaign,
+        archive::{CHECKED, CampaignId, Records, Section},
         history::{
             Dimension, History, Tally,
+            buckets::Count,
             recent::{Entry, Recent, add_to_past},
             rows::{RowKey, Rows},
         },
-        lift::Count,
+        keys::{TRACK_MASK, campaign_key, track_key},
         limits::{CHANGE_LOG_BYTES_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
-        proto::{Caller, Campaign, Change, ChangeLog, FieldChange, PastHistory, Plan, RecentHistory, Spec, State},
-        token::{TRACK_MASK, campaign_key, track_key},
     },
-    Book, CampaignState, StoredCampaign,
-    archive::{CHECKED, CampaignId, Records, Section},
+    proto::{Caller, Campaign, Change, ChangeLog, FieldChange, PastHistory, Plan, RecentHistory, Spec, State},
 };
 
 /// The history of a campaign at one moment, not yet decoded. Cloning it copies only references.

@@ -16,14 +16,14 @@
 use andante_machine::{Record, mutant};
 use prost::Message;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState, RestoreError,
         allowance::grant_size,
         limits::{OPEN_ALLOWANCES_MAX, TIME_MAX_MS},
-        proto::{Allowance, Campaign, Holder, ShardMeta, State},
+        records::{ALLOWANCE, LEDGER, META, allowance_record_key},
     },
-    Book, CampaignState, RestoreError,
-    records::{ALLOWANCE, LEDGER, META, allowance_record_key},
+    proto::{Allowance, Campaign, Holder, ShardMeta, State},
 };
 
 /// How many allowance numbers and incarnations are skipped. A campaign gets at most about ten allowances a minute.

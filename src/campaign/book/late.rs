@@ -1,174 +1,164 @@
-//! Applies the outcomes that come in a late window. They bill from free money, because their allowances have closed.
+//! Learns how many plays come late, and how much of a budget must be kept for them.
+//!
+//! A late play bills from free money. During a flight there is plenty of that, so only the plays that come after its
+//! end need a reserve. The same holds for a day and its cap. One campaign ends before most of its late plays are known,
+//! so a shard learns from all its campaigns with a late window.
+//!
+//! For each delay, the rate is the late plays with that delay, divided by the punctual plays whose tokens are old
+//! enough to have shown it. Young tokens therefore do not make late plays look rare.
+//!
+//! The constants below cannot be tuned. `apply` limits grants by the reserve, so replicas with other values would grant
+//! different amounts from the same log.
 
-use std::sync::Arc;
-
-use andante_machine::mutant;
-
-use super::{
-    super::{
-        allowance::Note,
-        history::{Tally, recent::Entry},
-        late::tail::Fate,
-        proto::{Counters, FeedEvent, Outcome, OutcomeStatus},
-        traffic::HOUR_MS,
-    },
-    Book,
-    feed::TokenRow,
-    records::Part,
-    settle::{Action, Rules, history_entry, issued_ms},
-    tails::{self, Found},
+use crate::{
+    book::day::DAY_MS,
+    proto::{LateCounts, Spec},
 };
 
-/// A token that the book still knows, either from its allowance or from the campaign's tail.
-pub(super) struct KnownToken {
-    pub(super) fate: Fate,
-    pub(super) price_micros: u64,
-    pub(super) min_stream_ms: u64,
-    pub(super) issued_ms: u64,
-    pub(super) day: u32,
-    /// Whether its allowance is open.
-    pub(super) is_open: bool,
-    tail: Option<Found>,
+const PERIOD_MS: u64 = 6 * 3_600_000;
+/// The periods of the longest window and hold time.
+const PERIODS: usize = 142;
+/// Counts lose this fraction in each period, so they halve in three weeks.
+const FADE: u64 = 128;
+/// The weight of a new play.
+const PLAY: u64 = 1_000;
+/// Each rate begins as if this many plays had been punctual, so that a few early plays do not decide it.
+const PRIOR_PLAYS: u64 = 20;
+/// The reserve exceeds the expected late plays by this many standard deviations. A larger margin leaves fewer plays
+/// unfunded and more money unspent.
+const MARGIN: f64 = 1.0;
+/// The largest part of a budget that is kept.
+const RESERVE_SHARE_MAX: f64 = 0.5;
+
+/// The money that grants leave for late plays.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LateReserve {
+    /// The part of the budget.
+    pub flight_micros: u64,
+    /// The part of each day's cap.
+    pub day_micros: u64,
 }
 
-impl KnownToken {
-    pub(super) fn is_in_tail(&self) -> bool {
-        self.tail.is_some()
+impl LateCounts {
+    /// Counts a billable play of a token with a late window.
+    pub(crate) fn observe(&mut self, issued_ms: u64, now_ms: u64, is_late: bool) {
+        self.advance(now_ms / PERIOD_MS);
+        let age = (self.period.saturating_sub(issued_ms / PERIOD_MS) as usize).min(PERIODS - 1);
+        // The play weighs as much as the other plays of its period do by now.
+        let weight = (0..age).fold(PLAY, |weight, _| faded(weight));
+        let count = if is_late { &mut self.late[age] } else { &mut self.on_time[age] };
+        *count = count.saturating_add(weight);
     }
 
-    /// The token's row of the feed.
-    pub(super) fn row<'a>(&self, event: FeedEvent, outcome: &'a Outcome) -> TokenRow<'a> {
-        let Self { price_micros, issued_ms, day, .. } = *self;
-        TokenRow { event, outcome, note: None, price_micros, issued_ms, day }
+    fn advance(&mut self, period: u64) {
+        if period == self.period && self.on_time.len() == PERIODS && self.late.len() == PERIODS {
+            return;
+        }
+        self.on_time.resize(PERIODS, 0);
+        self.late.resize(PERIODS, 0);
+        for _ in 0..period.saturating_sub(self.period).min(PERIODS as u64) {
+            let oldest = self.on_time.pop().unwrap_or(0);
+            self.on_time.insert(0, 0);
+            self.on_time[PERIODS - 1] = self.on_time[PERIODS - 1].saturating_add(oldest);
+            self.on_time.iter_mut().chain(&mut self.late).for_each(|count| *count = faded(*count));
+        }
+        // Leaders' clocks differ a little. Only a clock that was far ahead moves the period back.
+        if period + 1 != self.period {
+            self.period = period;
+        }
     }
 
-    /// Its entry in the history, for something that happens to it now.
-    pub(super) fn entry<'a>(&self, outcome: &Outcome, tally: Tally, rules: &Rules<'a>) -> Entry<'a> {
-        let late_in_hour = Some((rules.now_ms / HOUR_MS) as u32);
-        Entry { late_in_hour, ..history_entry(outcome, self.issued_ms, self.day, tally, rules) }
+    /// The reserve of a campaign with these settings.
+    pub(crate) fn reserve(&self, spec: &Spec) -> LateReserve {
+        if spec.late_window_ms == 0 {
+            return LateReserve::default();
+        }
+        let flight_ms = spec.end_ms - spec.start_ms;
+        LateReserve {
+            flight_micros: self.reserve_of(spec, spec.budget_micros, flight_ms),
+            day_micros: self.reserve_of(spec, spec.daily_cap_micros, flight_ms.min(DAY_MS)),
+        }
+    }
+
+    /// The money for the plays that come after `span_ms`, if `micros` are spent evenly over that time.
+    fn reserve_of(&self, spec: &Spec, micros: u64, span_ms: u64) -> u64 {
+        let longest_ms = spec.hold_ms + spec.late_window_ms;
+        let mut older: f64 = self.on_time.iter().map(|count| *count as f64).sum();
+        // Both are multiples of the punctual plays.
+        let (mut all_late, mut after_the_end) = (0.0, 0.0);
+        for (age, (on_time, late)) in (0..=longest_ms.div_ceil(PERIOD_MS)).zip(self.on_time.iter().zip(&self.late)) {
+            older -= *on_time as f64;
+            // The tokens of exactly this age have shown about half of their plays with this delay.
+            let rate = *late as f64 / (older + *on_time as f64 / 2.0 + (PRIOR_PLAYS * PLAY) as f64);
+            let delay_ms = (age * PERIOD_MS).max(PERIOD_MS / 2).min(longest_ms);
+            all_late += rate;
+            after_the_end += rate * (delay_ms as f64 / span_ms as f64).min(1.0);
+        }
+        let plays = (micros / spec.price_micros) as f64;
+        let expected = plays * after_the_end / (1.0 + all_late);
+        (expected + MARGIN * expected.sqrt()).min(RESERVE_SHARE_MAX * plays) as u64 * spec.price_micros
     }
 }
 
-impl Book {
-    /// Looks up a token of the campaign at this position.
-    ///
-    /// # Errors
-    /// The status of a token that is forgotten or was never issued.
-    pub(super) fn known_token(&self, at: u32, outcome: &Outcome) -> Result<KnownToken, OutcomeStatus> {
-        let (state, Outcome { number, sequence, .. }) = (self.state(at), *outcome);
-        if let Some(allowance) = state.open.get(&number).or_else(|| state.closed.get(&number)) {
-            let issued_ms = issued_ms(outcome, allowance.granted_ms);
-            let token = || KnownToken {
-                fate: allowance.fate(sequence),
-                price_micros: allowance.price_micros,
-                min_stream_ms: allowance.min_stream_ms.unwrap_or(state.spec.min_stream_ms),
-                issued_ms,
-                day: allowance.day_of(issued_ms),
-                is_open: allowance.is_open(),
-                tail: None,
-            };
-            return (sequence < allowance.n).then(token).ok_or(OutcomeStatus::InvalidToken);
-        }
-        let found = tails::find(state.id(), number, &self.archive).ok_or(OutcomeStatus::ClosedUnknown)?;
-        let (allowance, issued_ms) = (found.allowance(), issued_ms(outcome, 0));
-        if sequence >= allowance.n {
-            return Err(OutcomeStatus::InvalidToken);
-        }
-        Ok(KnownToken {
-            fate: allowance.fate(sequence),
-            price_micros: allowance.price_micros,
-            min_stream_ms: allowance.min_stream_ms,
-            issued_ms,
-            day: allowance.day_of(issued_ms),
-            is_open: false,
-            tail: Some(found),
-        })
-    }
+fn faded(count: u64) -> u64 {
+    count - (count + FADE / 2) / FADE
+}
 
-    /// Stores what has become of a token.
-    pub(super) fn set_fate(&mut self, at: u32, outcome: &Outcome, token: &mut KnownToken, fate: Fate) {
-        let Outcome { number, sequence, .. } = *outcome;
-        match token.tail.take() {
-            Some(_) if fate == Fate::Billed && mutant!(LateBillForgotten) => {}
-            Some(found) => found.set_fate(sequence, fate, &mut self.archive),
-            None => {
-                let state = self.state_mut(at);
-                let allowances = if token.is_open { &mut state.open } else { &mut state.closed };
-                Arc::make_mut(allowances.get_mut(&number).expect("it was just found")).set_fate(sequence, fate);
-                self.mark_allowance(at, number);
-            }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Counts some days with 950 punctual plays an hour, and 50 that come two days late.
+    fn observe_days(counts: &mut LateCounts, first_day: u64, days: u64) {
+        for now_ms in (first_day * DAY_MS..(first_day + days) * DAY_MS).step_by(3_600_000) {
+            (0..950).for_each(|_| counts.observe(now_ms, now_ms, false));
+            let late = if now_ms >= (first_day + 2) * DAY_MS { 50 } else { 0 };
+            (0..late).for_each(|_| counts.observe(now_ms - 2 * DAY_MS, now_ms, true));
         }
     }
 
-    /// Applies one fact to a token whose allowance has closed and has a late window.
-    pub(super) fn late_fact(
-        &mut self,
-        at: u32,
-        outcome: &Outcome,
-        (mut token, action): (KnownToken, Action),
-        rules: &Rules<'_>,
-        billed: &mut Vec<u64>,
-    ) -> OutcomeStatus {
-        match (token.fate, action) {
-            // The archive has no bits for other events.
-            (_, Action::Note(_) | Action::Nothing) => OutcomeStatus::ClosedUnknown,
-            (Fate::Billed | Fate::Reversed, _) | (Fate::Void, Action::Finish) => OutcomeStatus::Duplicate,
-            (Fate::Void, Action::Release) => OutcomeStatus::Released,
-            (Fate::Void, Action::Bill(_)) => OutcomeStatus::RefusedClosed,
-            (Fate::Unused, Action::Bill(_)) if outcome.on_time_only => OutcomeStatus::RefusedClosed,
-            (Fate::Unused, Action::Bill(note)) => self.bill_late(at, outcome, (token, note), rules, billed),
-            (Fate::Unused, Action::Release | Action::Finish) => {
-                self.set_fate(at, outcome, &mut token, Fate::Void);
-                OutcomeStatus::Released
-            }
+    fn after(days: u64) -> LateCounts {
+        let mut counts = LateCounts::default();
+        observe_days(&mut counts, 100, days);
+        counts
+    }
+
+    fn spec(plays: u64, flight_days: u64, window_days: u64) -> Spec {
+        Spec {
+            end_ms: flight_days * DAY_MS,
+            budget_micros: plays * 10,
+            daily_cap_micros: 10_000,
+            price_micros: 10,
+            late_window_ms: window_days * DAY_MS,
+            ..Spec::default()
         }
     }
 
-    fn bill_late(
-        &mut self,
-        at: u32,
-        outcome: &Outcome,
-        (mut token, note): (KnownToken, Note),
-        rules: &Rules<'_>,
-        billed: &mut Vec<u64>,
-    ) -> OutcomeStatus {
-        let (state, KnownToken { price_micros, day, .. }) = (self.state(at), &token);
-        let (price_micros, is_capped) = (*price_micros, state.spec.daily_cap_micros > 0 && !mutant!(LateIgnoresCap));
-        let is_funded = state.ledger.free_micros() >= price_micros
-            && (!is_capped || state.left_micros_on(*day, self.settled_on(state, *day)) >= price_micros);
-        self.set_fate(at, outcome, &mut token, if is_funded { Fate::Billed } else { Fate::Void });
-        let count = |counters: &mut Counters| {
-            if is_funded {
-                counters.billed += 1;
-                counters.billed_late += 1;
-                *note.counter(counters) += 1;
-            } else {
-                counters.unfunded += 1;
-            }
-        };
-        let (mut added, micros) = (Counters::default(), if is_funded { price_micros } else { 0 });
-        count(&mut added);
-        self.change_ledger(at, |ledger| ledger.settle_late(micros));
-        let state = self.state_mut(at);
-        count(&mut state.counters);
-        if is_funded {
-            state.counters.expired -= 1;
-            billed.push(if state.spec.counts_plays { 0 } else { micros });
+    #[test]
+    fn the_reserve_covers_the_plays_that_come_after_the_end() {
+        for days in [6, 60] {
+            // Two of seven days' late plays come after the flight, and all of them after their day.
+            let LateReserve { flight_micros, day_micros } = after(days).reserve(&spec(100_000, 7, 7));
+            assert!((14_000..15_200).contains(&flight_micros), "{flight_micros} after {days} days");
+            assert!((550..600).contains(&day_micros), "{day_micros} after {days} days");
         }
-        let delta = self.delta(at);
-        count(&mut delta.counters);
-        delta.settled_micros += micros;
-        self.mark(at, Part::Ledger);
-        self.record_outcome(at, None, &token.entry(outcome, Tally::of(micros, &added), rules), rules.archives_ms);
-        self.late.observe(token.issued_ms, rules.now_ms, true);
-        self.changes.meta = true;
-        let (event, status) = match is_funded {
-            true => (FeedEvent::BilledLate, OutcomeStatus::BilledLate),
-            false => (FeedEvent::Unfunded, OutcomeStatus::Unfunded),
-        };
-        if !(is_funded && mutant!(FeedSkipsLate)) {
-            self.feed_token(at, TokenRow { note: Some(note), ..token.row(event, outcome) }, rules.now_ms, |_| {});
-        }
-        status
+    }
+
+    #[test]
+    fn nothing_is_kept_without_late_plays_within_the_window_or_of_a_small_budget() {
+        assert_eq!(after(2).reserve(&spec(100_000, 7, 7)), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(100_000, 7, 1)), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(100_000, 7, 0)), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(20, 7, 7)).flight_micros, 0);
+    }
+
+    #[test]
+    fn learning_continues_after_a_clock_that_was_far_ahead() {
+        let mut counts = after(6);
+        counts.observe(9_000 * DAY_MS, 9_000 * DAY_MS, false);
+        observe_days(&mut counts, 106, 6);
+        assert_eq!(counts.period, 112 * DAY_MS / PERIOD_MS - 1);
+        let reserve_micros = counts.reserve(&spec(100_000, 7, 7)).flight_micros;
+        assert!((12_000..15_200).contains(&reserve_micros), "{reserve_micros}");
     }
 }

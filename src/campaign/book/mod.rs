@@ -4,17 +4,22 @@
 //! every replica and in every version of the program. Only the wording of a refusal may change. `apply` does not trust
 //! the proposer: a command that is not allowed is refused and changes nothing.
 //!
+//! Nothing in this folder may be tuned, not even a constant. New behaviour needs a new command or a new field in one.
+//! The logs in `tests/logs` pin the results.
+//!
 //! | module | job |
 //! |---|---|
 //! | `apply` | Dispatches commands. Creates and updates campaigns and sets their state. |
 //! | `tick` | Shrinks and grants allowances, and stores pacing checkpoints. |
 //! | `settle` | Applies outcomes. |
-//! | `late`, `reverse` | Bill late outcomes, and credit billed plays. |
+//! | `late_outcomes`, `reverse` | Bill late outcomes, and credit billed plays. |
+//! | `late` | Learns how many plays come late, and keeps money for them. |
 //! | `tails` | Remembers the tokens of forgotten allowances during their late window. |
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
 //! | `archive` | The map of encoded records that holds the histories, the tails and the feed. |
+//! | `plays` | Counts the recent plays of each track. |
 //! | `heard` | Records plays for frequency caps. |
 //! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
 //! | `final_ledgers` | Keeps the ledgers of deleted campaigns. |
@@ -24,11 +29,11 @@
 //! | `records`, `restore` | Write the book as records and read it back. |
 //! | `campaign`, `stored` | The state of one campaign, and its packed form in memory. |
 //! | `effects` | Tells actors and cells what the latest command changed. |
-//! | `check` | Checks the invariants. |
+//! | `check`, `safe`, `limits` | Check the invariants, the settings and the bounds. |
 //!
 //! # Duties of the caller
-//! 1. Propose only settings that have passed [`normalise`](super::spec::normalise) and either
-//!    [`validate_new`](super::spec::validate_new) or `validate_update`. `apply` checks only what it needs to be safe.
+//! 1. Propose only settings that have passed [`normalise`](crate::spec::normalise) and either
+//!    [`validate_new`](crate::spec::validate_new) or `validate_update`. `apply` checks only what it needs to be safe.
 //! 2. Issue only tokens of an allowance that was applied with the caller as its holder. Issue each sequence number
 //!    once, before `issue_until_ms`, and within the *current* flight, which an update may have moved.
 //! 3. Seal an allowance permanently before proposing to shrink it.
@@ -37,7 +42,7 @@
 //!
 //! # Shard time
 //! A command carries the time of its proposer, which records when something was created or granted. If that time is
-//! earlier than shard time, shard time is used instead. Only [`CloseExpired`](super::proto::CloseExpired) advances
+//! earlier than shard time, shard time is used instead. Only [`CloseExpired`](crate::proto::CloseExpired) advances
 //! shard time.
 
 use std::{
@@ -46,29 +51,43 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+pub mod allowance;
 mod apply;
 mod archive;
 mod backup;
+mod bitmap;
 mod campaign;
 mod check;
 mod close;
+pub mod day;
 mod delete;
 mod effects;
 mod expiring;
 mod feed;
 mod final_ledgers;
-mod heard;
+pub(crate) mod heard;
 mod histories;
+pub mod history;
 mod hold_back;
+pub mod key_hash;
+pub(crate) mod keys;
 mod late;
+mod late_outcomes;
+pub mod ledger;
+pub(crate) mod limits;
+pub(crate) mod plan;
+pub mod plays;
 mod records;
 mod removed;
+pub mod request;
 mod restore;
 mod reverse;
+pub(crate) mod safe;
 mod settle;
 mod stored;
 mod tails;
 mod tick;
+pub mod version;
 
 pub use backup::{ShardBackup, hold_back_backups, is_final_ledger};
 pub use campaign::CampaignState;
@@ -76,16 +95,19 @@ pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
 pub use feed::{Backlog, FeedPage};
 pub use histories::StoredHistory;
 pub use hold_back::{HeldBack, Loss, RecoveredBook};
+pub use late::LateReserve;
 pub use restore::RestoreError;
 pub use stored::StoredCampaign;
 
 use andante_machine::mutant;
 
-use super::{
-    allowance::Allowance,
-    key_hash::KeyState,
-    ledger::{Ledger, Totals},
-    limits::TIME_MAX_MS,
+use crate::{
+    book::{
+        allowance::Allowance,
+        key_hash::KeyState,
+        ledger::{Ledger, Totals},
+        limits::TIME_MAX_MS,
+    },
     proto::{Deletion, LateCounts, Restoration},
 };
 use stored::Slot;

@@ -28,20 +28,21 @@ use andante_machine::{Record, RecordChange};
 use prost::Message;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState, StoredCampaign,
         allowance::Allowance,
-        guardrails::{Heard, Play},
-        proto::{self, ShardMeta},
+        delete::{DeletedCampaign, DeletionKey},
+        expiring::Expiring as _,
+        heard,
+        heard::groups::{Heard, Play},
     },
-    Book, CampaignState, StoredCampaign,
-    delete::{DeletedCampaign, DeletionKey},
-    expiring::Expiring as _,
-    heard,
+    proto,
+    proto::ShardMeta,
 };
 
 #[cfg(andante_mutants)]
-use super::{super::bitmap::Bitmap, Due};
+use crate::{book::Due, book::bitmap::Bitmap};
 
 /// The version of the record format. Records of any other version are refused.
 pub(super) const FORMAT: u32 = 1;

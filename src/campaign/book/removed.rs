@@ -9,13 +9,13 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        archive::{Archive, CampaignId},
+        keys::campaign_key,
         limits::{FINAL_LEDGERS_KEPT, HISTORY_KEPT_MS, PURGES_PER_COMMAND_MAX},
-        proto::Campaign,
-        token::campaign_key,
     },
-    archive::{Archive, CampaignId},
+    proto::Campaign,
 };
 
 /// The time of a campaign's removal, its name and its incarnation.

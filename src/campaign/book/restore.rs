@@ -8,27 +8,29 @@ use std::{collections::BTreeMap, iter, mem, sync::Arc};
 use andante_machine::Record;
 use prost::Message;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, CampaignState,
         allowance::Allowance,
-        guardrails::Heard,
+        archive,
+        archive::Archive,
+        delete::{DeletedCampaign, DeletionKey},
+        feed::Feed,
+        heard,
+        heard::groups::Heard,
+        keys::campaign_key,
         late::LateReserve,
         ledger::Ledger,
         limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
-        proto::{self, Deletion, ShardMeta, Spec},
-        spec::check_safe,
-        token::campaign_key,
+        records::{
+            ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY, LEDGER, META,
+            SETTINGS, TAIL, allowance_record_key, deletion_record_key,
+        },
+        safe::check_safe,
+        tails::Tails,
     },
-    Book, CampaignState,
-    archive::{self, Archive},
-    delete::{DeletedCampaign, DeletionKey},
-    feed::Feed,
-    heard,
-    records::{
-        ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY, LEDGER, META,
-        SETTINGS, TAIL, allowance_record_key, deletion_record_key,
-    },
-    tails::Tails,
+    proto,
+    proto::{Deletion, ShardMeta, Spec},
 };
 
 /// How many campaigns are packed together. This many still fit in the processor's cache.

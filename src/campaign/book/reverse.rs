@@ -2,20 +2,20 @@
 
 use andante_machine::mutant;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book,
+        apply::refused,
+        archive::CHECKED,
+        histories,
         history::{Dimension, Tally},
-        late::tail::Fate,
+        late_outcomes::KnownToken,
         limits::OUTCOMES_PER_COMMAND_MAX,
-        proto::{Counters, FeedEvent, FeedRow, Outcome, OutcomeStatus, Refusal, Reply, Reverse},
+        records::Part,
+        settle::{Fact, Rules},
+        tails::remembered::Fate,
     },
-    Book,
-    apply::refused,
-    archive::CHECKED,
-    histories,
-    late::KnownToken,
-    records::Part,
-    settle::{Fact, Rules},
+    proto::{Counters, FeedEvent, FeedRow, Outcome, OutcomeStatus, Refusal, Reply, Reverse},
 };
 
 impl Book {

@@ -4,21 +4,21 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_machine::mutant;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, Played,
         allowance::{Allowance, Note, TokenState},
-        guardrails::FrequencyLimit,
-        history::{Tally, recent::Entry},
-        lift::Count,
+        apply::refused,
+        day::HOUR_MS,
+        delete::DeletedCampaign,
+        feed::TokenRow,
+        heard::groups::FrequencyLimit,
+        history::{Tally, buckets::Count, recent::Entry},
         limits::{OUTCOMES_PER_COMMAND_MAX, TIME_MAX_MS},
-        proto::{Counters, FeedEvent, Kind, Outcome, OutcomeStatus, Refusal, Reply, Settle},
-        quality::plays::{self, Change},
-        traffic::HOUR_MS,
+        plays,
+        plays::Change,
     },
-    Book, Played,
-    apply::refused,
-    delete::DeletedCampaign,
-    feed::TokenRow,
+    proto::{Counters, FeedEvent, Kind, Outcome, OutcomeStatus, Refusal, Reply, Settle},
 };
 
 /// What an outcome does to its token.

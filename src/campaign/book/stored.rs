@@ -10,11 +10,14 @@ use std::{
 
 use prost::Message;
 
-use super::{
-    super::proto::{self, Control, Spec, State},
-    Book, CampaignState,
-    records::{DirtyCampaign, Part},
-    restore::campaign_state,
+use crate::{
+    book::{
+        Book, CampaignState,
+        records::{DirtyCampaign, Part},
+        restore::campaign_state,
+    },
+    proto,
+    proto::{Control, Spec, State},
 };
 
 const OWN_BYTES: &str = "the book reads what it has packed";

@@ -3,17 +3,19 @@
 //! A campaign's tail consists of small records in the archive. Each holds the allowances from the number in its key up
 //! to that of the next record, so an allowance is found with one search.
 
+pub(super) mod remembered;
+
 use std::collections::BTreeSet;
 
 use prost::Message as _;
 
-use super::{
-    super::{
-        late::tail::{Fate, Remembered},
+use crate::{
+    book::{
+        archive::{Archive, CHECKED, CampaignId, Key},
         limits::CLOSINGS_PER_COMMAND_MAX,
-        proto::Tail,
+        tails::remembered::{Fate, Remembered},
     },
-    archive::{Archive, CHECKED, CampaignId, Key},
+    proto::Tail,
 };
 
 /// A larger record is split, unless it has a single allowance. Each late outcome rewrites one record.

@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
-use super::{
-    super::{
+use crate::{
+    book::{
+        Book, Due, Effect,
         allowance::{Allowance, Terms, Times},
+        apply::refused,
         limits::*,
-        proto::{Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
+        records::Part,
     },
-    Book, Due, Effect,
-    apply::refused,
-    records::Part,
+    proto,
+    proto::{Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
 };
 
 impl Book {
@@ -49,12 +50,7 @@ impl Book {
         }
     }
 
-    fn try_grant(
-        &mut self,
-        grant: &Grant,
-        now_ms: u64,
-        tick: &Tick,
-    ) -> Result<super::super::proto::Allowance, GrantStatus> {
+    fn try_grant(&mut self, grant: &Grant, now_ms: u64, tick: &Tick) -> Result<proto::Allowance, GrantStatus> {
         let at = self.position(grant.campaign, grant.incarnation).ok_or(GrantStatus::NotEligible)?;
         let state = self.state(at);
         if !state.is_eligible_within(now_ms, tick.ahead_ms) {
@@ -110,7 +106,7 @@ impl Book {
     }
 
     /// Answers the retry of a grant. Returns the open allowance with this number if it has the same holder.
-    fn granted_before(&self, grant: &Grant) -> Option<super::super::proto::Allowance> {
+    fn granted_before(&self, grant: &Grant) -> Option<proto::Allowance> {
         let state = self.campaign(grant.campaign)?;
         let allowance = state.open.get(&grant.number)?;
         (Some(allowance.holder) == grant.holder).then(|| allowance.to_proto(state.key, state.incarnation))

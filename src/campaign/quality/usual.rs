@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::plays::Change;
-use crate::{book::Played, proto::Outcome};
+use crate::{
+    book::{Played, plays::Change},
+    proto::Outcome,
+};
 
 /// The latest outcomes of a surface that count.
 const WINDOW: usize = 1_000;

@@ -54,6 +54,45 @@ fn the_core_uses_nothing_impure() {
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
+/// Code outside `book/` may be tuned, so `apply` must not run any of it.
+#[test]
+fn the_book_uses_no_other_module_of_the_core() {
+    let core = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let (mut sources, mut found) = (Vec::new(), Vec::new());
+    read(&core.join("book"), &mut sources);
+    assert!(sources.len() > 30, "the book has moved: {} files", sources.len());
+    for (path, text) in &sources {
+        let code: String = code_of(text).map(|(_, line)| line.trim()).collect();
+        let foreign = crate_modules(&code).into_iter().filter(|module| !["book", "proto"].contains(module));
+        found.extend(foreign.map(|module| format!("{path}: move what it needs from `{module}` into the book")));
+        let leaves_folder = code.contains("super::super") || path.ends_with("book/mod.rs") && code.contains("super::");
+        if leaves_folder || code.contains("super::{super") {
+            found.push(format!("{path}: write paths that leave the folder with `crate::`"));
+        }
+    }
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+/// The modules that follow `crate::` in code without line breaks.
+fn crate_modules(code: &str) -> Vec<&str> {
+    let word = |at: usize| code[at..].trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+    let mut modules = Vec::new();
+    for (at, path) in code.match_indices("crate::") {
+        let (start, mut depth) = (at + path.len(), 0);
+        modules.push(word(start));
+        for (offset, c) in code[start..].char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (0, _) => break,
+                (1, '{' | ',') => modules.push(word(start + offset + 1)),
+                _ => {}
+            }
+        }
+    }
+    modules.retain(|module| !module.is_empty());
+    modules
+}
+
 #[test]
 fn the_search_finds_what_is_banned() {
     for (ban, _) in BANS {
@@ -62,6 +101,7 @@ fn the_search_finds_what_is_banned() {
     assert!(!mentions("    key: &'static str,", "static "));
     assert_eq!(hash_map_field("    by_key: HashMap<u64, u32>,"), Some("by_key"));
     assert_eq!(hash_map_field("use std::collections::{BTreeMap, HashMap};"), None);
+    assert_eq!(crate_modules("use crate::{book::{a, b}, pacing::X,};crate::lift::f()"), ["book", "pacing", "lift"]);
     assert_eq!(code_of("// std::fs\nlet a;\n#[cfg(test)]\nmod tests { std::fs }").count(), 1);
 }
 

@@ -7,8 +7,7 @@ use serde::Serialize;
 use super::escrow::Target;
 use crate::chance;
 use andante_campaign::{
-    allowance::allowance_life_ms,
-    pacing::{Pacer, Settings, StepInput},
+    pacing::{Pacer, Settings, StepInput, allowance_life_ms},
     score::Weights,
     traffic::Shape,
 };

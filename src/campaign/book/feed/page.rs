@@ -2,11 +2,11 @@
 
 use prost::Message as _;
 
-use super::{chunks, encoded_rows};
 use crate::{
     book::{
         Book,
         archive::{CHECKED, Key},
+        feed::{chunks, encoded_rows},
     },
     proto::{FeedEvent, FeedReader, FeedRow},
 };

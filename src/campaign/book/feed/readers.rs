@@ -3,10 +3,15 @@
 use std::ops::Bound;
 
 use crate::{
-    book::{Book, apply::refused, archive::CHECKED, histories},
-    limits::{FEED_BATCH_NAME_BYTES_MAX, FEED_LIMIT_MAX_BYTES, FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX},
+    book::{
+        Book,
+        apply::refused,
+        archive::CHECKED,
+        histories,
+        limits::{FEED_BATCH_NAME_BYTES_MAX, FEED_LIMIT_MAX_BYTES, FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX},
+        safe::is_name,
+    },
     proto::{FeedCommand, FeedEvent, FeedReader, Refusal, Reply, feed_command::Action},
-    spec::is_name,
 };
 
 impl Book {

@@ -1,8 +1,7 @@
 //! Makes the rows of the feed.
 
 use crate::{
-    allowance::Note,
-    book::{Book, CampaignState, histories::changed_fields},
+    book::{Book, CampaignState, allowance::Note, histories::changed_fields},
     proto::{Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Spec},
 };
 

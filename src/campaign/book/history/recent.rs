@@ -2,12 +2,18 @@
 
 use andante_machine::mutant;
 
-use super::rows::{Dimension, OTHER, OWNERS_MAX, RowKey, Rows, Tally};
 use crate::{
-    lift::{self, Count},
-    limits::{HISTORY_HOURS, HISTORY_SURFACES_MAX, MARKETS_MAX, SURFACE_BYTES_MAX, TRACKS_REMEMBERED},
+    book::{
+        history::{
+            buckets::{BUCKETS, COUNTS, Count},
+            rows::{Dimension, OTHER, OWNERS_MAX, RowKey, Rows, Tally},
+        },
+        keys::TRACK_MASK,
+        limits::{
+            HISTORY_HOURS, HISTORY_MARKETS_MAX, HISTORY_SURFACE_BYTES_MAX, HISTORY_SURFACES_MAX, TRACKS_REMEMBERED,
+        },
+    },
     proto::{PastHistory, RecentHistory},
-    token::TRACK_MASK,
 };
 
 /// The rows of hours that the recent part holds. Outcomes come up to an hour after their tokens, so two are in use.
@@ -59,19 +65,19 @@ impl Recent {
         }
         self.rows.add(RowKey::of_period(Dimension::Day, owner, day), tally);
         let surface = match entry.surface {
-            name if name.is_empty() || name.len() > SURFACE_BYTES_MAX => 0,
+            name if name.is_empty() || name.len() > HISTORY_SURFACE_BYTES_MAX => 0,
             name => position(&mut self.surfaces, name, HISTORY_SURFACES_MAX).map_or(OTHER, |at| at as u64 + 1),
         };
         self.rows.add(RowKey::new(Dimension::Surface, surface), tally);
         self.add_total(Dimension::Track, entry.track & TRACK_MASK, TRACKS_REMEMBERED, tally);
-        self.add_total(Dimension::Market, entry.market.into(), MARKETS_MAX, tally);
+        self.add_total(Dimension::Market, entry.market.into(), HISTORY_MARKETS_MAX, tally);
         self.add_total(Dimension::Arm, entry.arm.into(), HISTORY_SURFACES_MAX, tally);
         older
     }
 
     /// Raises one of the counts for lift in a listener's bucket.
     pub(crate) fn measure(&mut self, listener: u64, count: Count, amount: u64) {
-        self.buckets.resize(lift::BUCKETS * lift::COUNTS, 0);
+        self.buckets.resize(BUCKETS * COUNTS, 0);
         let count = &mut self.buckets[count.position(listener)];
         *count = count.saturating_add(amount);
     }

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use crate::{limits::TIME_MAX_MS, proto::Spec};
+use crate::{book::limits::TIME_MAX_MS, proto::Spec};
 
 /// The upper bits of a listener's hash name its group. A play rewrites one group, which is also one record of some
 /// kilobytes. The book's `apply` depends on these constants, so they never change.
@@ -41,7 +41,7 @@ impl FrequencyLimit {
     }
 
     /// Whether a placement of this time is within the window. A later one is, too: the clock stepped back.
-    pub(super) fn covers(self, at_ms: u64, now_ms: u64) -> bool {
+    pub(crate) fn covers(self, at_ms: u64, now_ms: u64) -> bool {
         now_ms.saturating_sub(at_ms) < self.window_ms
     }
 }

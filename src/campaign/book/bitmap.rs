@@ -2,13 +2,13 @@
 
 /// Bits that are set and never cleared. As long as its highest set bit needs, hence equal sets are equal bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Bitmap {
+pub(super) struct Bitmap {
     bytes: Vec<u8>,
 }
 
 impl Bitmap {
     /// Bit `i` is bit `i % 8` of byte `i / 8`; trailing zero bytes are cut.
-    pub fn from_bytes(mut bytes: Vec<u8>) -> Self {
+    pub(super) fn from_bytes(mut bytes: Vec<u8>) -> Self {
         while bytes.last() == Some(&0) {
             bytes.pop();
         }
@@ -16,17 +16,17 @@ impl Bitmap {
     }
 
     /// The bytes, without trailing zeros.
-    pub fn as_bytes(&self) -> &[u8] {
+    pub(super) fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
     /// Whether bit `i` is set.
-    pub fn get(&self, i: u32) -> bool {
+    pub(super) fn get(&self, i: u32) -> bool {
         self.bytes.get(i as usize / 8).is_some_and(|byte| byte & (1 << (i % 8)) != 0)
     }
 
     /// Sets bit `i`; false if it was set before.
-    pub fn set(&mut self, i: u32) -> bool {
+    pub(super) fn set(&mut self, i: u32) -> bool {
         let at = i as usize / 8;
         if at >= self.bytes.len() {
             self.bytes.resize(at + 1, 0);
@@ -38,12 +38,12 @@ impl Bitmap {
     }
 
     /// How many bits are set.
-    pub fn count(&self) -> u32 {
+    pub(super) fn count(&self) -> u32 {
         self.bytes.iter().map(|byte| byte.count_ones()).sum()
     }
 
     /// One more than the highest bit set; 0 if none is.
-    pub fn end(&self) -> u32 {
+    pub(super) fn end(&self) -> u32 {
         match self.bytes.last() {
             Some(byte) => self.bytes.len() as u32 * 8 - byte.leading_zeros(),
             None => 0,
@@ -51,12 +51,12 @@ impl Bitmap {
     }
 
     /// Whether all its bits are also set in the other one.
-    pub fn is_subset(&self, other: &Self) -> bool {
+    pub(super) fn is_subset(&self, other: &Self) -> bool {
         self.bytes.len() <= other.bytes.len() && self.bytes.iter().zip(&other.bytes).all(|(a, b)| a & !b == 0)
     }
 
     /// The number of bits that are set in one of `any` and in none of `none`.
-    pub fn count_where(any: [&Self; 2], none: [&Self; 2]) -> u32 {
+    pub(super) fn count_where(any: [&Self; 2], none: [&Self; 2]) -> u32 {
         let union = |bitmaps: [&Self; 2], at: usize| {
             bitmaps.iter().filter_map(|bitmap| bitmap.bytes.get(at)).fold(0u8, |union, byte| union | byte)
         };
@@ -65,7 +65,7 @@ impl Bitmap {
     }
 
     /// Whether no bit is set in both.
-    pub fn is_disjoint(&self, other: &Self) -> bool {
+    pub(super) fn is_disjoint(&self, other: &Self) -> bool {
         self.bytes.iter().zip(&other.bytes).all(|(a, b)| a & b == 0)
     }
 }

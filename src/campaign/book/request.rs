@@ -2,8 +2,8 @@
 
 use andante_machine::mutant;
 
-use super::{
-    limits::ASKED_TIMES_APART_MS,
+use crate::{
+    book::limits::ASKED_TIMES_APART_MS,
     proto::{Caller, Content, Operation, Request},
 };
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::proto::Campaign;
+use crate::proto::Campaign;
 
 /// A version. Where one is expected, 0 stands for any: as a whole it is [`Version::ANY`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -2,15 +2,15 @@
 //!
 //! The bitmaps are exact: settling and releasing are idempotent by sequence number, without a window.
 
-use super::{
-    bitmap::Bitmap,
-    late::tail::{Fate, Remembered},
-    limits::*,
-    proto::{self, Counters, Day, Holder},
+use crate::{
+    book::{
+        bitmap::Bitmap,
+        limits::*,
+        tails::remembered::{Fate, Remembered},
+    },
+    proto,
+    proto::{Counters, Day, Holder},
 };
-
-/// The longest life that only saves grants. A deleted campaign stays until its allowances close.
-const LIFE_BY_FLIGHT_MAX_MS: u64 = 600_000;
 
 /// A block of tokens. Only the book changes it.
 #[derive(Debug, Clone, PartialEq)]
@@ -395,19 +395,12 @@ pub(super) struct Times {
 
 /// How many tokens to request: at most half of what is free (a lost process strands no more), except for the last one;
 /// 0 if nothing is free now. `pace_share_tokens` is what pacing plans for one allowance's life.
+///
+/// A recovery relies on this rule to bound what lost replicas may have granted, so it must never grant more.
 pub fn grant_size(free_micros: u64, price_micros: u64, pace_share_tokens: u64) -> u32 {
     let affordable = free_micros.checked_div(price_micros).unwrap_or(0);
     let n = affordable.min(pace_share_tokens.min(affordable / 2).max(1));
     n.min(u64::from(ALLOWANCE_TOKENS_MAX)) as u32
-}
-
-/// How long an allowance's tokens are issued. The life covers ten takes, so that allowances are not renewed all the time.
-/// It is short beside the hold time, because both strand money. In a long flight it is longer, because that strands
-/// almost nothing, and grants are most of what a quiet campaign costs.
-pub fn allowance_life_ms(hold_ms: u64, between_takes_ms: u64, flight_left_ms: u64) -> u64 {
-    let by_flight_ms = (flight_left_ms / 1_000).min(LIFE_BY_FLIGHT_MAX_MS);
-    let life_ms = (hold_ms / 8).max(between_takes_ms.saturating_mul(10)).max(by_flight_ms);
-    life_ms.clamp(ALLOWANCE_LIFE_MIN_MS, ALLOWANCE_LIFE_MAX_MS)
 }
 
 #[cfg(test)]
@@ -438,33 +431,6 @@ mod tests {
         ];
         for (free, price, share, n) in table {
             assert_eq!(grant_size(free, price, share), n, "free {free}, price {price}, share {share}");
-        }
-    }
-
-    #[test]
-    fn lives_are_an_eighth_of_the_hold_or_ten_takes() {
-        for (hold, takes, life) in [
-            (10_000, 0, 5_000),
-            (300_000, 100, 37_500),
-            (300_000, 10_000, 100_000),
-            (3_600_000, 0, 450_000),
-            (300_000, u64::MAX, 3_600_000),
-        ] {
-            assert_eq!(allowance_life_ms(hold, takes, 0), life, "hold {hold}, takes {takes}");
-        }
-    }
-
-    #[test]
-    fn a_long_flight_needs_few_allowances() {
-        const DAY_MS: u64 = 86_400_000;
-        for (takes, left, life) in [
-            (0, 30 * DAY_MS, 600_000),
-            (20_000, 30 * DAY_MS, 600_000),
-            (200_000, 30 * DAY_MS, 2_000_000),
-            (2_000, DAY_MS, 86_400),
-            (2_000, DAY_MS / 24, 37_500),
-        ] {
-            assert_eq!(allowance_life_ms(300_000, takes, left), life, "takes {takes}, left {left}");
         }
     }
 

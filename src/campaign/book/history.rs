@@ -13,6 +13,7 @@
 //!
 //! This file reads them. `rows` encodes rows, and `recent` adds an outcome.
 
+pub(crate) mod buckets;
 pub(crate) mod recent;
 pub(crate) mod rows;
 
@@ -26,10 +27,8 @@ use self::{
     rows::{OTHER, RowKey, Rows},
 };
 use crate::{
-    lift::Lift,
-    pacing::Settings,
-    proto::{Campaign, Change, PastHistory, Plan, State},
-    token::{TRACK_MASK, track_key},
+    book::keys::{TRACK_MASK, track_key},
+    proto::{Campaign, Change, PastHistory, Plan},
 };
 
 /// The history of one campaign, which may have been removed.
@@ -136,9 +135,9 @@ impl History {
         tracks.map(|track| (track_key(track) & TRACK_MASK, track.as_str())).collect()
     }
 
-    /// The sums from which its lift follows.
-    pub fn lift(&self) -> Lift {
-        Lift::of(&self.recent.buckets, self.campaign.spec.as_ref().is_some_and(|spec| !spec.counts_plays))
+    /// The counts of its [`buckets`]. They are empty until a placement has been measured.
+    pub(crate) fn buckets(&self) -> &[u64] {
+        &self.recent.buckets
     }
 
     /// The spending plans that are still known, each with the time at which a change ended it.
@@ -162,15 +161,5 @@ impl History {
             }
         }
         Ok(())
-    }
-}
-
-impl Plan {
-    /// The plan that a campaign follows now. It has none unless it is active.
-    pub fn of(campaign: &Campaign) -> Option<Self> {
-        let spec = campaign.spec.as_ref().filter(|_| campaign.state() == State::Active)?;
-        let settings = Settings::of(campaign)?;
-        let (from_ms, micros) = (settings.plan_starts_ms(), settings.plan_micros());
-        Some(Self { owner: spec.owner.clone(), from_ms, end_ms: spec.end_ms, micros })
     }
 }

@@ -1,7 +1,7 @@
 //! What is remembered of an allowance during its late window: its terms, and two bits for each token.
 
 use crate::{
-    limits::{ALLOWANCE_TOKENS_MAX, MICROS_MAX},
+    book::limits::{ALLOWANCE_TOKENS_MAX, MICROS_MAX},
     proto::Tail,
 };
 

@@ -5,7 +5,7 @@
 
 use andante_machine::mutant;
 
-use super::limits::MICROS_MAX;
+use crate::book::limits::MICROS_MAX;
 
 /// Money in micros.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,8 +4,10 @@
 //! campaign's time zone and puts it into the grant. A wrong clock can then pick the wrong day, but it cannot exceed any
 //! day's cap.
 
-use crate::{limits::TIME_MAX_MS, proto::Day};
+use crate::{book::limits::TIME_MAX_MS, proto::Day};
 
+/// The length of an hour.
+pub const HOUR_MS: u64 = 3_600_000;
 /// The length of a day in UTC.
 pub const DAY_MS: u64 = 86_400_000;
 
