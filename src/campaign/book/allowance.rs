@@ -8,8 +8,7 @@ use crate::{
         limits::*,
         tails::remembered::{Fate, Remembered},
     },
-    proto,
-    proto::{Counters, Day, Holder},
+    proto::{self, Counters, Day, Holder},
 };
 
 /// A block of tokens. Only the book changes it.
@@ -90,6 +89,26 @@ pub(super) enum TokenState {
     Finished,
 }
 
+/// What an allowance has recorded for one token.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Marks {
+    pub(super) state: TokenState,
+    /// One bit for each [`Note`].
+    notes: u8,
+}
+
+impl Marks {
+    /// Whether this kind of outcome was recorded.
+    pub(super) fn has(self, note: Note) -> bool {
+        self.notes & 1 << note as u8 != 0
+    }
+
+    /// Whether the token has an outcome other than NOT_USED.
+    pub(super) fn is_heard(self) -> bool {
+        matches!(self.state, TokenState::Settled | TokenState::Finished) || self.notes != 0
+    }
+}
+
 impl Allowance {
     /// A new allowance.
     pub(super) fn new(number: u32, n: u32, terms: Terms, holder: Holder, times: Times) -> Self {
@@ -167,7 +186,8 @@ impl Allowance {
     }
 
     /// The state of a token's money.
-    pub(super) fn token(&self, sequence: u32) -> TokenState {
+    #[inline]
+    fn token(&self, sequence: u32) -> TokenState {
         if self.settled.get(sequence) {
             TokenState::Settled
         } else if self.finished.get(sequence) {
@@ -192,6 +212,7 @@ impl Allowance {
     }
 
     /// What has become of a token's money, as far as late outcomes and reversals are concerned.
+    #[inline]
     pub(super) fn fate(&self, sequence: u32) -> Fate {
         match (self.token(sequence), self.cancelled.get(sequence)) {
             (TokenState::Settled, false) => Fate::Billed,
@@ -254,14 +275,11 @@ impl Allowance {
         self.notes[note as usize].set(sequence)
     }
 
-    /// Whether this kind of outcome of a token was recorded.
-    pub(super) fn is_noted(&self, note: Note, sequence: u32) -> bool {
-        self.notes[note as usize].get(sequence)
-    }
-
-    /// Whether a token has an outcome other than NOT_USED.
-    pub(super) fn is_heard(&self, sequence: u32) -> bool {
-        self.settled.get(sequence) || self.finished.get(sequence) || self.notes.iter().any(|notes| notes.get(sequence))
+    /// What has been recorded for a token.
+    #[inline]
+    pub(super) fn marks(&self, sequence: u32) -> Marks {
+        let notes = self.notes.iter().rfold(0, |bits, notes| bits << 1 | u8::from(notes.get(sequence)));
+        Marks { state: self.token(sequence), notes }
     }
 
     /// Lowers n to `issued`, but never below a token with an outcome: that one was evidently handed out. Returns the

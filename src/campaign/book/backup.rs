@@ -23,9 +23,8 @@ use crate::{
         records::Part,
         restore::campaign_state,
     },
-    proto,
     proto::{
-        CampaignBackup, FeedEvent, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration, Restore,
+        self, CampaignBackup, FeedEvent, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration, Restore,
         RestoreCampaigns, RestoreFinish, command::Kind, restore::Step,
     },
 };

@@ -13,8 +13,7 @@ use crate::{
         limits::{RECALL_MS, REQUESTS_REMEMBERED},
         request::{Asked, Known},
     },
-    proto,
-    proto::{Author, Control, Counters, Operation, Request, Spec, State, TrackPlays},
+    proto::{self, Author, Control, Counters, Operation, Request, Spec, State, TrackPlays},
 };
 
 /// A campaign with its ledger and allowances. Only the book changes it.
@@ -149,8 +148,8 @@ impl CampaignState {
     /// Returns whether an issued token has no outcome yet and may still get one. This is also true for a token whose
     /// allowance has not been applied on this replica yet.
     pub fn awaits_outcome(&self, number: u32, sequence: u32) -> bool {
-        match self.open.get(&number) {
-            Some(allowance) => !allowance.is_heard(sequence) && allowance.token(sequence) == TokenState::Outstanding,
+        match self.open.get(&number).map(|allowance| allowance.marks(sequence)) {
+            Some(marks) => !marks.is_heard() && marks.state == TokenState::Outstanding,
             None => number >= self.next_allowance,
         }
     }

@@ -109,7 +109,7 @@ pub struct OutcomeDelta {
     /// The increase of each counter (`granted`, `expired` and `shrunk` stay 0).
     pub counters: Counters,
     /// The decrease of each counter. A play that was reported as short or skipped is uncounted when it becomes a
-    /// stream.
+    /// stream, and an expired token is uncounted when it bills late.
     pub taken_back: Counters,
 }
 

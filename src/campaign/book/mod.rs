@@ -11,8 +11,7 @@
 //! |---|---|
 //! | `apply` | Dispatches commands. Creates and updates campaigns and sets their state. |
 //! | `tick` | Shrinks and grants allowances, and stores pacing checkpoints. |
-//! | `settle` | Applies outcomes. |
-//! | `late_outcomes`, `reverse` | Bill late outcomes, and credit billed plays. |
+//! | `billing` | Applies outcomes and reversals. |
 //! | `late` | Learns how many plays come late, and keeps money for them. |
 //! | `tails` | Remembers the tokens of forgotten allowances during their late window. |
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
@@ -55,6 +54,7 @@ pub mod allowance;
 mod apply;
 mod archive;
 mod backup;
+mod billing;
 mod bitmap;
 mod campaign;
 mod check;
@@ -72,7 +72,6 @@ mod hold_back;
 pub mod key_hash;
 pub(crate) mod keys;
 mod late;
-mod late_outcomes;
 pub mod ledger;
 pub(crate) mod limits;
 pub(crate) mod plan;
@@ -81,9 +80,7 @@ mod records;
 mod removed;
 pub mod request;
 mod restore;
-mod reverse;
 pub(crate) mod safe;
-mod settle;
 mod stored;
 mod tails;
 mod tick;
@@ -318,8 +315,14 @@ impl Book {
 
     /// Changes a campaign's ledger and keeps the book's totals up to date.
     fn change_ledger<T>(&mut self, at: u32, change: impl FnOnce(&mut Ledger) -> T) -> T {
+        self.change_money(at, |state| change(&mut state.ledger))
+    }
+
+    /// Works like [`Book::change_ledger`], but the change gets the whole campaign.
+    #[inline]
+    fn change_money<T>(&mut self, at: u32, change: impl FnOnce(&mut CampaignState) -> T) -> T {
         let state = self.state_mut(at);
-        let (before, result, after) = (state.money(), change(&mut state.ledger), state.money());
+        let (before, result, after) = (state.money(), change(state), state.money());
         self.totals.remove(before);
         self.totals.add(after);
         result

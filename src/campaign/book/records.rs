@@ -162,16 +162,23 @@ impl Book {
 
     /// Marks an allowance that was changed, and the ledger with it.
     pub(super) fn mark_allowance(&mut self, at: u32, number: u32) {
+        self.change_allowance(at, number, |_| {});
+    }
+
+    /// Changes an open or closed allowance, and marks it and the ledger as changed.
+    #[inline]
+    pub(super) fn change_allowance<T>(&mut self, at: u32, number: u32, change: impl FnOnce(&mut Allowance) -> T) -> T {
         let generation = self.changes.generation;
         let state = self.state_mut(at);
-        let allowances = if state.open.contains_key(&number) { &mut state.open } else { &mut state.closed };
-        let allowance = Arc::make_mut(allowances.get_mut(&number).expect("it was just changed"));
-        let fresh = mem::replace(&mut allowance.dirty_in, generation) != generation;
+        let allowance = state.open.get_mut(&number).or_else(|| state.closed.get_mut(&number));
+        let allowance = Arc::make_mut(allowance.expect("the caller has found it"));
+        let (result, fresh) = (change(allowance), mem::replace(&mut allowance.dirty_in, generation) != generation);
         let dirty = self.dirty(at);
         dirty.ledger = true;
         if fresh {
             dirty.allowances.push(number);
         }
+        result
     }
 
     /// Marks a group of a campaign's listeners as changed.

@@ -29,8 +29,7 @@ use crate::{
         safe::check_safe,
         tails::Tails,
     },
-    proto,
-    proto::{Deletion, ShardMeta, Spec},
+    proto::{self, Deletion, ShardMeta, Spec},
 };
 
 /// How many campaigns are packed together. This many still fit in the processor's cache.

@@ -16,8 +16,7 @@ use crate::{
         records::{DirtyCampaign, Part},
         restore::campaign_state,
     },
-    proto,
-    proto::{Control, Spec, State},
+    proto::{self, Control, Spec, State},
 };
 
 const OWN_BYTES: &str = "the book reads what it has packed";

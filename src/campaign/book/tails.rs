@@ -37,7 +37,7 @@ impl Found {
         &self.allowances[self.position]
     }
 
-    pub(super) fn set_fate(mut self, sequence: u32, fate: Fate, archive: &mut Archive) {
+    pub(super) fn set_fate(&mut self, sequence: u32, fate: Fate, archive: &mut Archive) {
         assert!(fate.follows(self.allowance().fate(sequence)), "a token settles once and is reversed once");
         self.allowances[self.position].set_fate(sequence, fate);
         archive.write(self.key, &Tail::of(&self.allowances).encode_to_vec());

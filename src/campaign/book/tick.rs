@@ -11,8 +11,7 @@ use crate::{
         limits::*,
         records::Part,
     },
-    proto,
-    proto::{Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
+    proto::{self, Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
 };
 
 impl Book {

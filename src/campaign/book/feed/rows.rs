@@ -2,7 +2,7 @@
 
 use crate::{
     book::{Book, CampaignState, allowance::Note, histories::changed_fields},
-    proto::{Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Spec},
+    proto::{Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
 };
 
 /// What happened to a token.
@@ -14,6 +14,8 @@ pub(in crate::book) struct TokenRow<'a> {
     pub(in crate::book) price_micros: u64,
     pub(in crate::book) issued_ms: u64,
     pub(in crate::book) day: u32,
+    /// The owner who is credited and the command, if the play is reversed.
+    pub(in crate::book) reversal: Option<(String, &'a Reverse)>,
 }
 
 impl Book {
@@ -22,16 +24,10 @@ impl Book {
         self.changes.meta = true;
     }
 
-    /// Appends the row of a token, after the campaign's ledger has changed. `finish` can set further fields.
+    /// Appends the row of a token, after the campaign's ledger has changed.
     #[inline]
-    pub(in crate::book) fn feed_token(
-        &mut self,
-        at: u32,
-        token: TokenRow<'_>,
-        at_ms: u64,
-        finish: impl FnOnce(&mut FeedRow),
-    ) {
-        let TokenRow { event, outcome, note, price_micros, issued_ms, day } = token;
+    pub(in crate::book) fn feed_token(&mut self, at: u32, token: TokenRow<'_>, at_ms: u64) {
+        let TokenRow { event, outcome, note, price_micros, issued_ms, day, reversal } = token;
         if !self.feed.state.readers.iter().any(|reader| event != FeedEvent::Recorded || reader.all_outcomes) {
             return;
         }
@@ -61,7 +57,9 @@ impl Book {
             ..Outcome::default()
         };
         let mut row = FeedRow { outcome: Some(outcome), price_micros, day, ..row(event, self.state(at), at_ms) };
-        finish(&mut row);
+        if let Some((owner, Reverse { reason, author, .. })) = reversal {
+            (row.owner, row.reason, row.author) = (owner, reason.clone(), author.clone());
+        }
         self.append_to_feed(&row);
     }
 

@@ -1,0 +1,148 @@
+//! Applies outcomes and reversals. Punctual, late and reversed plays all take the same three steps:
+//!
+//! 1. `find` looks the token up in its allowance or in the campaign's tail.
+//! 2. `decide` returns the status, and one `change` that describes all effects. It is a pure function.
+//! 3. `record` enters that change in the token, the ledger, the history, the lift and the feed.
+//!
+//! `facts` first splits an outcome into what it states. This is a hot path, so memory is seldom allocated.
+
+mod change;
+mod decide;
+mod facts;
+mod find;
+mod record;
+
+use std::{cmp, collections::BTreeMap, sync::Arc};
+
+use self::facts::{Fact, facts};
+use crate::{
+    book::{Book, apply::refused, history::buckets::Count, limits::OUTCOMES_PER_COMMAND_MAX},
+    proto::{Kind, Outcome, OutcomeStatus, Refusal, Reply, Reverse, Settle},
+};
+
+/// The rules that a command sets for all its outcomes.
+struct Rules<'a> {
+    /// The time of the command.
+    now_ms: u64,
+    /// Whether several reports about the same play count as one play.
+    one_play: bool,
+    /// Whether the plays count for frequency caps and for their tracks.
+    counts_listeners: bool,
+    /// Whether a full group of listeners overflows into further groups.
+    overflows: bool,
+    /// Whether a campaign without a history begins one.
+    archives: bool,
+    /// The names of the surfaces by number.
+    surfaces: &'a BTreeMap<u32, String>,
+    /// The command, if it is a reversal.
+    reversal: Option<&'a Reverse>,
+}
+
+impl Book {
+    pub(super) fn settle(&mut self, settle: &Settle) -> Reply {
+        if settle.outcomes.len() > OUTCOMES_PER_COMMAND_MAX {
+            return refused(Refusal::Invalid, "too many outcomes in one command");
+        }
+        let rules = self.rules(settle, None);
+        let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
+        for outcome in &settle.outcomes {
+            let status = self.settle_outcome(outcome, &rules, &mut reply.billed_micros);
+            reply.outcomes.push(status.into());
+        }
+        reply
+    }
+
+    /// The status of each token is REVERSED, DUPLICATE if it was reversed before, or RELEASED if it had not billed.
+    pub(super) fn reverse(&mut self, reverse: &Reverse) -> Reply {
+        let Some(tokens) = reverse.tokens.as_ref().filter(|tokens| tokens.outcomes.len() <= OUTCOMES_PER_COMMAND_MAX)
+        else {
+            return refused(Refusal::Invalid, "the tokens are missing, or there are too many");
+        };
+        let (rules, mut reply) = (self.rules(tokens, Some(reverse)), Reply::default());
+        for outcome in &tokens.outcomes {
+            // Nothing can be credited to a campaign that was removed, even while its deletion is remembered.
+            let status = match self.position(outcome.campaign, outcome.incarnation) {
+                Some(_) => self.apply_fact(outcome, Fact::Reversed, &rules, &mut reply.billed_micros),
+                None => OutcomeStatus::UnknownCampaign,
+            };
+            reply.outcomes.push(status.into());
+        }
+        reply
+    }
+
+    fn rules<'a>(&self, settle: &'a Settle, reversal: Option<&'a Reverse>) -> Rules<'a> {
+        let Settle { one_play, overflows, archives, now_ms, ref surfaces, .. } = *settle;
+        Rules {
+            now_ms: self.time(now_ms),
+            one_play,
+            counts_listeners: now_ms > 0,
+            overflows,
+            archives,
+            surfaces,
+            reversal,
+        }
+    }
+
+    /// Applies each fact of an outcome, and returns the status that matters most.
+    fn settle_outcome(&mut self, outcome: &Outcome, rules: &Rules<'_>, amounts: &mut Vec<u64>) -> OutcomeStatus {
+        if outcome.measured {
+            let is_new = self.count_placement(outcome, rules.now_ms);
+            if outcome.kind() == Kind::Claimed {
+                return if is_new { OutcomeStatus::Recorded } else { OutcomeStatus::Duplicate };
+            }
+        }
+        let rank = |status: &OutcomeStatus| match status {
+            OutcomeStatus::Billed | OutcomeStatus::BilledLate | OutcomeStatus::Unfunded => 5,
+            OutcomeStatus::RefusedClosed => 4,
+            // Every hold-out is released, so its events say what else happened.
+            OutcomeStatus::Released if outcome.hold_out => 0,
+            OutcomeStatus::Released => 3,
+            OutcomeStatus::Duplicate => 1,
+            // A tail knows only what has become of the money.
+            OutcomeStatus::ClosedUnknown => 0,
+            _ => 2,
+        };
+        let (first, further) = facts(outcome);
+        let mut status = self.apply_fact(outcome, first, rules, amounts);
+        for fact in further.into_iter().flatten() {
+            status = cmp::max_by_key(status, self.apply_fact(outcome, fact, rules, amounts), rank);
+        }
+        status
+    }
+
+    /// Applies one fact to its token. If that bills or credits money, the amount is appended to `amounts`.
+    fn apply_fact(
+        &mut self,
+        outcome: &Outcome,
+        fact: Fact,
+        rules: &Rules<'_>,
+        amounts: &mut Vec<u64>,
+    ) -> OutcomeStatus {
+        let mut token = match self.find(outcome) {
+            Ok(token) => token,
+            Err(missing) => return decide::without_token(missing, fact),
+        };
+        match decide::decide(&token, outcome, fact, rules, || self.can_fund(&token)) {
+            Ok(change) => {
+                self.record(&mut token, outcome, &change, rules, amounts);
+                change.status
+            }
+            Err(unchanged) => unchanged,
+        }
+    }
+
+    /// Counts a token as a placement for lift, unless that was done before. Returns whether it was counted now.
+    fn count_placement(&mut self, outcome: &Outcome, now_ms: u64) -> bool {
+        let Outcome { number, sequence, listener, hold_out, .. } = *outcome;
+        let Some(at) = self.position(outcome.campaign, outcome.incarnation) else { return false };
+        let state = self.state_mut(at);
+        let allowance = state.open.get_mut(&number).or_else(|| state.closed.get_mut(&number));
+        let is_new =
+            allowance.is_some_and(|allowance| sequence < allowance.n && Arc::make_mut(allowance).measure(sequence));
+        if is_new {
+            self.mark_allowance(at, number);
+            self.record_lift(at, listener, if hold_out { Count::HeldOut } else { Count::Placements }, 1, now_ms);
+        }
+        is_new
+    }
+}

@@ -1,0 +1,167 @@
+//! Looks up what the book knows about a token. Nothing here changes the book.
+
+use andante_machine::mutant;
+
+use crate::{
+    book::{
+        Book,
+        allowance::{Allowance, Marks},
+        archive::CHECKED,
+        delete::DeletedCampaign,
+        heard::groups::FrequencyLimit,
+        histories,
+        history::{Dimension, Tally},
+        limits::TIME_MAX_MS,
+        tails::{self, Found, remembered::Fate},
+    },
+    proto::Outcome,
+};
+
+/// A token that the book knows, with the terms under which it was issued.
+pub(super) struct Token {
+    /// The position of its campaign. It is `None` if the campaign was deleted.
+    pub(super) at: Option<u32>,
+    pub(super) place: Place,
+    pub(super) fate: Fate,
+    /// The kind of outcome that bills.
+    pub(super) billable: i32,
+    pub(super) min_stream_ms: u64,
+    pub(super) price_micros: u64,
+    pub(super) issued_ms: u64,
+    pub(super) day: u32,
+    pub(super) has_late_window: bool,
+    pub(super) has_frequency_cap: bool,
+    /// For a mutant: whether its allowance is unchanged since it was read from a record.
+    #[cfg(andante_mutants)]
+    pub(super) is_restored: bool,
+}
+
+/// Where a token is stored.
+pub(super) enum Place {
+    /// In an open allowance, so its money is reserved until it bills or is released.
+    Open(Marks),
+    /// In a closed allowance.
+    Closed(Marks),
+    /// In the campaign's tail, which knows only the token's fate.
+    Tail(Box<Found>),
+}
+
+/// Why the book does not know a token.
+#[derive(Clone, Copy)]
+pub(super) enum Missing {
+    /// No campaign has its key.
+    Campaign,
+    /// Its allowance was never granted, or belongs to a former campaign of the same name.
+    Allowance,
+    /// Its allowance is forgotten.
+    Forgotten,
+    /// Its allowance has no such sequence number.
+    Sequence,
+}
+
+impl Book {
+    #[inline]
+    pub(super) fn find(&self, outcome: &Outcome) -> Result<Token, Missing> {
+        let Some(at) = self.by_key.get(&outcome.campaign).copied() else {
+            return self.find_deleted(outcome, Missing::Campaign);
+        };
+        let (state, number) = (self.state(at), outcome.number);
+        if state.incarnation != outcome.incarnation && !mutant!(IncarnationIgnored) {
+            return self.find_deleted(outcome, Missing::Allowance);
+        }
+        if !(1..state.next_allowance).contains(&number) {
+            return Err(Missing::Allowance);
+        }
+        let Some(allowance) = state.open.get(&number).or_else(|| state.closed.get(&number)) else {
+            return self.find_in_tail(at, outcome);
+        };
+        let token = in_allowance(allowance, outcome, state.spec.billable, state.spec.min_stream_ms)?;
+        Ok(Token { at: Some(at), has_frequency_cap: FrequencyLimit::from(&*state.spec).is_set(), ..token })
+    }
+
+    /// `unknown` is the error if the book does not remember such a deletion.
+    #[cold]
+    fn find_deleted(&self, outcome: &Outcome, unknown: Missing) -> Result<Token, Missing> {
+        let deleted = self.deletions.get((outcome.campaign, outcome.incarnation)).ok_or(unknown)?;
+        let DeletedCampaign { deletion, closed } = &**deleted;
+        if !(1..deletion.next_allowance).contains(&outcome.number) {
+            return Err(Missing::Allowance);
+        }
+        let allowance = closed.get(&outcome.number).ok_or(Missing::Forgotten)?;
+        in_allowance(allowance, outcome, deletion.billable, deletion.min_stream_ms)
+    }
+
+    #[cold]
+    fn find_in_tail(&self, at: u32, outcome: &Outcome) -> Result<Token, Missing> {
+        let state = self.state(at);
+        let found = tails::find(state.id(), outcome.number, &self.archive).ok_or(Missing::Forgotten)?;
+        let (allowance, issued_ms) = (found.allowance(), issued_ms(outcome, 0));
+        if outcome.sequence >= allowance.n {
+            return Err(Missing::Sequence);
+        }
+        Ok(Token {
+            at: Some(at),
+            fate: allowance.fate(outcome.sequence),
+            billable: state.spec.billable,
+            min_stream_ms: allowance.min_stream_ms,
+            price_micros: allowance.price_micros,
+            issued_ms,
+            day: allowance.day_of(issued_ms),
+            has_late_window: true,
+            has_frequency_cap: FrequencyLimit::from(&*state.spec).is_set(),
+            #[cfg(andante_mutants)]
+            is_restored: false,
+            place: Place::Tail(found.into()),
+        })
+    }
+
+    /// Whether the budget, and the daily cap of the token's day, have free money for it. This may decode the history.
+    pub(super) fn can_fund(&self, token: &Token) -> bool {
+        let Some(state) = token.at.map(|at| self.state(at)) else { return false };
+        let is_capped = state.spec.daily_cap_micros > 0 && !mutant!(LateIgnoresCap);
+        state.ledger.free_micros() >= token.price_micros
+            && (!is_capped || state.left_micros_on(token.day, self.settled_on(state, token.day)) >= token.price_micros)
+    }
+
+    /// The owner who was billed for a token. If several owners were billed on its day, it is the latest one whose
+    /// billings of that day cover the credit.
+    pub(super) fn billed_owner(&self, at: u32, token: &Token) -> String {
+        let state = self.state(at);
+        let history = histories::read(Some(state), &self.archive.records(state.id())).expect(CHECKED);
+        let covers =
+            |tally: Tally| tally.micros.saturating_sub(tally.credited_micros) >= token.price_micros.cast_signed();
+        let billed = history.periods(Dimension::Day).filter(|row| row.number == token.day && covers(row.tally)).last();
+        billed.map_or(&*state.spec.owner, |row| row.owner).to_owned()
+    }
+}
+
+/// The token as its allowance knows it. `min_stream_ms` is the campaign's, which applies to allowances without their own.
+#[inline(always)]
+fn in_allowance(allowance: &Allowance, outcome: &Outcome, billable: i32, min_stream_ms: u64) -> Result<Token, Missing> {
+    if outcome.sequence >= allowance.n {
+        return Err(Missing::Sequence);
+    }
+    let (marks, issued_ms) = (allowance.marks(outcome.sequence), issued_ms(outcome, allowance.granted_ms));
+    Ok(Token {
+        at: None,
+        place: if allowance.is_open() { Place::Open(marks) } else { Place::Closed(marks) },
+        fate: allowance.fate(outcome.sequence),
+        billable,
+        min_stream_ms: allowance.min_stream_ms.unwrap_or(min_stream_ms),
+        price_micros: allowance.price_micros,
+        issued_ms,
+        day: allowance.day_of(issued_ms),
+        has_late_window: allowance.late_window_ms > 0,
+        has_frequency_cap: false,
+        #[cfg(andante_mutants)]
+        is_restored: allowance.dirty_in == 0,
+    })
+}
+
+/// When a token was issued. The time of its grant stands in if the token does not say.
+fn issued_ms(outcome: &Outcome, granted_ms: u64) -> u64 {
+    match outcome.issued_s {
+        0 => granted_ms.min(TIME_MAX_MS),
+        seconds => u64::from(seconds) * 1_000,
+    }
+}
