@@ -602,6 +602,22 @@ tests:
               summary: "A node that was started from copied data was refused. Check that the original is running"
               runbook: deploy/alerts.md#andantenodecopied
 
+  - name: the replicas of two shards differ
+    interval: 1m
+    input_series:
+      - { series: 'andante_diverged_shards{job="andante",instance="node-1:7401"}', values: '0x5 2x5' }
+      - { series: 'andante_diverged_shards{job="andante",instance="node-2:7401"}', values: '0x10' }
+    alert_rule_test:
+      - alertname: AndanteReplicasDiffer
+        eval_time: 4m
+      - alertname: AndanteReplicasDiffer
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: andante, severity: critical }
+            exp_annotations:
+              summary: "The replicas of 2 shard(s) have different data"
+              runbook: deploy/alerts.md#andantereplicasdiffer
+
   - name: a state store that writes nothing
     interval: 1m
     input_series:

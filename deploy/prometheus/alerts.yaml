@@ -99,6 +99,13 @@ groups:
           summary: "A node that was started from copied data was refused. Check that the original is running"
           runbook: deploy/alerts.md#andantenodecopied
 
+      - alert: AndanteReplicasDiffer
+        expr: max by (job) (andante_diverged_shards) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The replicas of {{ $value }} shard(s) have different data"
+          runbook: deploy/alerts.md#andantereplicasdiffer
+
       - alert: AndanteOperationFailed
         # The metric counts a failed operation for one hour.
         expr: max by (job) (andante_failed_operations) > 0

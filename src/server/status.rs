@@ -3,11 +3,13 @@
 //! - [`judge`]: the tables and the verdict.
 //! - `troubles`: what is wrong in sentences, each with the command that comes next. `ailment`: what may be wrong with a
 //!   node that answers.
+//! - [`differences`]: replicas whose books differ.
 //! - `network`: links between nodes that do not work.
 //! - [`why_not_stop`]: whether a node can be restarted.
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
 
 mod ailment;
+mod digests;
 pub(crate) mod network;
 mod progress;
 mod restart;
@@ -23,6 +25,7 @@ use andante_cluster::{
 
 use self::{ailment::Ailment, troubles::Shown};
 pub use self::{
+    digests::{Difference, differences},
     progress::stuck,
     restart::why_not_stop,
     troubles::{RECOVER, by},
@@ -304,6 +307,10 @@ fn verdict(
 /// What is wrong although every shard answers, as parts of a sentence.
 fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &ShardStatus) -> Vec<String> {
     let mut flaws = Vec::new();
+    let diverged = differences(seen.conditions).len();
+    if diverged > 0 {
+        flaws.push(format!("the replicas of {} have different data", count_of(diverged, "shard", "shards")));
+    }
     if !seen.is_current {
         flaws.push("this node's copy of the directory may be out of date".to_owned());
     }

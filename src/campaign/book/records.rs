@@ -231,7 +231,7 @@ impl Book {
 
     /// Returns all current records in key order. It costs one reference for each campaign, because later commands copy
     /// a campaign before they change it.
-    pub fn snapshot(&self) -> impl Iterator<Item = Record> + Send + 'static {
+    pub fn snapshot(&self) -> impl Iterator<Item = Record> + Send + use<> {
         let meta = Record { key: vec![META], value: self.meta().encode_to_vec() };
         let campaigns: Vec<StoredCampaign> = self.slots.iter().flatten().map(|slot| slot.stored()).collect();
         let capped: Vec<_> =
@@ -278,14 +278,20 @@ impl Book {
 
     /// Returns a hash of all records. It costs as much as reading a snapshot.
     pub fn digest(&self) -> u64 {
-        let mut hash = Xxh3Default::new();
-        for record in self.snapshot() {
-            for part in [record.key, record.value] {
+        self.digest_later()()
+    }
+
+    /// Works like [`Book::digest`], but returns a function that reads the records later, while commands continue.
+    pub fn digest_later(&self) -> impl FnOnce() -> u64 + Send + use<> {
+        let records = self.snapshot();
+        move || {
+            let mut hash = Xxh3Default::new();
+            for part in records.flat_map(|record| [record.key, record.value]) {
                 hash.update(&(part.len() as u64).to_le_bytes());
                 hash.update(&part);
             }
+            hash.digest()
         }
-        hash.digest()
     }
 
     /// For a mutant: changes an allowance's record so that its first tokens are settled instead of the real ones.

@@ -188,6 +188,8 @@ metrics! {
         "How long changes have been waiting to be written to the state store";
     pub refused_copies: Gauge = "refused", "copies",
         "Processes that this node recently refused because they were started from a copy of a node's data";
+    pub diverged_shards: Gauge = "diverged", "shards",
+        "Shards whose replicas have different data after the same log entry. Only the directory's leader counts them";
     pub cut_off: Gauge = "cut_off", "bool",
         "1 if this node has no link to a majority that may be working without it";
     pub relayed_peers: Gauge = "relayed", "peers",

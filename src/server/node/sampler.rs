@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use andante_cluster::{
     directory::{Directory, OperationState},
+    env::Blocking,
     host::{Host, Leadership, Standing},
     storage::LogStats,
 };
@@ -17,7 +18,7 @@ use crate::{
     clock::NodeClock,
     metrics::{Metrics, ShardMoney, TOP_STRANDED},
     shard::Role,
-    status::{self, Condition, Reports},
+    status::{self, Condition, Difference, Reports},
     topology::Topology,
 };
 
@@ -40,6 +41,7 @@ pub(super) struct Sampled {
     pub(super) clock: Arc<NodeClock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) condition: OwnCondition,
+    pub(super) blocking: Arc<dyn Blocking>,
     /// Port on which clients reach the node; 0: not known.
     pub(super) client_port: u32,
 }
@@ -47,12 +49,17 @@ pub(super) struct Sampled {
 /// Starts sampling; ends when the task is aborted.
 pub(super) fn start(sampled: Sampled) -> JoinHandle<()> {
     tokio::spawn(async move {
-        tokio::join!(sample(&sampled), count_under_replicated(&sampled.host, &sampled.metrics));
+        tokio::join!(
+            sample(&sampled),
+            count_under_replicated(&sampled.host, &sampled.metrics),
+            compute_digests(&sampled),
+            compare_digests(&sampled)
+        );
     })
 }
 
 async fn sample(sampled: &Sampled) {
-    let Sampled { host, topology, clock, metrics, condition, client_port } = sampled;
+    let Sampled { host, topology, clock, metrics, condition, client_port, .. } = sampled;
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
@@ -81,6 +88,7 @@ async fn sample(sampled: &Sampled) {
             calls: Vec::new(),
             supported_level: host.supported_level(),
             tentative: host.is_tentative(),
+            digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),
         });
         metrics.cut_off.set((host.standing() == Standing::CutOff).into());
         metrics.relayed_peers.set(host.relayed_peers() as i64);
@@ -149,6 +157,33 @@ async fn count_under_replicated(host: &Host, metrics: &Metrics) {
             before.clear();
         }
         metrics.under_replicated_shards.set(shards as i64);
+    }
+}
+
+/// Computes one digest at a time, so that they never take more than one core.
+async fn compute_digests(Sampled { topology, blocking, .. }: &Sampled) {
+    loop {
+        sleep(EVERY).await;
+        for shard in topology.shards.iter() {
+            shard.digests.compute(blocking).await;
+        }
+    }
+}
+
+/// One node compares the digests of all replicas: the directory's leader.
+async fn compare_digests(Sampled { host, metrics, condition, .. }: &Sampled) {
+    let mut before = Vec::new();
+    loop {
+        sleep(REPLICAS_EVERY).await;
+        let mut found = Vec::new();
+        if matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. }) {
+            found = status::differences(&condition.and_others(host, Instant::now() + REPORT_TIMEOUT).await);
+        }
+        for Difference { shard, index, majority, others } in found.iter().filter(|found| !before.contains(*found)) {
+            tracing::error!(shard, index, ?majority, ?others, "the replicas of a shard have different data");
+        }
+        metrics.diverged_shards.set(found.len() as i64);
+        before = found;
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 
 use andante_cluster::{
     Machine, ShardId,
-    env::Env,
+    env::{Blocking, Env},
     host::{Host, StartError},
 };
 use anyhow::Context;
@@ -122,7 +122,7 @@ impl Node {
             shared_status: Default::default(),
             leaving: AtomicBool::new(false),
         };
-        node.start_tasks(config);
+        node.start_tasks(config, env.blocking);
         if node.host.directory().borrow().nodes.len() <= 1 {
             node.host.unless_fatal(node.wait_until_leading(deadline)).await.map_err(StartError::Fatal)??;
         }
@@ -130,7 +130,7 @@ impl Node {
     }
 
     /// Starts the tasks that record requests by market, follow the directory and sample metrics.
-    fn start_tasks(&mut self, config: NodeConfig) {
+    fn start_tasks(&mut self, config: NodeConfig, blocking: Arc<dyn Blocking>) {
         let (settings, in_force) = (self.settings.clone(), self.cluster_settings.clone());
         let lives = move || KeyLives::of(&settings, &in_force);
         self.tasks.extend([
@@ -142,6 +142,7 @@ impl Node {
                 clock: self.clock.clone(),
                 metrics: self.metrics.clone(),
                 condition: self.condition.clone(),
+                blocking,
                 client_port: config.client_port.into(),
             }),
         ]);

@@ -54,6 +54,7 @@ impl Machine for BookMachine {
                 };
                 shard.writes.fetch_add(writes.max(1), Ordering::Relaxed);
                 let mut book = shard.book.write();
+                let before_ms = book.shard_time_ms();
                 let reply = book.apply(&command);
                 // Outcomes are handled before closings, so that the frequency cap counts a played token without a gap.
                 book.last_effects().reported.iter().for_each(|reported| shard.reported(&book, reported));
@@ -103,6 +104,7 @@ impl Machine for BookMachine {
                     observer.applied(shard.id, index, &command, &reply, &book);
                 }
                 book.pack();
+                shard.digests.applied(index, before_ms, &book);
                 if let Some(proto::command::Kind::Tick(tick)) = &command.kind
                     && !shard.hosts_actors()
                 {
@@ -173,6 +175,7 @@ impl Machine for BookMachine {
         }
         book.pack();
         std::mem::swap(&mut *shard.book.write(), &mut book);
+        shard.digests.clear();
         shard.mark_due_dirty();
         shard.observer.restored(shard.id);
         Ok(())

@@ -3,6 +3,7 @@
 //! The [`BookMachine`] applies the log and updates the cells. Actors and readers share the [`Shard`]. The [`Proposer`]
 //! batches outcomes into log entries, which needs no actor.
 
+mod digests;
 mod machine;
 mod proposer;
 mod role;
@@ -21,14 +22,15 @@ use andante_cluster::ShardId;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
+pub(crate) use self::{
+    digests::Digests,
+    proposer::{Proposer, SettleResult, Settled},
+    upcoming::Upcoming,
+};
 pub use self::{
     machine::{BookMachine, BookObserver},
     role::Role,
     stranded::Stranded,
-};
-pub(crate) use self::{
-    proposer::{Proposer, SettleResult, Settled},
-    upcoming::Upcoming,
 };
 use crate::{
     cell::{Cell, CellSettings, HolderState, LocalShard},
@@ -118,6 +120,7 @@ pub struct Shard {
     /// The reserved money that the actors on this node do not expect to bill.
     pub stranded: Stranded,
     pub(crate) upcoming: Upcoming,
+    pub(crate) digests: Digests,
     /// Campaigns with a new checkpoint from another node. Their cells may have older weights.
     checkpointed: Mutex<BTreeSet<u64>>,
     /// A copy of `roles` that the score path reads without a lock.
@@ -162,6 +165,7 @@ impl Shard {
             writes: AtomicU64::new(0),
             stranded: Stranded::default(),
             upcoming: Upcoming::default(),
+            digests: Digests::new(id),
             checkpointed: Mutex::default(),
             role: AtomicU8::new(Role::Following as u8),
             roles: watch::Sender::new(Role::Following),
@@ -325,6 +329,7 @@ impl Shard {
             self.observer.leaving(self.id);
         }
         *self.book.write() = Book::new();
+        self.digests.clear();
         cells.iter().for_each(|cell| self.remove(cell.key));
         self.observer.restored(self.id);
         self.mark_due_dirty();

@@ -278,6 +278,16 @@ fn each_trouble_has_its_sentence_and_its_command() {
         ),
         (
             3,
+            |view| {
+                for (node, digest) in [(1, 7), (2, 8)] {
+                    view.condition(node).digests = vec![crate::records::BookDigest { shard: 1, index: 40, digest }];
+                }
+            },
+            "shard 1 has different data on node 1 (n1:1) and node 2 (n2:1) after log entry 40, and no majority shows",
+            "andante cluster explain shard 1",
+        ),
+        (
+            3,
             |view| view.condition(1).restoring = true,
             "the campaigns are being restored from a backup. Until the restore is complete, no campaign delivers",
             "andante backup restore DIR",

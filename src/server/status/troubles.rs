@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use andante_cluster::{NodeId, ShardId};
 
-use super::{Seen, ailment::Ailment, count_of, is_in_step, network};
+use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network};
 use andante_api::v1::{NodeStatus, Remark, ReplicaStatus, ShardStatus};
 
 /// The first step of adding a node, which can then take the replicas of another one.
@@ -57,7 +57,9 @@ pub fn by(owner: &str) -> String {
 impl Shown<'_> {
     /// What is wrong, the worst first.
     pub(super) fn troubles(&self) -> Vec<Remark> {
-        let mut troubles = self.silent_nodes();
+        let mut troubles =
+            Vec::from_iter(first(differences(self.seen.conditions).iter().map(|found| self.diverged(found))));
+        troubles.extend(self.silent_nodes());
         troubles
             .extend(first(network::broken_links(self.seen.reports, |_| true).into_iter().map(|text| remark(text, ""))));
         troubles.extend(self.unavailable());
@@ -144,6 +146,23 @@ impl Shown<'_> {
 
     fn has_room(&self, node: NodeId) -> bool {
         ![Ailment::DiskFull, Ailment::DiskLow].iter().any(|full| full.is_of(self.seen, node))
+    }
+
+    fn diverged(&self, Difference { shard, index, majority, others }: &Difference) -> Remark {
+        let names = |nodes: &[NodeId]| nodes.iter().map(|node| self.name(*node)).collect::<Vec<_>>().join(" and ");
+        let (odd, usual) = (names(others), names(majority));
+        if majority.is_empty() {
+            let text = format!(
+                "shard {shard} has different data on {odd} after log entry {index}, and no majority shows which is right. \
+                 Keep a copy of each data directory, and report the fault"
+            );
+            return remark(text, explain(Some(*shard)));
+        }
+        let text = format!(
+            "shard {shard} has other data on {odd} than on {usual} after log entry {index}. Stop {odd}, keep the data \
+             directory for a fault report, and add a new node as a replacement"
+        );
+        remark(text, JOIN)
     }
 
     fn silent_nodes(&self) -> Vec<Remark> {

@@ -1,13 +1,20 @@
-//! What the cluster's status tells about calls and backups, and how callers share it.
+//! What the cluster's status tells about calls, backups and replicas that differ, and how callers share it.
 
 use andante_api::v1::{
     self, backup_service_client::BackupServiceClient, cluster_service_client::ClusterServiceClient,
     score_service_client::ScoreServiceClient,
 };
+use andante_campaign::{
+    book::Book,
+    proto::{CloseExpired, Command, FeedCommand, command::Kind, feed_command::Action},
+};
+use andante_cluster::{Machine as _, ShardId};
+use andante_server::shard::BookMachine;
 use andante_testkit::{
     served::{Served, score_request},
-    trio::Trio,
+    trio::{PATIENCE, Trio},
 };
+use prost::Message as _;
 use tonic::transport::Channel;
 
 async fn status(channel: &Channel, max_age_ms: u32) -> v1::GetClusterStatusResponse {
@@ -62,4 +69,32 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
     assert_eq!(status(&served.channel, u32::MAX).await, first);
     assert_eq!(status(&served.channel, 0).await.backups, expected);
     served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_book_differs_is_named_in_the_status_and_counted_for_the_alert() {
+    let trio = Trio::start(1).await;
+    let (mut other, odd) = (Book::new(), trio.node(2));
+    let limit = FeedCommand { action: Some(Action::LimitBytes(1 << 20)), ..FeedCommand::default() };
+    other.apply(&Command { kind: Some(Kind::Feed(limit)) });
+    BookMachine::new(odd.shards().next().expect("exists").clone(), None)
+        .restore(&mut other.snapshot())
+        .expect("is a book");
+
+    let close = CloseExpired { now_ms: odd.now_ms(), ..CloseExpired::default() };
+    let command = Command { kind: Some(Kind::CloseExpired(close)) }.encode_to_vec();
+    odd.host().submit(ShardId(0), command.into(), trio.deadline()).await.expect("begins a period");
+    let is_counted = |trio: &Trio| (0..3).any(|i| trio.node(i).metrics().diverged_shards.get() == 1);
+    trio.until("the directory's leader counts the shard", is_counted).await;
+
+    let served = trio.serve(0).await;
+    let expected = format!("shard 0 has other data on node {} (", odd.info().node_id);
+    let is_named = |status: v1::GetClusterStatusResponse| {
+        status.health() == v1::ClusterHealth::Degraded
+            && status.verdict.contains("the replicas of 1 shard have different data")
+            && status.troubles[0].text.starts_with(&expected)
+    };
+    // The third digest may still be missing.
+    let named = async { while !is_named(status(&served.channel, 0).await) {} };
+    tokio::time::timeout(PATIENCE, named).await.expect("the status names the node");
 }

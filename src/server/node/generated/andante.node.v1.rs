@@ -67,6 +67,22 @@ pub struct ReadConditionResponse {
     /// The node's recent calls, by method. Empty before level 4.
     #[prost(message, repeated, tag = "11")]
     pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
+    /// The latest digests of the books on this node. Empty before level 5.
+    #[prost(message, repeated, tag = "12")]
+    pub digests: ::prost::alloc::vec::Vec<BookDigest>,
+}
+/// The hash of a shard's whole state after one log entry. It is the same on every replica.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BookDigest {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The index of the log entry.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// The hash.
+    #[prost(fixed64, tag = "3")]
+    pub digest: u64,
 }
 /// The calls of one method that a node has answered recently. `andante.v1.RecentCalls` describes the fields.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
