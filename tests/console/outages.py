@@ -1,6 +1,6 @@
 """Checks the pages while a move is stuck, and after the cluster has lost its majority.
 
-`tests/program/failover/stuck_moves.rs` starts four nodes with one shard, suspends one of them, and begins to move the
+`tests/system/failover/stuck_moves.rs` starts four nodes with one shard, suspends one of them, and begins to move the
 shard to that node. The tests share this cluster, so they run in the order of their numbers.
 """
 

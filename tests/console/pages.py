@@ -1,6 +1,6 @@
 """Drives every page and action of the console in Chromium, with the keyboard.
 
-`tests/program/console.rs` starts the nodes and names them in the environment. The tests share these nodes and one
+`tests/system/browser.rs` starts the nodes and names them in the environment. The tests share these nodes and one
 browser to save time, so they run in the order of their numbers.
 """
 

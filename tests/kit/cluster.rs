@@ -209,7 +209,7 @@ impl Cluster {
     /// Prepares the nodes without starting them.
     pub fn stopped(setup: Setup) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let permit = Permit::acquire(setup.alone);
+        let permit = Permit::acquire(setup.nodes, setup.alone);
         let mut cluster = Self { members: Vec::new(), setup, join: None, dir, _permit: permit };
         for _ in 0..cluster.setup.nodes {
             cluster.add();

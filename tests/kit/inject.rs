@@ -26,15 +26,6 @@ pub fn show(text: impl AsRef<str>) {
     let _ = writeln!(std::io::stderr(), "{}", text.as_ref());
 }
 
-/// Reports that a test is skipped because the machine lacks something.
-///
-/// # Panics
-/// With `CI=true`, which promises that the machine has everything.
-pub fn skip(test: &str, why: &str) {
-    assert!(std::env::var("CI").as_deref() != Ok("true"), "{test} cannot run: {why}");
-    show(format!("SKIPPED {test}: {why}"));
-}
-
 /// Sends a signal, such as `TERM`, to a process. After `STOP` it waits until all threads have stopped.
 pub fn signal(pid: u32, name: &str) {
     let sent = Command::new("sh").args(["-c", "kill -$0 $1", name, &pid.to_string()]).status();

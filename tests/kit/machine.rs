@@ -1,7 +1,7 @@
-//! Lets one cluster run without the clusters of other tests beside it.
+//! Limits how many nodes the tests of one binary run at once.
 //!
-//! A few promises of the product hold only if an election ends within a fixed time. Four clusters of unoptimised nodes on
-//! two cores can delay an election beyond that.
+//! Most tests only wait, so many of them run in parallel. An unoptimised node needs processor time even when it is idle,
+//! and on a full machine its heartbeats come too late.
 
 use std::{
     sync::{Condvar, Mutex, PoisonError},
@@ -9,57 +9,52 @@ use std::{
     time::Duration,
 };
 
+/// An unoptimised node under the light load of a test takes about a tenth of a core.
+const NODES_PER_CORE: usize = 7;
 /// The longest wait for other tests. After it, the cluster starts anyway.
-const WAIT_MAX: Duration = Duration::from_secs(600);
+const WAIT_MAX: Duration = Duration::from_secs(1_800);
 
-struct Users {
-    /// The thread of each cluster that shares the machine.
-    sharing: Vec<ThreadId>,
-    /// The thread of the cluster that has the machine to itself, or is waiting for the others to end.
-    claimant: Option<ThreadId>,
+/// The clusters that run.
+static RUNNING: Mutex<Vec<Share>> = Mutex::new(Vec::new());
+static ENDED: Condvar = Condvar::new();
+
+/// What one cluster takes of the machine.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Share {
+    test: ThreadId,
+    nodes: usize,
 }
-
-static USERS: Mutex<Users> = Mutex::new(Users { sharing: Vec::new(), claimant: None });
-static CHANGED: Condvar = Condvar::new();
 
 /// A cluster's right to run. Dropping it lets waiting clusters start.
 #[derive(Debug)]
-pub(crate) enum Permit {
-    Shared(ThreadId),
-    Exclusive,
-}
+pub(crate) struct Permit(Share);
 
 impl Permit {
-    /// Waits until no other cluster has claimed the machine. If `alone` is set, it also waits until all others have ended.
-    pub(crate) fn acquire(alone: bool) -> Self {
-        let this = thread::current().id();
-        let users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
-        // A test that already runs a cluster may start a second one, because it is the claimant or the claimant waits
-        // for it.
-        let must_wait =
-            |users: &mut Users| users.claimant.is_some_and(|other| other != this) && !users.sharing.contains(&this);
-        let (mut users, _) =
-            CHANGED.wait_timeout_while(users, WAIT_MAX, must_wait).unwrap_or_else(PoisonError::into_inner);
-        if !alone {
-            users.sharing.push(this);
-            return Self::Shared(this);
-        }
-        users.claimant = Some(this);
-        drop(CHANGED.wait_timeout_while(users, WAIT_MAX, |users| !users.sharing.is_empty()));
-        Self::Exclusive
+    /// Waits until the machine has room for this many more nodes.
+    ///
+    /// A cluster that must be `alone` needs all the room. It holds up no other test while it waits, so it usually runs
+    /// after all others.
+    pub(crate) fn acquire(nodes: usize, alone: bool) -> Self {
+        let room = NODES_PER_CORE * thread::available_parallelism().map_or(1, usize::from);
+        let share = Share { test: thread::current().id(), nodes: if alone { room } else { nodes.min(room) } };
+        // A test's second cluster never waits, because two such tests could wait for each other.
+        let must_wait = |running: &mut Vec<Share>| {
+            running.iter().all(|other| other.test != share.test)
+                && running.iter().map(|other| other.nodes).sum::<usize>() + share.nodes > room
+        };
+        let running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut running, _) =
+            ENDED.wait_timeout_while(running, WAIT_MAX, must_wait).unwrap_or_else(PoisonError::into_inner);
+        running.push(share);
+        Self(share)
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut users = USERS.lock().unwrap_or_else(PoisonError::into_inner);
-        match self {
-            Self::Shared(thread) => {
-                let at = users.sharing.iter().position(|other| other == thread).expect("a permit is registered");
-                users.sharing.swap_remove(at);
-            }
-            Self::Exclusive => users.claimant = None,
-        }
-        CHANGED.notify_all();
+        let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = running.iter().position(|share| *share == self.0).expect("a permit is registered");
+        running.swap_remove(at);
+        ENDED.notify_all();
     }
 }

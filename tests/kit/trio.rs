@@ -103,7 +103,7 @@ impl Trio {
     }
 
     async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>, level: u32, alone: bool) -> Self {
-        let permit = Permit::acquire(alone);
+        let permit = Permit::acquire(NODES, alone);
         let member =
             |_| Member { stores: Arc::default(), dir: tempfile::tempdir().expect("a temporary folder"), node: None };
         let members = (0..NODES).map(member).collect();

@@ -5,7 +5,7 @@ use std::fs;
 use andante_testkit::cluster::until;
 use serde_json::{Value, json};
 
-use crate::desk::Desk;
+use crate::common::desk::Desk;
 
 /// A campaign whose plan never holds back a placement.
 fn create(desk: &Desk, name: &str, options: &str) {

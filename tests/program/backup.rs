@@ -8,9 +8,7 @@ use std::{
 
 use andante_testkit::cluster::{Cluster, Setup};
 
-use crate::backup_schedule::{Killed, andante};
-
-const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
+use crate::common::{ANDANTE, Killed, andante};
 
 #[test]
 fn a_backup_says_what_it_waits_for() {

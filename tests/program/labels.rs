@@ -5,7 +5,7 @@ use std::fs;
 use andante_testkit::cluster::until;
 use serde_json::{Value, json};
 
-use crate::desk::Desk;
+use crate::common::desk::Desk;
 
 impl Desk {
     /// Imports a file with this content, and returns the exit code with all output.
@@ -92,18 +92,4 @@ fn the_exit_code_of_a_change_of_many_campaigns_says_whether_anything_changed() {
         assert_eq!(codes, [Some(4), Some(8), Some(4)], "{change}");
     }
     assert!(desk.run("campaign pause a --dry-run").contains("0 would change, 1 would stay the same"));
-}
-
-#[cfg(target_os = "linux")]
-#[test]
-fn on_a_terminal_many_campaigns_end_only_after_a_yes() {
-    let desk = Desk::new();
-    for name in ["a", "b"] {
-        desk.run(&format!("campaign create {name} --owner o --track {name} --end +1d --budget 1.00 --price 0.02"));
-    }
-    for (answer, code, state) in [("", 4, "ACTIVE"), ("y", 0, "ENDED")] {
-        let Some((exit, screen)) = desk.on_terminal("campaign end --for-owner o", answer) else { return };
-        assert!(exit == Some(code) && screen.contains("End 2 campaigns (a, b)? They cannot be resumed."), "{screen}");
-        assert_eq!(desk.json("campaign get b")["campaign"]["state"], state);
-    }
 }

@@ -1,4 +1,6 @@
 //! Tests of the program `andante` with real processes, and of the repository as a whole: its manual and its layers.
+//!
+//! They need no other program than a shell and its basic tools, and none is ever skipped. `tests/system` has the others.
 
 mod access;
 mod accounting;
@@ -10,32 +12,24 @@ mod cli;
 #[cfg(target_os = "linux")]
 mod clients;
 mod cluster_settings;
+#[path = "../common/mod.rs"]
+mod common;
 #[cfg(target_os = "linux")]
 mod console;
 #[cfg(target_os = "linux")]
 mod copies;
-#[cfg(target_os = "linux")]
-mod dangers;
-mod desk;
-#[cfg(target_os = "linux")]
-mod durability;
 #[cfg(target_os = "linux")]
 mod failover;
 #[cfg(target_os = "linux")]
 mod feed;
 mod files;
 mod formats;
-#[cfg(target_os = "linux")]
-mod java;
 mod labels;
 #[cfg(target_os = "linux")]
 mod maintenance;
 mod manual;
-mod market;
 mod operations;
 mod pages;
-#[cfg(target_os = "linux")]
-mod python;
 #[cfg(target_os = "linux")]
 mod recover;
 mod released;
@@ -46,8 +40,3 @@ mod service;
 mod tidy;
 #[cfg(unix)]
 mod tour;
-#[cfg(target_os = "linux")]
-mod traces;
-mod upgrade;
-#[cfg(target_os = "linux")]
-mod verdict;

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, SystemTime},
 };
 
@@ -31,12 +31,6 @@ const HAS_LOST_WRITES: i32 = 72;
 const REFUSED: i32 = 4;
 /// The node that survives.
 const SURVIVOR: usize = 2;
-
-/// Two clusters at once would be too slow.
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn name(i: usize) -> String {
     format!("c{i}")
@@ -152,7 +146,6 @@ fn recover(cluster: &Cluster, more: &[&str]) -> Value {
 
 #[test]
 fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
-    let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
     cluster.until_healthy();
     let (runtime, acknowledged) = (Runtime::new().expect("a runtime"), Acknowledged::default());
@@ -186,7 +179,6 @@ fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
 
 #[test]
 fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
-    let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
     cluster.until_healthy();
     let (runtime, acknowledged) = (Runtime::new().expect("a runtime"), Acknowledged::default());
@@ -218,7 +210,6 @@ fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
 
 #[test]
 fn old_copies_with_writes_of_their_own_are_used_only_on_request() {
-    let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 1));
     cluster.until_healthy();
     let runtime = Runtime::new().expect("a runtime");
@@ -273,7 +264,6 @@ fn files(dir: &Path, to: &mut BTreeMap<PathBuf, (u64, SystemTime)>) {
 
 #[test]
 fn a_backup_from_a_stopped_nodes_disk_equals_one_of_the_running_node() {
-    let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 4));
     let runtime = Runtime::new().expect("a runtime");
     let node = client(&runtime, cluster.addresses());

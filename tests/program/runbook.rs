@@ -10,7 +10,6 @@ use std::{
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Instant,
 };
 
@@ -221,16 +220,8 @@ fn until_status(cluster: &Cluster, what: &str, is_so: impl Fn(&Value) -> bool) -
     seen.expect("it says something every second")
 }
 
-/// One cluster after the other: on a few cores they would slow each other down.
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    // A failed test leaves nothing behind.
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[test]
 fn the_examples_come_true() {
-    let _alone = alone();
     let states: BTreeSet<&str> = examples().iter().map(|example| example.state).collect();
     let of_one = ["damaged-log", "disk-nearly-full", "forming", "new-cluster", "three-nodes"];
     let of_a_campaign = ["one-node", "placed", "billed"];
@@ -287,7 +278,6 @@ fn the_examples_come_true() {
 
 #[test]
 fn the_examples_for_a_single_node_come_true() {
-    let _alone = alone();
     let no_disk_has = (1u64 << 50).to_string();
     let args = vec!["--set".to_owned(), format!("settings.min_free_bytes={no_disk_has}")];
     let mut cluster = Cluster::start(Setup { args, ..Setup::new(ANDANTE, 1, 1) });
@@ -302,7 +292,6 @@ fn the_examples_for_a_single_node_come_true() {
 
 #[test]
 fn the_examples_of_a_first_campaign_come_true() {
-    let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 16));
     let dir = cluster.dir().to_owned();
     let mut place = Place::at(&dir, &cluster.members[0]);
@@ -325,7 +314,6 @@ fn the_examples_of_a_first_campaign_come_true() {
 
 #[test]
 fn the_examples_of_operations_come_true() {
-    let _alone = alone();
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 4, 4));
     let healthy = until_settled(&cluster);
     let nodes = healthy["nodes"].as_array().expect("nodes");

@@ -245,12 +245,13 @@ fn dependencies(name: &str) -> BTreeSet<String> {
 fn every_file_of_tests_is_a_module_of_its_binary() {
     let crates =
         ["chaos", "cluster", "cluster/storage", "src/backup", "src/campaign", "src/client", "src/server", "src/tools"];
-    let folders = crates.iter().map(|name| root().join(name).join("tests")).chain([root().join("tests/program")]);
+    let of_the_program = ["tests/common", "tests/program", "tests/system"].map(|name| root().join(name));
+    let folders = crates.iter().map(|name| root().join(name).join("tests")).chain(of_the_program);
     for folder in folders {
         let manifest = folder.ancestors().find_map(|above| fs::read_to_string(above.join("Cargo.toml")).ok()).unwrap();
         let mut files = Vec::new();
         sources(&folder, &mut files);
-        for file in files.iter().filter(|file| !file.ends_with("main.rs")) {
+        for file in files.iter().filter(|file| !file.ends_with("main.rs") && **file != folder.join("mod.rs")) {
             let module = if file.ends_with("mod.rs") { file.parent().unwrap() } else { &file.with_extension("") };
             let (name, parent) = (module.file_name().unwrap().display(), module.parent().unwrap());
             let declaring = [parent.join("main.rs"), parent.join("mod.rs"), parent.with_extension("rs")];
@@ -258,6 +259,25 @@ fn every_file_of_tests_is_a_module_of_its_binary() {
             let is_module = texts.any(|text| text.contains(&format!("mod {name};")));
             let is_binary = manifest.contains(&format!("path = \"tests/{name}.rs\""));
             assert!(is_module || is_binary, "{} has no `mod` line", file.display());
+        }
+    }
+}
+
+/// `cargo test --workspace` runs every test that it compiles. The others belong in a target called `system`.
+#[test]
+fn only_the_second_step_skips_or_ignores_tests() {
+    let mut paths = ["chaos", "cluster", "src", "tests"].map(|name| root().join(name)).to_vec();
+    while let Some(path) = paths.pop() {
+        if ["tests/system", "tests/kit/skip.rs", file!()].iter().any(|exempt| path.ends_with(exempt)) {
+            continue;
+        }
+        if path.is_dir() {
+            paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = fs::read_to_string(&path).unwrap();
+            for banned in ["#[ignore", "skip::", "\"SKIPPED ", "\"SKIPPED:"] {
+                assert!(!text.contains(banned), "{} contains {banned}", path.display());
+            }
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Faults of simulated disks: slow and failing syncs, no space, crashes, loss. Where real stores can have the same
-//! fault, they behave the same (`real_disks`; for the log see `log_engine_damage.rs`).
-
-mod real_disks;
+//! fault, they behave the same (see `system/real_disks.rs`, and `log_engine_damage.rs` for the log).
 
 use std::{
     io::{self, ErrorKind},
@@ -10,11 +8,12 @@ use std::{
     time::Duration,
 };
 
+use crate::common::changes::{G1, G2, OUTCOMES, kind, publish, published, write, written};
 use crate::log_store;
 use crate::log_store::{all, append, entries, flushed, purge, remove_group, save_vote, truncate_after, waiter};
 use crate::sim_disk::{Drawn, Seeded};
 use andante_env::OsThreads;
-use andante_machine::{GroupId, Record, RecordChange};
+use andante_machine::GroupId;
 use andante_storage::{
     LogStore, SnapshotInfo, SnapshotStore, StateStore, Stores,
     memory::{Crash, DiskObserver, LogOp, MemoryLogStore, MemoryStores, StateOp, Store, Unsynced},
@@ -22,11 +21,7 @@ use andante_storage::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
 const SECOND: Duration = Duration::from_secs(1);
-/// The numbers that lead to each outcome.
-const OUTCOMES: [(u64, Unsynced); 3] = [(0, Unsynced::Lost), (1, Unsynced::Torn), (2, Unsynced::Written)];
 
 /// Disks on which every sync of the log takes a second.
 fn slow() -> MemoryStores {
@@ -51,46 +46,11 @@ async fn syncing(stores: &MemoryStores) -> (Arc<MemoryLogStore>, Vec<log_store::
     (log, waits)
 }
 
-fn change(key: &str, value: &str) -> RecordChange {
-    RecordChange { key: key.into(), value: Some(value.into()) }
-}
-
-/// Writes records of group 1 with their number as the marker.
-fn write(state: &dyn StateStore, number: u8) -> io::Result<()> {
-    state.write(G1, &[change("last", &number.to_string()), change(&number.to_string(), "")], &[number])
-}
-
-/// The last number written, after checking that all before it are there and none after it.
-fn written(state: &dyn StateStore) -> u8 {
-    let marker = state.applied(G1).unwrap().map_or(0, |marker| marker[0]);
-    let mut found = Vec::new();
-    state.load(G1, &mut |record| found.push((record.key, record.value))).unwrap();
-    let mut expected: Vec<_> = (1..=marker).map(|n| (n.to_string().into_bytes(), Vec::new())).collect();
-    expected.extend((marker > 0).then(|| (b"last".to_vec(), marker.to_string().into_bytes())));
-    assert_eq!(found, expected);
-    marker
-}
-
-fn publish(snapshots: &dyn SnapshotStore, meta: &'static [u8]) -> io::Result<SnapshotInfo> {
-    snapshots.publish(G1, meta, &mut [Record { key: b"k".to_vec(), value: meta.to_vec() }].into_iter())
-}
-
-fn published(snapshots: &dyn SnapshotStore) -> Option<Vec<u8>> {
-    let mut values = Vec::new();
-    let info = snapshots.load(G1, &mut |record| values.push(record.value)).unwrap()?;
-    assert_eq!(values, [info.meta.to_vec()], "meta and records are of one snapshot");
-    Some(info.meta.to_vec())
-}
-
 fn assert_eio<T: std::fmt::Debug>(result: io::Result<T>) {
     // A copy of an error keeps its kind and its text.
     let error = result.unwrap_err();
     assert_eq!(error.kind(), io::Error::from_raw_os_error(5).kind());
     assert!(error.to_string().contains("os error 5"), "{error}");
-}
-
-fn kind<T>(result: io::Result<T>) -> Option<ErrorKind> {
-    result.err().map(|error| error.kind())
 }
 
 #[tokio::test(start_paused = true)]

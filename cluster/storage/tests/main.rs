@@ -1,11 +1,10 @@
 //! The contracts that real and simulated stores must both keep, and their behaviour on failing disks.
 
+mod common;
 mod disk_faults;
 mod log_engine_damage;
 mod log_store;
 mod log_store_contract;
-mod probe;
-mod real_syncs;
 mod sim_disk;
 mod snapshot_store_contract;
 mod state_store;

@@ -1,25 +1,26 @@
 //! The contract of every `SnapshotStore`, checked on the in-memory twin, without and with crashes, and on files.
 
 use std::{
-    fs::{self, File},
-    io::{self, Write},
+    fs, io,
     panic::{AssertUnwindSafe, catch_unwind},
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
 };
 
-use crate::probe::{is_alone, on_small_disk, probe};
+use crate::common::{
+    changes::{G1, G2, kind},
+    snapshots::{
+        a_full_disk_refuses_snapshots_and_keeps_the_older_one, expect, install, load, publish, raw, record, records,
+    },
+};
 use crate::sim_disk::Drawn;
 use andante_machine::{GroupId, Record};
 use andante_storage::{
-    SnapshotFiles, SnapshotInfo, SnapshotReader, SnapshotStore,
+    SnapshotFiles, SnapshotInfo, SnapshotStore,
     memory::{MemorySnapshotDisk, MemoryStores},
 };
 use proptest::prelude::*;
 use tempfile::TempDir;
-
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
 
 /// Where a snapshot store keeps its data.
 trait Disk {
@@ -109,56 +110,6 @@ contract!(
     an_abandoned_installation_leaves_nothing,
     any_records_come_back,
 );
-
-fn record(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Record {
-    Record { key: key.into(), value: value.into() }
-}
-
-fn records(seed: u8) -> Vec<Record> {
-    (0..50u8).map(|i| record([i], vec![seed ^ i; usize::from(i) * 40])).collect()
-}
-
-fn publish(store: &dyn SnapshotStore, group: GroupId, seed: u8) {
-    let info = store.publish(group, &[seed], &mut records(seed).into_iter()).unwrap();
-    assert_eq!(store.current(group).unwrap(), Some(info));
-}
-
-/// Meta data and records of a group's snapshot.
-fn load(store: &dyn SnapshotStore, group: GroupId) -> io::Result<Option<(Vec<u8>, Vec<Record>)>> {
-    let mut records = Vec::new();
-    let info = store.load(group, &mut |record| records.push(record))?;
-    assert!(info.is_some() || records.is_empty());
-    Ok(info.map(|info| (info.meta.to_vec(), records)))
-}
-
-fn expect(store: &dyn SnapshotStore, group: GroupId, seed: u8) {
-    assert!(load(store, group).unwrap() == Some((vec![seed], records(seed))), "{group} has not snapshot {seed}");
-}
-
-fn kind<T>(result: io::Result<T>) -> Option<io::ErrorKind> {
-    result.err().map(|error| error.kind())
-}
-
-/// The whole raw file, in chunks of a size.
-fn raw(reader: &dyn SnapshotReader, chunk_bytes: usize) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    loop {
-        let chunk = reader.read_chunk(bytes.len() as u64, chunk_bytes).unwrap();
-        if chunk.is_empty() {
-            return bytes;
-        }
-        bytes.extend_from_slice(&chunk);
-    }
-}
-
-fn install(store: &dyn SnapshotStore, group: GroupId, bytes: &[u8]) -> io::Result<()> {
-    let mut install = store.begin_install(group)?;
-    for chunk in bytes.chunks(1_000) {
-        install.write_chunk(chunk)?;
-    }
-    assert_eq!(install.received_bytes(), bytes.len() as u64);
-    install.publish().map(drop)
-}
 
 fn an_empty_store_has_no_snapshots(disk: &dyn Disk) {
     let store = disk.open();
@@ -320,51 +271,10 @@ fn any_records_come_back(disk: &dyn Disk) {
         .unwrap();
 }
 
-/// `fill` fills the disk or frees the space again.
-fn a_full_disk_refuses_snapshots_and_keeps_the_older_one(store: &dyn SnapshotStore, fill: &dyn Fn(bool)) {
-    publish(store, G1, 1);
-    let received = raw(&*store.open_reader(G1).unwrap().unwrap(), 4_096);
-    let needed = received.len() as u64;
-    assert!(store.free_bytes().unwrap() > needed);
-    fill(true);
-    assert!(store.free_bytes().unwrap() < needed);
-    for _ in 0..3 {
-        let refused = store.publish(G1, b"new", &mut records(2).into_iter());
-        assert_eq!(kind(refused), Some(io::ErrorKind::StorageFull));
-        assert_eq!(kind(install(store, G2, &received)), Some(io::ErrorKind::StorageFull));
-        expect(store, G1, 1);
-    }
-    assert_eq!(store.current(G2).unwrap(), None);
-    fill(false);
-    assert!(store.free_bytes().unwrap() > needed, "nothing is left of what was refused");
-    publish(store, G1, 2);
-    expect(store, G1, 2);
-}
-
 #[test]
 fn a_full_disk_refuses_snapshots_of_the_twin() {
     let stores = MemoryStores::default();
     a_full_disk_refuses_snapshots_and_keeps_the_older_one(&stores.snapshots.open(), &|full| stores.set_full(full));
-}
-
-#[test]
-fn probe_full_disk() {
-    let fill = |dir: &Path, full: bool| {
-        let mut filler = File::create(dir.join("filler")).unwrap();
-        while full && filler.write_all(&[0; 4_096]).is_ok() {}
-    };
-    probe(|dir| {
-        // Only a small disk of its own is filled.
-        if is_alone() {
-            let store = SnapshotFiles::open(&dir.join("snapshots")).unwrap();
-            a_full_disk_refuses_snapshots_and_keeps_the_older_one(&store, &|full| fill(dir, full));
-        }
-    });
-}
-
-#[test]
-fn a_full_disk_refuses_snapshot_files() {
-    on_small_disk("snapshot_store_contract::probe_full_disk");
 }
 
 #[test]

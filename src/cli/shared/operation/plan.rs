@@ -95,7 +95,7 @@ impl PlanView {
         let led = self.steps.iter().filter(|step| step.from.first() != step.to.first()).count();
         let led = match led {
             0 => String::new(),
-            // tests/program/failover/transfer.rs measures it.
+            // tests/system/failover/transfer.rs measures it.
             led => format!(", {} (each pauses its shard for less than 0.1 s)", counted(led as u64, "leader change")),
         };
         let (steps, copied) = (counted(self.steps.len() as u64, "step"), counted(copied as u64, "replica"));

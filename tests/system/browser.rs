@@ -1,0 +1,50 @@
+//! The tests in `tests/console` drive the pages of the web console in Chromium.
+
+use std::{path::PathBuf, process::Command};
+
+use andante_testkit::{
+    cluster::{Cluster, Setup},
+    skip::or_skip,
+};
+
+use crate::{
+    clients::python_environment,
+    common::{
+        ANDANTE,
+        console::{Guarded, routes},
+        repository, succeed,
+    },
+};
+
+/// The interpreter of an environment with Playwright and axe, on a machine with Chromium.
+fn install() -> Result<PathBuf, String> {
+    succeed(Command::new("chromium").arg("--version"))?;
+    let versions = repository("tests/console/requirements.txt");
+    python_environment("console", &["--requirement".as_ref(), versions.as_ref()], std::slice::from_ref(&versions))
+}
+
+/// The command that runs one module of `tests/console`, or `None` if the test with this name has to be skipped.
+pub(crate) fn browser_tests(test: &str, module: &str) -> Option<Command> {
+    let mut tests = Command::new(or_skip(test, install())?);
+    tests.args(["-B", "-m", "unittest", module]).current_dir(repository("tests/console"));
+    tests.env("CONSOLE_PROGRAM", ANDANTE);
+    Some(tests)
+}
+
+#[test]
+fn every_page_and_action_works_in_a_browser() {
+    let Some(mut tests) = browser_tests("every_page_and_action_works_in_a_browser", "pages") else { return };
+    // The pages have deadlines, and the browser needs much processor time.
+    let three = Cluster::start(Setup { alone: true, ..Setup::new(ANDANTE, 3, 3) });
+    let empty = Guarded::start();
+    three.until_healthy();
+    let routes: Vec<String> = routes().iter().map(|(method, path)| format!("{method} {path}")).collect();
+    tests.envs([
+        ("CONSOLE_ROUTES", routes.join(",")),
+        ("CONSOLE_EMPTY_NODE", empty.cluster.members[0].grpc.to_string()),
+        ("CONSOLE_EMPTY_TOKEN", empty.operator.clone()),
+        ("CONSOLE_NODES", three.addresses().join(",")),
+        ("CONSOLE_LAST_PID", three.members[2].pid().expect("the node runs").to_string()),
+    ]);
+    succeed(&mut tests).unwrap_or_else(|problems| panic!("{problems}"));
+}

@@ -1,0 +1,44 @@
+//! The command line backs up a cluster under load and restores the backup into a cluster of another size.
+
+use andante_api::v1::OutcomeStatus;
+use andante_client::ScoreRetries;
+use andante_testkit::cluster::until;
+use tokio::runtime::Runtime;
+
+use crate::common::{
+    Mode, Workload,
+    workload::{CAMPAIGNS, import, request, score, spec, stream},
+};
+
+/// The campaigns that get no traffic, in addition to those of the workload.
+const QUIET_CAMPAIGNS: usize = 400;
+const REFUSED: i32 = 4;
+
+#[test]
+fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
+    let (mode, runtime) = (Mode::counted(), Runtime::new().expect("a runtime"));
+    let old = mode.start(3);
+    let client = mode.client(&runtime, old.addresses(), ScoreRetries::default());
+    runtime.block_on(import(&client, (CAMPAIGNS..CAMPAIGNS + QUIET_CAMPAIGNS).map(spec)));
+    let load = Workload::start(&old, &mode, ScoreRetries::default());
+    load.run_one_phase();
+    let placement = until("a placement", || runtime.block_on(score(&client, request([0], 1))).ok()?.pop());
+
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let dir = folder.path().join("backup");
+    let dir = dir.to_str().expect("text");
+    let created = old.json(0, &["backup", "create", dir]);
+    assert_eq!(created["campaigns"], CAMPAIGNS + QUIET_CAMPAIGNS);
+    assert_eq!(old.json(0, &["backup", "verify", dir]), created);
+    let into_the_old_cluster = old.try_command(0, &["backup", "restore", dir]);
+    assert_eq!(into_the_old_cluster.status.code(), Some(REFUSED), "the cluster has campaigns");
+    load.finish();
+    drop(old);
+
+    let new = Mode { shards: 7, ..mode.clone() }.start(2);
+    let restored = new.json(0, &["backup", "restore", dir]);
+    assert_eq!((&restored["backup"], &restored["incarnation"]), (&created, &2.into()));
+    let client = mode.client(&runtime, new.addresses(), ScoreRetries::default());
+    let reported = runtime.block_on(client.report(vec![stream(placement.token)])).expect("an answer");
+    assert_eq!(reported[0].status, OutcomeStatus::InvalidToken, "the token is from the old cluster");
+}

@@ -1,0 +1,6 @@
+//! The feed's exporter on real nodes. DuckDB reads the files, with the queries of `src/docs/data.md`.
+
+mod duckdb;
+mod export;
+mod faults;
+mod storage;

@@ -1,0 +1,65 @@
+//! Runs the queries of the guide with DuckDB.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use andante_testkit::skip::or_skip;
+use serde_json::{Value, json};
+
+use crate::{
+    clients::python_environment,
+    common::{
+        plays::{CAMPAIGNS, Plays},
+        repository, succeed,
+    },
+};
+
+pub(super) const GUIDE: &str = include_str!("../../../src/docs/data.md");
+
+/// The guide's query that begins with this comment.
+pub(super) fn guide_query(comment: &str) -> &'static str {
+    let (_, rest) = GUIDE.split_once(&format!("```sql\n-- {comment}\n")).expect("the guide has the query");
+    rest.split_once(";\n```").expect("it ends").0
+}
+
+pub(super) struct DuckDb {
+    python: PathBuf,
+}
+
+impl DuckDb {
+    /// Returns `None` if the test must be skipped.
+    pub(super) fn install(test: &str) -> Option<Self> {
+        let versions = [repository("tests/feed/requirements.txt")];
+        let python = python_environment("duckdb", &["--requirement".as_ref(), versions[0].as_ref()], &versions);
+        or_skip(test, python).map(|python| Self { python })
+    }
+
+    /// The rows of a query, which can use the guide's view of `export` in this folder.
+    #[track_caller]
+    pub(super) fn query(&self, dir: &Path, sql: &str) -> Vec<Value> {
+        let mut command = Command::new(&self.python);
+        command.arg(repository("tests/feed/query.py")).arg(format!("{};\n{sql}", guide_query("The feed.")));
+        let printed = succeed(command.current_dir(dir)).unwrap_or_else(|why| panic!("{why}"));
+        serde_json::from_str(&printed).expect("JSON")
+    }
+
+    /// Checks that no row is in the files twice, and that each ledger equals its exported rows plus those in gaps.
+    /// Returns the money in the files and that in the gaps, in micros.
+    #[track_caller]
+    pub(super) fn reconcile(&self, plays: &Plays) -> [u64; 2] {
+        let (ledgers, _) = plays.exits(0, "campaign list --limit 1000000 --json");
+        fs::write(plays.path("ledgers.json"), ledgers).expect("writes");
+        let twice = "SELECT count(*) - count(DISTINCT (shard, position)) FROM feed";
+        let sql = format!("SELECT *, ({twice}) AS twice FROM ({})", guide_query("Reconcile with the ledger."));
+        let rows = self.query(plays.cluster.dir(), &sql);
+        assert_eq!(rows.len(), CAMPAIGNS, "{rows:?}");
+        for row in &rows {
+            assert_eq!([&row["twice"], &row["after_last_row_micros"]], [&json!(0); 2], "{rows:#?}");
+        }
+        ["exported_micros", "in_gaps_micros"]
+            .map(|column| rows.iter().map(|row| row[column].as_u64().expect("an amount")).sum())
+    }
+}

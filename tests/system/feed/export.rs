@@ -1,0 +1,119 @@
+//! The files of `andante feed run` are what the guide says.
+
+use std::{collections::BTreeMap, fs};
+
+use andante_api::v1;
+use andante_client::ClaimOptions;
+use andante_testkit::cluster::until;
+use serde_json::{Value, json};
+
+use super::duckdb::{DuckDb, GUIDE, guide_query};
+use crate::common::{
+    plays::{PRICE_MICROS, Plays},
+    workload::{request, stream},
+};
+
+/// The first two cells of each line of the guide's table with this header, after this heading.
+fn documented(heading: &str, header: &str) -> Vec<Value> {
+    let (_, section) = GUIDE.split_once(&format!("# {heading}\n")).expect("the guide has the heading");
+    let lines = section.lines().skip_while(|line| !line.starts_with(header)).skip(2);
+    let cells = |line: &str| line.split('|').skip(1).take(2).map(|cell| cell.trim().trim_matches('`')).collect();
+    lines.take_while(|line| line.starts_with('|')).map(cells).collect()
+}
+
+/// Claims the offer of the first campaign for a listener, and reports a stream. Returns how many claims that took.
+fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) -> u64 {
+    let mut claims = 0;
+    let token = until("a placed offer", || {
+        let mut request = v1::ScoreRequest { listener_id: listener.into(), offers: true, arm: 2, ..request([0], 0) };
+        request.candidates.push(v1::Candidate { track_id: "unpromoted".into(), relevance: 0.25 });
+        let offers = plays.runtime.block_on(plays.client.score(request)).ok()?.offers;
+        claims += offers.len() as u64;
+        let claim = plays.client.claim_offers(&offers, ClaimOptions { hold_out, ..ClaimOptions::default() });
+        Some(plays.runtime.block_on(claim).ok()?.pop()?.placement?.token)
+    });
+    plays.runtime.block_on(plays.client.report(vec![stream(token)])).expect("the report is answered");
+    claims
+}
+
+#[test]
+fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
+    let test = "the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide";
+    let Some(duckdb) = DuckDb::install(test) else { return };
+    let plays = Plays::start(1, 2);
+    let earlier = plays.bill(10).len();
+    let mut exporter = plays.spawn("feed run export --all-outcomes --decisions 100% --every 1s --json");
+    exporter.until_it_prints("recording", 1);
+    let tokens = plays.bill(10);
+    plays.reverse(&tokens[..2]);
+    let claims = stream_an_offer(&plays, "anna", false) + stream_an_offer(&plays, "ben", true);
+    plays.exits(0, "campaign pause load-1");
+    // The claims are the node's last records.
+    until("the files of the claims", || {
+        let printed = exporter.printed();
+        let files = printed.lines().filter(|line| line.contains("\"claims/"));
+        let rows = files.filter_map(|line| serde_json::from_str::<Value>(line).ok()?["rows"].as_u64());
+        (rows.sum::<u64>() == claims).then_some(())
+    });
+    exporter.terminate();
+
+    let query = |sql: &str| duckdb.query(plays.cluster.dir(), sql);
+    let paid = tokens.len() - 2 + 1;
+    assert_eq!(duckdb.reconcile(&plays), [(earlier + paid) as u64 * PRICE_MICROS, 0]);
+
+    let described = |table| {
+        let files = format!("read_parquet('export/{table}/v1/*/*.parquet', hive_partitioning = false)");
+        let name = "replace(column_type, 'TIMESTAMP WITH TIME ZONE', 'TIMESTAMPTZ')";
+        format!("(SELECT list([column_name, {name}]) FROM (DESCRIBE FROM {files})) AS {table}")
+    };
+    let tables = ["feed", "decisions", "claims"];
+    let columns = query(&format!("SELECT {}", tables.map(described).join(", "))).remove(0);
+    for table in tables {
+        assert_eq!(columns[table], json!(documented(&format!("The table `{table}`"), "| column")), "{table}");
+    }
+
+    let facts = [
+        ("SELECT bool_and(date = recorded_at::DATE AND amount * 1000000 = amount_micros) FROM feed", json!(true)),
+        ("SELECT bool_and(day = issued_at::DATE AND market = 'DE') FROM feed WHERE kind = 'billing'", json!(true)),
+        ("SELECT count(listener) + count(price_micros) + count(day) FROM feed WHERE kind = 'opening'", json!(0)),
+        ("SELECT list(reason) FROM feed WHERE kind = 'reversal'", json!(["fraud", "fraud"])),
+        (
+            "SELECT list([campaign, changes->>'$[0].field']) FROM feed WHERE kind = 'change'",
+            json!([["load-1", "state"]]),
+        ),
+        (
+            "SELECT DISTINCT {'track_id': track_id, 'relevance': relevance, 'arm': arm, 'score': score}
+             FROM 'export/decisions/v1/*/*.parquet' WHERE campaign IS NULL",
+            json!({"track_id": "unpromoted", "relevance": 0.25, "arm": 2, "score": null}),
+        ),
+        (
+            "SELECT list(DISTINCT decode(value)) FROM parquet_kv_metadata('export/*/*/*/*.parquet')
+             WHERE decode(key) = 'andante.schema_version'",
+            json!(["1"]),
+        ),
+    ];
+    let all: Vec<String> = facts.iter().enumerate().map(|(i, (sql, _))| format!("({sql}) AS fact_{i}")).collect();
+    let found = query(&format!("SELECT {}", all.join(", "))).remove(0);
+    for (i, (sql, expected)) in facts.iter().enumerate() {
+        assert_eq!(found[format!("fact_{i}")], *expected, "{sql}");
+    }
+
+    let spend = query(guide_query("Spend by track and day."));
+    assert!(spend.iter().all(|row| row["track_id"].as_str().is_some_and(|id| id.starts_with("load-"))), "{spend:?}");
+    let micros = |row: &Value| (row["spend"].as_f64().expect("an amount") * 1e6).round() as u64;
+    assert_eq!(spend.iter().map(micros).sum::<u64>(), paid as u64 * PRICE_MICROS);
+
+    // Count the placements by whether they were held out and streamed, and by their cost.
+    let mut placements = BTreeMap::new();
+    let sql = format!("{};\n{}", guide_query("The claims."), guide_query("A training table."));
+    for row in query(&sql).iter().filter(|row| row["placed"] == true) {
+        let key = (row["hold_out"] == true, row["streamed"] == true, row["cost_micros"].as_u64().expect("an amount"));
+        *placements.entry(key).or_insert(0) += 1;
+    }
+    assert_eq!(placements, [((false, false, 0), 2), ((false, true, PRICE_MICROS), paid), ((true, true, 0), 1)].into());
+
+    // Without the files of claims, the guide's substitute still finds the placements of slots.
+    fs::remove_dir_all(plays.path("export/claims")).expect("removes");
+    let sql = format!("{};\n{}", guide_query("No claims."), guide_query("A training table."));
+    assert_eq!(query(&sql).iter().filter(|row| row["placed"] == true).count(), tokens.len());
+}

@@ -1,0 +1,116 @@
+//! The Java client against real nodes with TLS. It is built with Debian's packages, and warnings count as errors.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use andante_testkit::skip::or_skip;
+
+use crate::{
+    clients::Nodes,
+    common::{files, repository, succeed},
+};
+
+/// The libraries in `/usr/share/java` that gRPC and the generated code need.
+const LIBRARIES: [&str; 25] = [
+    "error-prone-annotations",
+    "geronimo-annotation-1.3-spec",
+    "grpc-api",
+    "grpc-context",
+    "grpc-core",
+    "grpc-netty",
+    "grpc-protobuf",
+    "grpc-protobuf-lite",
+    "grpc-stub",
+    "guava",
+    "jctools-core",
+    "jsr305",
+    "netty-buffer",
+    "netty-codec",
+    "netty-codec-http",
+    "netty-codec-http2",
+    "netty-codec-socks",
+    "netty-common",
+    "netty-handler",
+    "netty-handler-proxy",
+    "netty-resolver",
+    "netty-tcnative",
+    "netty-transport",
+    "perfmark-api",
+    "protobuf",
+];
+/// All warnings, except those about the class files of libraries.
+const STRICT: [&str; 2] = ["-Xlint:all,-classfile,-path", "-Werror"];
+
+/// A folder of compiled classes, and the class path that runs them.
+struct Classes {
+    folder: tempfile::TempDir,
+    path: String,
+}
+
+impl Classes {
+    /// Compiles the generated code, the client and the test programs into a folder of their own.
+    ///
+    /// # Errors
+    /// What the machine lacks.
+    fn build() -> Result<Self, String> {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
+        let folder = dir.path().to_owned();
+        let generated = folder.join("generated");
+        fs::create_dir_all(&generated).expect("a folder");
+        let mut path = vec![folder.clone()];
+        path.extend(LIBRARIES.map(|name| PathBuf::from(format!("/usr/share/java/{name}.jar"))));
+        if let Some(missing) = path.iter().find(|library| !library.exists()) {
+            return Err(format!("{} is missing: see have_packages in .ci/run", missing.display()));
+        }
+        // Debian's netty knows HTTP/2 over TLS only with OpenSSL, and looks for this library by another name.
+        let native = format!("/usr/lib/{}-linux-gnu/jni/libnetty-tcnative.so", std::env::consts::ARCH);
+        fs::copy(&native, folder.join("libnetty_tcnative.so")).map_err(|e| format!("{native}: {e}"))?;
+        let path: Vec<String> = path.iter().map(|library| library.display().to_string()).collect();
+        let classes = Self { folder: dir, path: path.join(":") };
+
+        let protos = repository("src/api/proto");
+        let mut protoc = Command::new("protoc");
+        protoc.arg("--plugin=protoc-gen-grpc-java=/usr/bin/grpc_java_plugin");
+        protoc.arg(format!("--proto_path={}", protos.display()));
+        protoc.arg(format!("--java_out={}", generated.display()));
+        protoc.arg(format!("--grpc-java_out={}", generated.display()));
+        succeed(protoc.args(files(&protos.join("andante/v1"))))?;
+        classes.compile(&["-nowarn"], &files(&generated.join("andante/v1")))?;
+        let ours = ["src/client/java/src/main/java/andante/client", "tests/java"];
+        let sources: Vec<PathBuf> = ours.iter().flat_map(|folder| files(&repository(folder))).collect();
+        classes.compile(&STRICT, &sources).unwrap_or_else(|problems| panic!("{problems}"));
+        Ok(classes)
+    }
+
+    fn compile(&self, lints: &[&str], sources: &[PathBuf]) -> Result<String, String> {
+        let mut javac = Command::new("javac");
+        javac.args(["--release", "17", "-encoding", "UTF-8", "-proc:none", "-classpath", &self.path]).args(lints);
+        succeed(javac.arg("-d").arg(self.folder.path()).args(sources))
+    }
+
+    fn program(&self, class: &str) -> Command {
+        let mut java = Command::new("java");
+        java.arg(format!("-Djava.library.path={}", self.folder.path().display()));
+        java.args(["-classpath", &self.path, class]);
+        java
+    }
+}
+
+#[test]
+fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
+    let classes = or_skip("no_call_from_java_fails_while_a_node_dies_and_comes_back", Classes::build());
+    let Some(classes) = classes else { return };
+    let points = repository("src/client/tests/hold_outs.tsv");
+    assert_eq!(succeed(&mut classes.program("Retries")).as_deref(), Ok("passed"));
+    assert_eq!(succeed(classes.program("Offers").arg(points)).as_deref(), Ok("passed"));
+
+    let mut nodes = Nodes::start();
+    let example = classes.folder.path().join("Example.java");
+    // On a busy machine, a virtual machine that has just started needs more than the default deadline to connect.
+    let patient = [".score(request", ".rank(request"].iter().fold(nodes.example("java"), |text, call| {
+        text.replace(&format!("{call})"), &format!("{call}, java.time.Duration.ofMinutes(1))"))
+    });
+    fs::write(&example, patient).expect("writes");
+    classes.compile(&STRICT, &[example]).expect("the manual's example compiles");
+    nodes.run_until_it_prints(&mut classes.program("Example"));
+    nodes.fail_over(&mut classes.program("Load"));
+}

@@ -1,0 +1,23 @@
+//! The second step of the tests, for Linux: `cargo test --workspace --test system`.
+//!
+//! It has the tests that need other programs, root, released programs or outside data, the long scenarios with faults,
+//! and the timed tests. A test that lacks something calls [`andante_testkit::skip`].
+
+mod backtest;
+mod browser;
+mod clients;
+#[path = "../common/mod.rs"]
+mod common;
+mod dangers;
+mod durability;
+mod failover;
+mod feed;
+mod java;
+mod market;
+mod python;
+mod stops;
+mod storage;
+mod terminal;
+mod traces;
+mod upgrade;
+mod verdict;

@@ -1,0 +1,58 @@
+//! The Python client, installed as users install it, and the gRPC service configuration for other languages, against
+//! real nodes with TLS.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use andante_testkit::skip::or_skip;
+
+use crate::{
+    clients::{Nodes, python_environment},
+    common::{files, repository, succeed},
+};
+
+const SERVICE_CONFIG: &str = "src/client/service-config.json";
+
+/// The interpreter of an environment in which the client is installed.
+fn install() -> Result<PathBuf, String> {
+    let (versions, client) = (repository("tests/python/requirements.txt"), repository("src/client/python"));
+    let folders = ["src/api/proto/andante/v1", "src/client/python", "src/client/python/andante"];
+    let sources = folders.iter().flat_map(|folder| files(&repository(folder)));
+    let inputs: Vec<PathBuf> = sources.chain([versions.clone()]).collect();
+    python_environment("python", &["--constraint".as_ref(), versions.as_ref(), client.as_ref()], &inputs)
+}
+
+/// The command that runs the tests in these modules of `tests/python`.
+fn unittest(python: &Path, modules: &[&str]) -> Command {
+    let mut command = Command::new(python);
+    command.args(["-B", "-m", "unittest"]).args(modules).current_dir(repository("tests/python"));
+    // gRPC logs every connection to a mock node, which would bury a failure.
+    command.env("GRPC_VERBOSITY", "NONE");
+    command
+}
+
+#[test]
+fn the_python_clients_work_against_mock_nodes() {
+    let Some(python) = or_skip("the_python_clients_work_against_mock_nodes", install()) else { return };
+    let ran = succeed(&mut unittest(&python, &["accounting", "batches", "campaigns", "retries", "slates"]));
+    ran.unwrap_or_else(|problems| panic!("{problems}"));
+}
+
+#[test]
+fn python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back() {
+    let test = "python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back";
+    let Some(python) = or_skip(test, install()) else { return };
+    let mut nodes = Nodes::start();
+    // On a busy machine, a new process needs more than the default deadline to connect.
+    let patient = nodes.example("python").replace("choose=", "score_deadline_s=60, claim_deadline_s=60, choose=");
+    nodes.run_until_it_prints(Command::new(&python).args(["-c", &patient]));
+    let mut plain = Command::new(&python);
+    plain.arg(repository("tests/python/plain.py")).arg(repository(SERVICE_CONFIG));
+    assert_eq!(nodes.run_until_it_prints(&mut plain), "spring-ep 1\nspring-ep 1");
+    // These tests must pass at the first attempt. They find the nodes through the same variables as `plain`.
+    let variables = plain.get_envs().filter_map(|(name, value)| Some((name, value?)));
+    succeed(unittest(&python, &["live"]).envs(variables)).unwrap_or_else(|problems| panic!("{problems}"));
+    nodes.fail_over(Command::new(&python).arg(repository("tests/python/load.py")));
+}
