@@ -1,0 +1,124 @@
+# Runs .ci/run for each change and `.ci/run full` every night. For a tag, it also publishes the program and the Debian
+# package. After an edit, check this file with actionlint.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  schedule:
+    - cron: "17 1 * * *"
+  # A run that is started by hand does the same as the nightly one.
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 150 || 350 }}
+    env:
+      TIER: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || '' }}
+    container:
+      # The image pins the toolchain, and is the Debian release that .ci/run is written for.
+      image: rust:1.95.0-bookworm
+      # The tests create network namespaces, mount disk images on loop devices and trace processes. The simulation keeps
+      # its files in /dev/shm, which the volume shares with the host. Without --init, killed processes stay as zombies.
+      options: --privileged --init
+      volumes:
+        - /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install what .ci/run starts with
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+          apt-get update -q
+          apt-get install -q -y --no-install-recommends procps python3-pip python3-venv zstd
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ env.TIER }}
+          cache-on-failure: true
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      - name: Run the checks
+        run: bash .ci/run ${TIER:+"$TIER"}
+      - name: Keep the logs and the plans of failed runs
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: failures
+          path: |
+            chaos-failures/
+            target/chaos-failures/
+            target/chaos-real/
+            target/ci-logs/
+          if-no-files-found: ignore
+          retention-days: 14
+
+  # A release is built without a cache, so that it depends only on the tagged sources.
+  package:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag names the version
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          version=$(cargo pkgid --locked | sed 's/.*[#@]//')
+          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+            echo "The tag is $GITHUB_REF_NAME, but Cargo.toml has the version $version."
+            exit 1
+          fi
+      - name: Build the program and the Debian package
+        run: |
+          cargo build --locked --profile dist --bin andante
+          package=$(deploy/package target/dist/andante)
+          mkdir target/assets
+          cp "$package" target/assets/
+          tar -czf "target/assets/andante-$GITHUB_REF_NAME-$(uname -m)-linux.tar.gz" LICENSE -C target/dist andante
+          cd target/assets
+          sha256sum andante* >SHA256SUMS
+      - uses: actions/upload-artifact@v4
+        with:
+          name: assets
+          path: target/assets/
+          if-no-files-found: error
+
+  # This is the only job that may write to the repository, and it runs none of the project's code.
+  publish:
+    needs: [check, package]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: assets
+      - name: Attach the files to the tag's release
+        env:
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          if gh release view "$GITHUB_REF_NAME" >/dev/null 2>&1; then
+            gh release upload "$GITHUB_REF_NAME" ./*
+          else
+            gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes ./*
+          fi
