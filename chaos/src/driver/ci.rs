@@ -7,13 +7,13 @@ use std::{
 
 use super::{args, failure::Failure, player::Source, seeds::Seeds, sweep::Sweep, totals::Needs};
 
-/// Plays the checked-in plans and fixed seeds. Fails if a promise is broken, if a marked situation never came up,
-/// if a plan missed a situation that it expects, or if fewer than half of the seeds count.
+/// Plays the checked-in plans and fixed seeds. Fails if a promise is broken, if a kind of fault never had an effect, if a
+/// marked situation never came up, if a plan missed a situation that it expects, or if fewer than half of the seeds count.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The fixed seeds: 1..41 is 1 to 40. The plans provide the rare situations, so any range will do.
-    #[arg(long, value_name = "A..B", default_value = "1..41")]
-    seeds: Seeds,
+    /// The fixed seeds, separated by commas: 7,10..13 is 7, 10, 11 and 12.
+    #[arg(long, value_name = "N,A..B", default_value = "1..41", value_delimiter = ',', value_parser = Seeds::listed)]
+    seeds: Vec<Seeds>,
     /// The folder with the plans.
     #[arg(long, value_name = "DIR", default_value = "chaos/plans")]
     plans: PathBuf,
@@ -25,21 +25,21 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
-    let seeds = args.seeds;
-    let seed_count = seeds.count().ok_or_else(|| Failure::usage("the fixed seeds need an end"))?;
     let (player, output) = (args.common.player()?, args.common.output());
     let plans = plans_in(&args.plans)?;
-    let described = format!("{seeds}, and {} plans in {}", plans.len(), args.plans.display());
-    let sources: Vec<Source> = plans.into_iter().map(Source::Plan).chain(seeds.iter().map(Source::Seed)).collect();
-    let mut sweep = Sweep::new(player, output, args.out, None, true);
-    let count = sources.len() as u64;
-    sweep.play(sources.into_iter(), Some(count), None).await?;
+    let seeds: Vec<u64> = args.seeds.iter().flat_map(|seeds| seeds.iter()).collect();
+    let described = format!("{} fixed seeds, and {} plans in {}", seeds.len(), plans.len(), args.plans.display());
     // If fewer than half of the seeds count, faults or load are missing.
-    sweep.finish(described, Needs { markers: true, counting: seed_count / 2 })
+    let needs = Needs { markers: true, faults: true, counting: seeds.len() as u64 / 2 };
+    let count = (plans.len() + seeds.len()) as u64;
+    let sources = plans.into_iter().map(Source::Plan).chain(seeds.into_iter().map(Source::Seed));
+    let mut sweep = Sweep::new(player, output, args.out, None, true);
+    sweep.play(sources, Some(count), None).await?;
+    sweep.finish(described, needs)
 }
 
 /// The JSON files of a folder, sorted by name.
-fn plans_in(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn plans_in(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     let wrong = |why: &dyn std::fmt::Display| {
         Failure::usage(format!("{}: {why}; run this at the repository's root, or give --plans", folder.display()))
     };

@@ -3,7 +3,7 @@
 //! `player` plays one run; `queue` many of them; each command is a file. Decisions (which plan to try next, what
 //! the totals mean, where two reports differ) are pure functions.
 //!
-//! Exit codes: 0 all held; 1 a promise was broken, a marked situation never came up or too few seeds count; 2 wrong
+//! Exit codes: 0 all held; 1 a promise was broken or the runs tested too little; 2 wrong
 //! usage; 3 the simulation itself failed, without a verdict; 130 interrupted by the user.
 
 mod args;
@@ -44,7 +44,7 @@ struct Cli {
 }
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 all held, 1 a promise was broken, a marked situation never came up or too few seeds count, \
+Exit codes: 0 all held, 1 a promise was broken or the runs tested too little, \
 2 wrong usage, 3 the simulation itself failed, 130 interrupted.";
 
 // One value per process: its size does not matter.

@@ -1,9 +1,10 @@
-//! The table in `chaos/mutants.md`. It records, for each mutant, a seed that catches it.
+//! The table in `chaos/mutants.md`. It records, for each mutant, a run that catches it.
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use serde::Serialize;
 
+use super::player::Source;
 use crate::mutants::Mutant;
 
 /// The table stands between these lines.
@@ -13,7 +14,7 @@ const END: &str = "<!-- mutants: end -->";
 /// A run that caught a mutant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Catch {
-    pub(super) seed: u64,
+    pub(super) run: Source,
     /// The oracle that found a promise broken.
     pub(super) oracle: String,
 }
@@ -29,22 +30,22 @@ pub(super) struct Page {
 
 impl Page {
     /// # Errors
-    /// The page has no table, or a row has no seed.
+    /// The page has no table, or a row has no seed or plan.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let missing = || format!("there is no \"{BEGIN}\" with a \"{END}\" after it");
         let (before, rest) = text.split_once(BEGIN).ok_or_else(missing)?;
         let (table, after) = rest.split_once(END).ok_or_else(missing)?;
         let rows = table.lines().filter(|line| line.starts_with("| `"));
-        let catches = rows.map(|row| parse_row(row).ok_or_else(|| format!("this row has no seed: {row}")));
+        let catches = rows.map(|row| parse_row(row).ok_or_else(|| format!("this row has no seed or plan: {row}")));
         Ok(Self { before: before.to_owned(), catches: catches.collect::<Result<_, _>>()?, after: after.to_owned() })
     }
 
     /// The page, with one row for each of these mutants that has a catch.
     pub(super) fn text(&self, all: &[Mutant]) -> String {
-        let mut text = format!("{}{BEGIN}\n| mutant | the bug | oracle | seed |\n|---|---|---|---|\n", self.before);
+        let mut text = format!("{}{BEGIN}\n| mutant | the bug | oracle | run |\n|---|---|---|---|\n", self.before);
         for Mutant { id, what } in all {
-            if let Some(Catch { seed, oracle }) = self.catches.get(id) {
-                let _ = writeln!(text, "| `{id}` | {} | {oracle} | {seed} |", what.replace('|', r"\|"));
+            if let Some(Catch { run, oracle }) = self.catches.get(id) {
+                let _ = writeln!(text, "| `{id}` | {} | {oracle} | {run} |", what.replace('|', r"\|"));
             }
         }
         text + END + &self.after
@@ -55,8 +56,9 @@ fn parse_row(row: &str) -> Option<(String, Catch)> {
     let (id, _) = row.strip_prefix("| `")?.split_once('`')?;
     // From the right, because the description may contain a bar.
     let mut cells = row.trim_end().strip_suffix('|')?.rsplit('|').map(str::trim);
-    let (seed, oracle) = (cells.next()?.parse().ok()?, cells.next()?.to_owned());
-    Some((id.to_owned(), Catch { seed, oracle }))
+    let (run, oracle) = (cells.next()?, cells.next()?.to_owned());
+    let run = if run.ends_with(".json") { Source::Plan(run.into()) } else { Source::Seed(run.parse().ok()?) };
+    Some((id.to_owned(), Catch { run, oracle }))
 }
 
 #[cfg(test)]
@@ -68,10 +70,11 @@ mod tests {
         let all = ["a", "b", "c"].map(|id| Mutant { id: id.to_owned(), what: "breaks | it".to_owned() });
         let old = format!("# Head\n{BEGIN}\n| `c` | old | raft | 7 |\n| `gone` | old | raft | 8 |\n{END}\ntail\n");
         let mut page = Page::parse(&old).unwrap();
-        page.catches.insert("b".to_owned(), Catch { seed: 12, oracle: "ledger".to_owned() });
+        page.catches
+            .insert("b".to_owned(), Catch { run: Source::Plan("plans/x.json".into()), oracle: "ledger".to_owned() });
         let new = page.text(&all);
-        let rows = "| `b` | breaks \\| it | ledger | 12 |\n| `c` | breaks \\| it | raft | 7 |\n";
-        let header = "| mutant | the bug | oracle | seed |\n|---|---|---|---|\n";
+        let rows = "| `b` | breaks \\| it | ledger | plans/x.json |\n| `c` | breaks \\| it | raft | 7 |\n";
+        let header = "| mutant | the bug | oracle | run |\n|---|---|---|---|\n";
         assert_eq!(new, format!("# Head\n{BEGIN}\n{header}{rows}{END}\ntail\n"));
         assert_eq!(Page::parse(&new).unwrap().text(&all), new);
     }

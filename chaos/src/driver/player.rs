@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsString,
+    fmt,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -59,6 +60,22 @@ impl Source {
             Self::Plan(plan) => format!("plan-{}", stem(plan)),
             Self::Reseeded(plan, seed) => format!("plan-{}-seed-{seed}", stem(plan)),
         }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Seed(seed) => write!(f, "{seed}"),
+            Self::Plan(plan) => write!(f, "{}", plan.display()),
+            Self::Reseeded(plan, seed) => write!(f, "{} with seed {seed}", plan.display()),
+        }
+    }
+}
+
+impl serde::Serialize for Source {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

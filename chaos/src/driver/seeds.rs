@@ -2,6 +2,9 @@
 
 use std::{fmt, str::FromStr};
 
+/// The most seeds of one range in a list. Playing them would take weeks.
+const LISTED_MAX: u64 = 100_000;
+
 /// Seeds in a row: `A..B` without B, or `A..` as many as time allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Seeds {
@@ -11,6 +14,18 @@ pub(super) struct Seeds {
 }
 
 impl Seeds {
+    /// Reads one item of a list of seeds, which is a single seed or a range with an end.
+    pub(super) fn listed(text: &str) -> Result<Self, String> {
+        let seeds = match text.parse::<u64>() {
+            Ok(first) => Self { first, end: first.checked_add(1) },
+            Err(_) => text.parse()?,
+        };
+        match seeds.count() {
+            Some(..=LISTED_MAX) => Ok(seeds),
+            _ => Err(format!("a range in a list needs an end, and may have at most {LISTED_MAX} seeds")),
+        }
+    }
+
     /// How many; `None`: no end.
     pub(super) fn count(self) -> Option<u64> {
         self.end.map(|end| end - self.first)
@@ -62,5 +77,14 @@ mod tests {
         }
         assert!("12".parse::<Seeds>().is_err());
         assert_eq!("1..21".parse::<Seeds>().unwrap().count(), Some(20));
+    }
+
+    #[test]
+    fn a_list_has_single_seeds_and_bounded_ranges() {
+        assert_eq!(Seeds::listed("12"), Ok(Seeds { first: 12, end: Some(13) }));
+        assert_eq!(Seeds::listed("1..100001"), Ok(Seeds { first: 1, end: Some(100_001) }));
+        for wrong in ["5..", "1..100002", "soon", "", "18446744073709551615"] {
+            assert!(Seeds::listed(wrong).is_err(), "{wrong}");
+        }
     }
 }

@@ -46,5 +46,5 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     let source = |seed| args.plan.clone().map_or(Source::Seed(seed), |plan| Source::Reseeded(plan, seed));
     let played = sweep.play(seeds.iter().map(source), seeds.count(), args.minutes).await?;
     let described = format!("{seeds}, {played} of them played");
-    sweep.finish(described, Needs { markers: args.need_markers, counting: args.need_counting })
+    sweep.finish(described, Needs { markers: args.need_markers, faults: false, counting: args.need_counting })
 }

@@ -15,7 +15,7 @@ use super::{
     player::Source,
 };
 use crate::{
-    markers,
+    faults, markers,
     report::{FaultCount, Report},
 };
 
@@ -78,6 +78,8 @@ pub(super) struct Broken {
 pub(super) struct Needs {
     /// Every marked situation came up.
     pub(super) markers: bool,
+    /// Every kind of fault had a visible effect.
+    pub(super) faults: bool,
     /// At least this many seeds count.
     pub(super) counting: u64,
 }
@@ -146,6 +148,11 @@ impl Totals {
         let never = self.never_seen();
         if needs.markers && !never.is_empty() {
             wrong.push(format!("never seen: {}", never.into_iter().collect::<Vec<_>>().join(", ")));
+        }
+        let had_effect = |kind: &str| self.faults.get(kind).is_some_and(|count| count.seen > 0);
+        let unmet: Vec<_> = faults::kinds().map(|kind| kind.name()).filter(|kind| !had_effect(kind)).collect();
+        if needs.faults && !unmet.is_empty() {
+            wrong.push(format!("these faults never had an effect: {}", unmet.join(", ")));
         }
         let undecided = self.markers.get("history-not-decided").copied().unwrap_or_default();
         if needs.markers && undecided > self.run / RUNS_PER_UNDECIDED {
@@ -257,7 +264,7 @@ mod tests {
     fn a_sweep_fails_if_too_many_histories_are_unchecked() {
         let markers = markers::ALL.iter().map(|(name, _)| ((*name).to_owned(), 1)).collect();
         let mut totals = Totals { run: 40, markers, ..Default::default() };
-        let needs = Needs { markers: true, counting: 0 };
+        let needs = Needs { markers: true, ..Needs::default() };
         for (undecided, exit) in [(2, 0), (3, FAILED)] {
             totals.markers.insert("history-not-decided".to_owned(), undecided);
             assert_eq!(totals.verdict(needs).1, exit, "{undecided}");

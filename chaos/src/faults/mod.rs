@@ -105,9 +105,14 @@ pub const MISTAKES: &[&dyn Fault] = &[
     &clock_wrong_at_start::ClockWrongAtStart,
 ];
 
+/// Every kind of fault, including the mistakes.
+pub fn kinds() -> impl Iterator<Item = &'static dyn Fault> {
+    ALL.iter().chain(OF_OPERATIONS).chain(OCCASIONAL).chain(MISTAKES).copied()
+}
+
 /// The fault of this name.
 pub fn by_name(name: &str) -> Option<&'static dyn Fault> {
-    ALL.iter().chain(OF_OPERATIONS).chain(OCCASIONAL).chain(MISTAKES).copied().find(|fault| fault.name() == name)
+    kinds().find(|fault| fault.name() == name)
 }
 
 /// A position among the nodes.

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command};
 
 use andante_chaos::{
-    markers,
+    faults, markers,
     plan::{Injection, Load, Plan},
     report::{FaultCount, Report, Violation},
 };
@@ -61,8 +61,7 @@ pub(super) fn report() -> Report {
         simulated_ms: 90_000,
         faults_ms: 60_000,
         settles: 1_500,
-        faults: [("crash".to_owned(), counts(2)), ("slow".to_owned(), counts(1)), ("torn".to_owned(), counts(1))]
-            .into(),
+        faults: faults::kinds().map(|kind| (kind.name().to_owned(), counts(2))).collect(),
         markers: markers::ALL.iter().map(|(name, _)| ((*name).to_owned(), 2)).collect(),
         trace: "00ff".to_owned(),
         events: 1_000,
@@ -95,6 +94,7 @@ impl Fake {
         fs::write(fake.path("held"), serde_json::to_string(held).unwrap()).unwrap();
         fs::write(fake.path("broken"), serde_json::to_string(&broken()).unwrap()).unwrap();
         fs::write(fake.path("plan.json"), serde_json::to_string(&plan()).unwrap()).unwrap();
+        fs::write(fake.path("mutants"), r#"[{"id":"a","what":"does a"},{"id":"b","what":"does b"}]"#).unwrap();
         let prelude = r#"#!/bin/sh
 here=$(dirname "$0"); held=$here/held; broken=$here/broken; seed=4242
 while [ $# -gt 0 ]; do
@@ -102,7 +102,7 @@ while [ $# -gt 0 ]; do
         --seed) seed=$2; shift;;
         --plan) plan=$2; shift;;
         --mutant) mutant=$2; shift;;
-        --mutants) echo '[{"id":"a","what":"does a"},{"id":"b","what":"does b"}]'; exit 0;;
+        --mutants) cat $here/mutants; exit 0;;
     esac
     shift
 done

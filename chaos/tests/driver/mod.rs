@@ -103,6 +103,7 @@ fn wrong_usage_has_a_code_of_its_own() {
         ("mutants --only a,x", "x is not a mutant; the mutants are a, b"),
         ("mutants --table held", "there is no"),
         ("ci", "give --plans"),
+        ("ci --seeds 3,5..", "a range in a list needs an end"),
     ];
     for (args, why) in table {
         let (code, _, stderr) = fake.run(args);
@@ -185,12 +186,12 @@ say $held | hits 1
 #[test]
 fn a_mutant_is_caught_only_if_its_line_ran() {
     let fake = with_mutants(77);
-    let (code, trials) = fake.json("mutants --seeds-max 4 --jobs 4 --table mutants.md");
+    let (code, trials) = fake.json("mutants --runs-max 4 --jobs 4 --table mutants.md");
     assert_eq!(code, 1);
-    assert_eq!((&trials[0]["caught"]["seed"], &trials[0]["runs"]), (&77.into(), &1.into()), "{trials}");
+    assert_eq!((&trials[0]["caught"]["run"], &trials[0]["runs"]), (&"77".into(), &1.into()), "{trials}");
     assert!(trials[1]["caught"].is_null(), "{trials}");
-    assert_eq!((&trials[1]["runs"], &trials[1]["unrelated"]), (&4.into(), &vec![10_001].into()));
-    let (code, text, _) = fake.run("mutants --seeds-max 1 --table mutants.md");
+    assert_eq!((&trials[1]["runs"], &trials[1]["unrelated"]), (&4.into(), &vec!["10001"].into()));
+    let (code, text, _) = fake.run("mutants --runs-max 1 --table mutants.md");
     assert_eq!(code, 1);
     assert!(text.ends_with("1 of 2 caught\n"), "{text}");
 }
@@ -206,6 +207,37 @@ fn further_seeds_replace_a_recorded_seed_that_no_longer_catches_its_mutant() {
     assert_eq!(page(), before);
     assert_eq!(fake.run("mutants --only a --table mutants.md --record").0, 0);
     assert!(page().contains("| `a` | does a | ledger | 10002 |\n"), "{}", page());
+}
+
+#[test]
+fn a_count_of_mutants_plays_only_the_named_runs() {
+    let fake = with_mutants(77);
+    let count = |args: &str| {
+        let (code, trials) = fake.json(&format!("mutants --table mutants.md {args}"));
+        (code, trials[0]["caught"]["run"].as_str().map(str::to_owned), trials[0]["runs"].as_u64().unwrap())
+    };
+    // The recorded seed is played first, but only if it is one of the named runs.
+    assert_eq!(count("--seeds 5,77 --need-percent 50"), (0, Some("77".into()), 1));
+    assert_eq!(count("--seeds 5,77 --need-percent 51"), (1, Some("77".into()), 1));
+    assert_eq!(count("--seeds 5..7 --plans . --need-percent 50"), (1, None, 3));
+    assert_eq!(count("--seeds 5,10003,6 --need-percent 50"), (0, Some("10003".into()), 2));
+}
+
+#[test]
+fn a_mutant_that_needs_one_fault_is_counted_only_with_the_plans_that_have_it() {
+    let fake = Fake::new(r#"say $broken | sed 's/"mutant_hits":null/"mutant_hits":1/'; exit 1"#);
+    fs::write(fake.path("mutants"), r#"[{"id":"NoRelay","what":"does not relay"}]"#).unwrap();
+    fs::write(fake.path("mutants.md"), "<!-- mutants: begin -->\n<!-- mutants: end -->\n").unwrap();
+    let count = "mutants --table mutants.md --seeds 1..9 --plans . --record";
+    let (code, trials) = fake.json(count);
+    assert_eq!((code, &trials[0]["runs"]), (1, &0.into()), "{trials}");
+
+    let mut cut = plan();
+    cut.schedule[3].fault = "link-cut".to_owned();
+    fs::write(fake.path("with-cut.json"), serde_json::to_string(&cut).unwrap()).unwrap();
+    assert_eq!(fake.run(count).0, 0);
+    let page = fs::read_to_string(fake.path("mutants.md")).unwrap();
+    assert!(page.contains("| `NoRelay` | does not relay | ledger | ./with-cut.json |\n"), "{page}");
 }
 
 #[test]
@@ -227,6 +259,18 @@ fn ci_plays_the_plans_and_forty_seeds_and_fails_if_a_plan_misses_its_situation()
     let (code, text, _) = fake.run("ci --plans plans");
     assert_eq!(code, 1);
     assert!(text.ends_with("verdict    plan-b did not produce cluster-shrunk-to-one\n"), "{text}");
+}
+
+#[test]
+fn ci_plays_a_list_of_seeds_and_fails_if_a_kind_of_fault_had_no_effect() {
+    let mut held = report();
+    held.faults.remove("slow-disk");
+    held.faults.get_mut("cloned-node").unwrap().seen = 0;
+    let fake = Fake::with("echo ${plan:-$seed} >> $here/played; say $held", &held);
+    let (code, text, _) = fake.run("ci --plans . --seeds 9,3..5 --jobs 1");
+    assert_eq!(code, 1);
+    assert!(text.ends_with("verdict    these faults never had an effect: slow-disk, cloned-node\n"), "{text}");
+    assert_eq!(fs::read_to_string(fake.path("played")).unwrap(), "./plan.json\n9\n3\n4\n");
 }
 
 #[test]
