@@ -144,6 +144,16 @@ mod tests {
         }
     }
 
+    /// The recorded logs have budgets that are too small to show a slight change of the margin or of the largest share.
+    #[test]
+    fn the_reserve_of_a_very_large_budget_has_its_released_value() {
+        let large = spec(10_u64.pow(13), 7, 7);
+        assert_eq!(after(6).reserve(&large).flight_micros, 1_472_866_971_260);
+        let mut all_late = LateCounts::default();
+        (0..100).for_each(|_| all_late.observe(100 * DAY_MS, 106 * DAY_MS, true));
+        assert_eq!(all_late.reserve(&large).flight_micros, large.budget_micros / 2);
+    }
+
     #[test]
     fn nothing_is_kept_without_late_plays_within_the_window_or_of_a_small_budget() {
         assert_eq!(after(2).reserve(&spec(100_000, 7, 7)), LateReserve::default());

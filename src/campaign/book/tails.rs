@@ -145,3 +145,12 @@ fn revived(mut allowance: Remembered) -> Remembered {
     }
     allowance
 }
+
+#[cfg(test)]
+mod tests {
+    /// No recorded log has a record of exactly this size.
+    #[test]
+    fn the_size_of_a_record_keeps_its_released_value() {
+        assert_eq!(super::RECORD_BYTES, 512);
+    }
+}

@@ -239,10 +239,12 @@ async fn read(
     let _request = dropped.clone().drop_guard();
     let read = move || {
         let (title, reading) = (Path::new("the file"), &Reading { is_form: true, ..options.reading });
-        let sheet = sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, reading.sheet.as_deref(), &|| dropped.is_cancelled());
+        let sheet =
+            sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, reading.sheet.as_deref(), &|| dropped.is_cancelled());
         let mut campaigns = Vec::new();
         let take = |campaign| campaigns.push(campaign);
-        let findings = file::each_of(sheet.map_err(unread)?, Path::new(""), reading, origin_ms, CAMPAIGNS_MAX + 1, take)?;
+        let findings =
+            file::each_of(sheet.map_err(unread)?, Path::new(""), reading, origin_ms, CAMPAIGNS_MAX + 1, take)?;
         let why = match campaigns.len() {
             0 => "the file has no campaigns".to_owned(),
             1..=CAMPAIGNS_MAX => return Ok((campaigns, findings, place)),
