@@ -39,7 +39,7 @@ spec:
     - name: andante
       image: andante
       env:
-        # The number of shards cannot be changed after this first start. See deploy/sizing.md.
+        # The number of shards cannot be changed after this first start. See "Shards" in deploy/install.md.
         - name: ANDANTE_SHARDS
           value: "16"
       readinessProbe:
