@@ -227,7 +227,7 @@ fn each_trouble_has_its_sentence_and_its_command() {
     let full: Change =
         |view| drop(view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() })));
     let slow: Change = |view| view.condition(2).sync_micros = 150_000;
-    let table: [(u64, Change, &str, &str); 16] = [
+    let table: [(u64, Change, &str, &str); 17] = [
         (
             3,
             down,

@@ -175,10 +175,10 @@ proptest! {
         let campaign = campaign();
         let opened = Draft::of_campaign(&campaign);
         for setting in opened.offered() {
-            let draft = Draft { typed: opened.typed.with(setting.name, &text), ..opened.clone() };
+            let draft = Draft { typed: opened.typed.with(setting.option, &text), ..opened.clone() };
             match draft.plan(Some(&campaign), CONTEXT) {
                 Ok(plan) => prop_assert!(plan.paths().iter().all(|path| path == setting.field), "{plan:?}"),
-                Err(errors) => prop_assert!(!errors.is_empty(), "{}", setting.name),
+                Err(errors) => prop_assert!(!errors.is_empty(), "{}", setting.option),
             }
         }
     }
