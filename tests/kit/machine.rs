@@ -9,8 +9,8 @@ use std::{
     time::Duration,
 };
 
-/// An unoptimised node under the light load of a test takes about a tenth of a core.
-const NODES_PER_CORE: usize = 7;
+/// An unoptimised node under the light load of a test takes about a tenth of a core. The rest is for slower machines.
+const NODES_PER_CORE: usize = 5;
 /// The longest wait for other tests. After it, the cluster starts anyway.
 const WAIT_MAX: Duration = Duration::from_secs(1_800);
 

@@ -43,7 +43,7 @@ pub(super) fn read(
     };
     let notes = [
         (wanted.is_none() && names.len() > 1).then(|| {
-            format!("of the workbook's sheets {names:?}, only {name:?} was read. --sheet selects another one")
+            format!("of the workbook's sheets {names:?}, only {name:?} was read. Name another sheet to read that one")
         }),
         (!hidden.is_empty()).then(|| format!("the hidden sheets {hidden:?} were not read")),
         hides_rows.then(|| "the workbook has hidden or filtered rows, which are read like all others".to_owned()),

@@ -11,8 +11,10 @@ use andante_client::{CallError, Client};
 
 /// The feature level up to which the node knows the settings.
 pub(crate) async fn level(client: &Client) -> Result<u32, CallError> {
-    // Every caller has a role, but only nodes from level 4 on name it. The levels before that have the same settings.
-    Ok(if client.server_info().await?.roles.is_empty() { 3 } else { 4 })
+    let info = client.server_info().await?;
+    // Nodes name their level from level 5 on, and the caller's roles from level 4 on. The levels before that have the same
+    // settings.
+    Ok(info.feature_level.max(if info.roles.is_empty() { 3 } else { 4 }))
 }
 
 /// Removes from a list of given settings those that a node of this level lacks and that have their default.
