@@ -46,7 +46,11 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
           apt-get update -q
-          apt-get install -q -y --no-install-recommends procps python3-pip python3-venv zstd
+          apt-get install -q -y --no-install-recommends bzip2 procps python3-pip python3-venv zstd
+      # .ci/run installs actionlint and kubectl with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ env.TIER }}
