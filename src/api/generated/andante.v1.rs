@@ -7190,7 +7190,7 @@ pub struct ScoreRequest {
     pub arm: u32,
     /// The number of tracks that you will play or show, or 0 if you do not say. The response then has at most the cluster's
     /// `promoted_share` of this number as offers or placements, rounded down. With 0, that share applies to the candidates
-    /// and is rounded up. With offers, it is usually better to give the size to Claim, so that you can choose among all.
+    /// and is rounded up. New programs should give `slate_length` instead.
     #[prost(uint32, tag = "14")]
     pub slate_size: u32,
     /// Marks a preview whose relevances are made up. The node does not learn the scale of the surface and model from it, and
@@ -7198,6 +7198,28 @@ pub struct ScoreRequest {
     /// treat the request as an ordinary preview.
     #[prost(bool, tag = "15")]
     pub dry_run: bool,
+    /// The number of tracks that you will play or show, up to 500, or 0 if you do not say. Andante then judges each
+    /// candidate against the track that it would displace. It promotes only tracks that would not be in the slate anyway,
+    /// protects the tracks of running campaigns, and holds the cluster's limit on listener cost. At most the cluster's
+    /// `promoted_share` of the slate is promoted. Nodes before feature level 5 ignore this field and the following ones.
+    #[prost(uint32, tag = "16")]
+    pub slate_length: u32,
+    /// For a ranker with rules of its own, such as one track for each artist: the lowest relevance in the slate that it
+    /// would build without promotion, from 0 to 1,000,000. Candidates with at least this relevance count as being in that
+    /// slate. With 0, the slate is the `slate_length` most relevant candidates.
+    #[prost(double, tag = "17")]
+    pub cutoff: f64,
+    /// Candidates down to this rank get no paid offer or placement, because the listener would soon hear them anyway. For
+    /// example, a radio whose visits usually have three slates of ten tracks gives 30. The most relevant candidate has rank 1.
+    #[prost(uint32, tag = "18")]
+    pub organic_depth: u32,
+    /// The number of promoted tracks that this listener has had recently, in a period that you choose. Count hold-outs too.
+    /// The response promotes at most the cluster's `listener_cap` less this number.
+    #[prost(uint32, tag = "19")]
+    pub promoted_recently: u32,
+    /// Up to 500 tracks that this listener has skipped. They are not promoted. Ids that are not candidates are ignored.
+    #[prost(string, repeated, tag = "20")]
+    pub skipped_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A track that the caller is considering.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
@@ -7240,8 +7262,11 @@ pub struct ScoreResponse {
     /// request's candidates. A candidate that no campaign contains has no entry.
     #[prost(message, repeated, tag = "6")]
     pub decisions: ::prost::alloc::vec::Vec<CampaignDecision>,
+    /// With `slots` and `slate_length`, the ids of the tracks to play, best first. It includes all placements.
+    #[prost(string, repeated, tag = "7")]
+    pub slate: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// A campaign's bid to promote one candidate. It reserves no money until it is claimed.
+/// A campaign's bid to promote one candidate, or to protect it. It reserves no money until it is claimed.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Offer {
@@ -7251,17 +7276,17 @@ pub struct Offer {
     /// The track's id.
     #[prost(string, tag = "2")]
     pub track_id: ::prost::alloc::string::String,
-    /// How much to lift the track. Rank by relevance × (1 + score), so that a score of 0.25 adds 25 %. The score is above 0
-    /// and at most the campaign's `boost_cap`, which is 1 by default and never above 10. It grows with the distance between
-    /// the candidate's relevance and the campaign's pacing threshold.
+    /// How much to boost the track. Rank by relevance × (1 + score), so that a score of 0.25 adds 25 %. The score of a paid
+    /// offer is above 0 and at most the campaign's `boost_cap`, which is 1 by default and never above 10.
     ///
-    /// The score is slightly random. Before the comparison with the threshold, each campaign multiplies the relevance by a
-    /// random factor from 0.95 to 1.05. Within one request and campaign, a track with 11 % more relevance than another one
-    /// therefore never has the lower score.
+    /// With `slate_length`, it is the campaign's one boost, which is the smallest that delivers its plan, multiplied by the
+    /// track's quality. Without that field, it grows with the distance between the candidate's relevance and the campaign's
+    /// pacing threshold. In both cases a random factor from 0.95 to 1.05 decides between equal candidates.
     #[prost(double, tag = "3")]
     pub score: f64,
-    /// The name of the campaign. If several campaigns want the track, those with at least half of the highest score
-    /// compete. The one with the highest price makes the offer, and ties are broken at random.
+    /// The name of the campaign. If several campaigns want the track, those compete whose scores move it into the slate.
+    /// Without `slate_length`, those with at least half of the highest score compete. The one with the highest price makes
+    /// the offer, and ties are broken at random.
     #[prost(string, tag = "4")]
     pub campaign: ::prost::alloc::string::String,
     /// The campaign's owner, who pays.
@@ -7277,6 +7302,11 @@ pub struct Offer {
         serde(serialize_with = "crate::json::token::serialize")
     )]
     pub quote: ::prost::alloc::vec::Vec<u8>,
+    /// The track belongs to a running campaign and is in the slate without promotion, so no promoted track may displace it.
+    /// Such an offer has no quote and no price, and nobody claims it. Its score is just enough to keep the track in the
+    /// slate, and is often 0. Only a response with `slate_length` or `cutoff` that also has a paid offer contains any.
+    #[prost(bool, tag = "8")]
+    pub protects: bool,
 }
 /// What one campaign decided about one candidate.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -7311,7 +7341,8 @@ pub struct CampaignDecision {
     #[prost(uint64, tag = "7")]
     pub price_micros: u64,
     /// The relevance that a candidate needs now to pass the campaign's relevance floor and pacing threshold, on the scale
-    /// of this request and with the track's quality. It leaves out the random factor.
+    /// of this request and with the track's quality. With `slate_length`, it is the relevance from which the campaign's
+    /// boost moves the track into the slate. It leaves out the random factor.
     #[prost(double, tag = "8")]
     pub relevance_needed: f64,
 }
@@ -7342,6 +7373,10 @@ pub struct ClaimRequest {
     /// placements then count for GetLift, whether or not you report an outcome for them. `hold_out` implies it.
     #[prost(bool, tag = "6")]
     pub measures_lift: bool,
+    /// The same as in ScoreRequest. The call makes at most the cluster's `listener_cap` less this number of placements or
+    /// hold-outs. Earlier quotes go first.
+    #[prost(uint32, tag = "7")]
+    pub promoted_recently: u32,
 }
 /// The response of Claim.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -7501,6 +7536,16 @@ pub enum DecisionReason {
     TrackBlocked = 18,
     /// The campaign's daily cap is billed or reserved.
     DailyCap = 19,
+    /// The candidate is in the slate or within the organic depth without promotion.
+    Organic = 20,
+    /// The campaign's boost would be enough, but the cluster's limit on listener cost lowers it.
+    ListenerCost = 21,
+    /// The listener has had the cluster's `listener_cap` of promoted tracks.
+    ListenerCap = 22,
+    /// The request lists the track as one that the listener has skipped.
+    Skipped = 23,
+    /// Even the campaign's `boost_cap` would not move the candidate into the slate.
+    BoostCap = 24,
 }
 impl DecisionReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -7529,6 +7574,11 @@ impl DecisionReason {
             Self::ListenerLimit => "DECISION_REASON_LISTENER_LIMIT",
             Self::TrackBlocked => "DECISION_REASON_TRACK_BLOCKED",
             Self::DailyCap => "DECISION_REASON_DAILY_CAP",
+            Self::Organic => "DECISION_REASON_ORGANIC",
+            Self::ListenerCost => "DECISION_REASON_LISTENER_COST",
+            Self::ListenerCap => "DECISION_REASON_LISTENER_CAP",
+            Self::Skipped => "DECISION_REASON_SKIPPED",
+            Self::BoostCap => "DECISION_REASON_BOOST_CAP",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -7554,6 +7604,11 @@ impl DecisionReason {
             "DECISION_REASON_LISTENER_LIMIT" => Some(Self::ListenerLimit),
             "DECISION_REASON_TRACK_BLOCKED" => Some(Self::TrackBlocked),
             "DECISION_REASON_DAILY_CAP" => Some(Self::DailyCap),
+            "DECISION_REASON_ORGANIC" => Some(Self::Organic),
+            "DECISION_REASON_LISTENER_COST" => Some(Self::ListenerCost),
+            "DECISION_REASON_LISTENER_CAP" => Some(Self::ListenerCap),
+            "DECISION_REASON_SKIPPED" => Some(Self::Skipped),
+            "DECISION_REASON_BOOST_CAP" => Some(Self::BoostCap),
             _ => None,
         }
     }
@@ -7591,6 +7646,8 @@ pub enum ClaimStatus {
     Unavailable = 9,
     /// Earlier quotes of this claim have filled the promoted share of the slate.
     PromotedShare = 10,
+    /// The listener has had the cluster's `listener_cap` of promoted tracks, counting the earlier quotes of this claim.
+    ListenerCap = 11,
 }
 impl ClaimStatus {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -7610,6 +7667,7 @@ impl ClaimStatus {
             Self::NoBudget => "CLAIM_STATUS_NO_BUDGET",
             Self::Unavailable => "CLAIM_STATUS_UNAVAILABLE",
             Self::PromotedShare => "CLAIM_STATUS_PROMOTED_SHARE",
+            Self::ListenerCap => "CLAIM_STATUS_LISTENER_CAP",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -7626,6 +7684,7 @@ impl ClaimStatus {
             "CLAIM_STATUS_NO_BUDGET" => Some(Self::NoBudget),
             "CLAIM_STATUS_UNAVAILABLE" => Some(Self::Unavailable),
             "CLAIM_STATUS_PROMOTED_SHARE" => Some(Self::PromotedShare),
+            "CLAIM_STATUS_LISTENER_CAP" => Some(Self::ListenerCap),
             _ => None,
         }
     }
@@ -7763,12 +7822,12 @@ pub mod score_service_client {
         }
         /// Scores up to 500 candidate tracks for one listener. There are three ways to use the call.
         ///
-        /// With `offers`, you make the final choice. The response has an offer for each candidate that a campaign wants to
-        /// promote. Rank your candidates by relevance × (1 + score), and call Claim for the offers that you use. An offer
-        /// reserves nothing.
+        /// With `offers`, you make the final choice. Give `slate_length`, and the response has an offer for each candidate that
+        /// a campaign moves into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers
+        /// that you use. An offer reserves nothing.
         ///
-        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. Put these tracks into
-        /// what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
+        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. With `slate_length`, the
+        /// response has the finished slate. Otherwise put the placed tracks into what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
         /// then.
         ///
         /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
@@ -7853,12 +7912,12 @@ pub mod score_service_server {
     pub trait ScoreService: std::marker::Send + std::marker::Sync + 'static {
         /// Scores up to 500 candidate tracks for one listener. There are three ways to use the call.
         ///
-        /// With `offers`, you make the final choice. The response has an offer for each candidate that a campaign wants to
-        /// promote. Rank your candidates by relevance × (1 + score), and call Claim for the offers that you use. An offer
-        /// reserves nothing.
+        /// With `offers`, you make the final choice. Give `slate_length`, and the response has an offer for each candidate that
+        /// a campaign moves into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers
+        /// that you use. An offer reserves nothing.
         ///
-        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. Put these tracks into
-        /// what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
+        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. With `slate_length`, the
+        /// response has the finished slate. Otherwise put the placed tracks into what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
         /// then.
         ///
         /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
