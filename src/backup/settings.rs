@@ -59,8 +59,12 @@ impl TryFrom<BTreeMap<String, serde_json::Value>> for BackupSettings {
             let setting = ClusterSettings::TABLE.iter().find(|setting| setting.name == name);
             let setting = setting.ok_or_else(|| format!("unknown field `{name}` in the settings"))?;
             let value = match setting.kind {
-                Kind::Time(..) | Kind::TimeOrNever(..) | Kind::Window(_) => from_value(json).map(Value::Whole),
-                Kind::Share => from_value(json).map(Value::Share),
+                Kind::Time(..) | Kind::TimeOrNever(..) | Kind::Window(_) | Kind::CountOrNone(_) => {
+                    from_value(json).map(Value::Whole)
+                }
+                Kind::Share | Kind::ShareOrNone => from_value(json).map(Value::Share),
+                Kind::BySurface => from_value(json).map(Value::BySurface),
+                Kind::Switch => from_value(json).map(Value::Switch),
                 Kind::Currency => from_value(json).map(Value::Currency),
             };
             setting.set_in_api(&mut settings, value.map_err(|error| format!("settings.{name}: {error}"))?);

@@ -42,6 +42,12 @@ reasons! {
     // Cells count these.
     /// The candidate's relevance is below the campaign's floor. That is no opportunity: no multiplier changes it.
     RelevanceFloor: "most candidates are below the relevance floor",
+    /// The candidate is in the slate or within the organic depth anyway. That is no opportunity either.
+    Organic: "listeners hear its tracks without promotion",
+    /// Even the boost cap would not move the candidate into the slate.
+    BoostCap: "the boost cap is too low to move enough candidates into their slates",
+    /// The campaign's boost would have been enough without the ceiling.
+    ListenerCost: "the limit on listener cost lowers its boost",
     /// The track is skipped far more often than is usual.
     HeldBack: "its tracks are held back, because listeners skip them far more often than other tracks",
     /// The listener has reached the campaign's frequency cap.
@@ -93,8 +99,14 @@ impl LostReason {
     pub const COUNTED: usize = Self::NoAllowance as usize + 1;
 
     /// The reasons for which rivals or guardrails take an opportunity that pacing has accepted.
-    const CONTESTS: [Self; 5] =
-        [Self::FrequencyCap, Self::ListenerLimit, Self::SharedTrack, Self::NoSlot, Self::PromotedShare];
+    const CONTESTS: [Self; 6] = [
+        Self::ListenerCost,
+        Self::FrequencyCap,
+        Self::ListenerLimit,
+        Self::SharedTrack,
+        Self::NoSlot,
+        Self::PromotedShare,
+    ];
 }
 
 /// Lost placements, by the reasons that cells count. Each loss is counted once.

@@ -117,6 +117,11 @@ pub fn slate_placements(slate_size: u32, promoted_share: f64) -> Option<usize> {
     (slate_size > 0).then(|| (f64::from(slate_size) * promoted_share + 1e-9) as usize)
 }
 
+/// How many more promoted tracks a listener may have. A cap of 0 means no limit.
+pub fn listener_room(listener_cap: u64, promoted_recently: u32) -> usize {
+    if listener_cap == 0 { usize::MAX } else { listener_cap.saturating_sub(promoted_recently.into()) as usize }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -11,6 +11,7 @@
 //!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
+//!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
@@ -22,6 +23,7 @@ pub mod explain;
 pub mod guardrails;
 pub mod lift;
 pub mod limits;
+pub mod listener_cost;
 pub mod markets;
 pub mod merge;
 pub mod pacing;
@@ -30,6 +32,7 @@ pub mod quality;
 pub mod quote;
 pub mod relevance;
 pub mod score;
+pub mod slate;
 pub mod spec;
 pub mod token;
 pub mod traffic;

@@ -29,7 +29,7 @@ pub fn chance(seed: u64, campaign: u64) -> u64 {
 impl Offer {
     /// Who gets a candidate that several campaigns promote: the dearest, then whom chance prefers. Their scores say how
     /// far each is behind its plan: the one that is ahead would get all, and none after that, by turns.
-    fn prevails(&self, other: &Offer) -> Ordering {
+    pub(crate) fn prevails(&self, other: &Offer) -> Ordering {
         let by_chance = self.chance.cmp(&other.chance).then(self.campaign.cmp(&other.campaign));
         other.price_micros.cmp(&self.price_micros).then(by_chance)
     }

@@ -11,6 +11,9 @@
 //!   wins count: who wins every second one bids for twice as many. So does the share of offers that callers claim
 //!   ([`claims`]).
 //!
+//! In a request with a slate, `v` is inversely proportional to the boost that the candidate needs, so the threshold is
+//! also the campaign's boost (see [`Weights::boost`]).
+//!
 //! A campaign with a daily cap has a second plan, which spreads the cap over the day. The slower plan decides.
 //!
 //! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho`
@@ -71,6 +74,12 @@ pub const SAMPLES: usize = 16;
 /// Tracks that are held back keep at most this share of their candidates. Together they get at most as many placements
 /// as this share of the budget pays for.
 const PROBE_SHARE: f64 = 0.05;
+
+/// A campaign starves when its plan needs all of its opportunities, because the threshold cannot fall further. Its
+/// surpluses are then multiplied by this gain, which brings the scores of requests without a slate close to the boost cap.
+/// The gain begins to grow when the plan needs this share of the opportunities.
+const GAIN_MAX: f64 = 100.0;
+const GAIN_FROM_SHARE: f64 = 0.5;
 
 /// What pacing needs of a campaign's settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -214,6 +223,8 @@ impl Contests {
 pub struct Pacer {
     settings: Settings,
     mu: f64,
+    /// How much the campaign starves, from 0 to 1.
+    hunger: f32,
     quality: f64,
     late_reserve: LateReserve,
     means: Means,
@@ -249,6 +260,7 @@ impl Pacer {
     pub fn new(settings: Settings, shape: Arc<Shape>) -> Self {
         Pacer {
             mu: START_MU,
+            hunger: 0.0,
             quality: 1.0,
             late_reserve: LateReserve::default(),
             means: Means::default(),
@@ -353,6 +365,7 @@ impl Pacer {
     /// Sets `mu` so that takes cost `rho_micros` per opportunity.
     fn aim(&mut self, rho_micros: f64) {
         if let Some(ratio) = self.ratios.threshold(rho_micros / self.placed_share()) {
+            self.hunger = ((self.ratios.passing_share() - GAIN_FROM_SHARE) / (1.0 - GAIN_FROM_SHARE)).max(0.0) as f32;
             self.set_threshold(ratio);
         }
     }
@@ -380,12 +393,13 @@ impl Pacer {
         // An offer reserves nothing, so a campaign can offer for every candidate until it knows its traffic.
         let offer_mu = if self.traffic.is_known() { self.mu } else { 0.0 };
         let preview_threshold = self.previews.as_ref().and_then(|previews| previews.threshold);
+        let gain = GAIN_MAX.powf(self.hunger.into());
         Weights {
             mu: self.mu,
             offer_mu,
             preview_mu: preview_threshold.map_or(offer_mu, |ratio| (ratio * value_scale * price).min(MU_BOUNDS.1)),
-            value_scale,
-            price_scale: 1.0 / price,
+            value_scale: gain * value_scale,
+            price_scale: gain / price,
             boost_cap: self.settings.boost_cap,
             relevance_floor: self.settings.relevance_floor,
             probe_chance: self.probe_chance(),

@@ -1,4 +1,4 @@
-//! The promotion score of one candidate: whether a campaign promotes it, and how much it lifts it.
+//! The promotion score of one candidate: whether a campaign promotes it, and how much it boosts it.
 
 /// What a score request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,8 @@ pub struct Weights {
     pub preview_mu: f64,
     /// Worth of one unit of value: learned quality over the running mean of values.
     pub value_scale: f64,
-    /// Normalised price of one micro: 1 over the running mean of prices.
+    /// Normalised price of one micro: 1 over the running mean of prices. A starving campaign multiplies both scales by
+    /// the same gain, which raises its scores and leaves its threshold alone.
     pub price_scale: f64,
     /// Highest score.
     pub boost_cap: f64,
@@ -104,6 +105,26 @@ pub fn scattered(value: f64, chance: f64) -> f64 {
     value * (1.0 + SCATTER * (chance - 0.5))
 }
 
+/// A candidate that needs this boost to enter its slate has the value 1, like one of typical relevance in a request
+/// without a slate. One threshold therefore paces both kinds of request.
+const TYPICAL_NEED: f64 = 0.25;
+
+/// Every candidate needs at least this boost, so that pacing can also refuse those that tie with the cutoff.
+const NEED_MIN: f64 = 1e-3;
+
+/// The boost that a candidate needs to beat a cutoff. For example, a relevance of 0.8 needs 0.25 to beat 1.
+#[inline]
+pub fn need(relevance: f64, cutoff: f64) -> f64 {
+    if relevance > 0.0 { (cutoff / relevance - 1.0).max(NEED_MIN) } else { f64::INFINITY }
+}
+
+/// The value of a candidate that needs this boost. It is inversely proportional, so that the pacer's histogram tells
+/// small boosts apart as well as large ones.
+#[inline]
+pub fn value_of_need(need: f64) -> f64 {
+    TYPICAL_NEED / need
+}
+
 impl Weights {
     /// The weights whose `mu` applies to this kind of request.
     #[inline]
@@ -118,6 +139,12 @@ impl Weights {
     /// The value that a candidate must exceed at this price.
     pub fn value_needed(&self, price_micros: u64) -> f64 {
         self.mu * (price_micros as f64 * self.price_scale) / self.value_scale
+    }
+
+    /// The boost that moves exactly the candidates above the threshold into their slates. The boost cap does not limit it.
+    #[inline]
+    pub fn boost(&self, price_micros: u64) -> f64 {
+        TYPICAL_NEED / self.value_needed(price_micros)
     }
 
     /// Evaluates a candidate at this price: its organic relevance as the caller gave it, and its value, which is that on
@@ -184,6 +211,14 @@ mod tests {
         assert_eq!(weights.value_needed(100), 1.5);
         assert_eq!(weights.evaluate(1.0, 1.499, 100), Verdict::NotWorthIt);
         assert!(weights.evaluate(1.0, 1.501, 100).score() > 0.0);
+    }
+
+    #[test]
+    fn the_boost_is_enough_for_exactly_the_candidates_above_the_threshold() {
+        let (weights, cutoff) = (weights(2.0), 1.25);
+        assert_eq!((weights.boost(100), need(1.0, cutoff)), (0.25, 0.25));
+        assert_eq!(value_of_need(need(1.0, cutoff)), weights.value_needed(100));
+        assert_eq!((need(cutoff, cutoff), value_of_need(need(0.0, 0.0))), (NEED_MIN, 0.0));
     }
 
     proptest! {

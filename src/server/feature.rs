@@ -47,6 +47,7 @@
 //!   ([`LABEL_ACCESS`]). It checks for itself that maintenance, a replication factor of five and transfers of its leadership wait for
 //!   this level.
 //! - **5** This level is not released yet, so its content may still change. The replicas of a shard compare their digests.
+//!   The directory holds the settings that limit what promotion costs listeners ([`ALLOCATION`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -122,6 +123,9 @@ pub const RECALLS: u32 = 4;
 
 /// From this level on a full group of listeners overflows into further groups.
 pub const OVERFLOW: u32 = 4;
+
+/// From this level on the directory holds the limits on listener cost, `listener_cap` and `protect_rivals`.
+pub const ALLOCATION: u32 = 5;
 
 /// From this level on the directory holds `promoted_share` and `skip_margin`.
 pub const GUARDRAILS: u32 = 4;

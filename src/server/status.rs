@@ -4,12 +4,14 @@
 //! - `troubles`: what is wrong in sentences, each with the command that comes next. `ailment`: what may be wrong with a
 //!   node that answers.
 //! - [`differences`]: replicas whose books differ.
+//! - `listener_cost`: what promotion costs the listeners of each surface.
 //! - `network`: links between nodes that do not work.
 //! - [`why_not_stop`]: whether a node can be restarted.
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
 
 mod ailment;
 mod digests;
+mod listener_cost;
 pub(crate) mod network;
 mod progress;
 mod restart;
@@ -130,7 +132,9 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let survives = shards.iter().chain([&root]).map(survives).min().unwrap_or(0);
     let (health, verdict) = verdict(seen, &nodes, &shards, &root, survives);
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
-    let (troubles, notes) = (shown.troubles(), shown.notes());
+    let (troubles, mut notes) = (shown.troubles(), shown.notes());
+    let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
+    notes.extend(listener_cost::advice(&listener_costs));
     GetClusterStatusResponse {
         health: health.into(),
         verdict,
@@ -144,6 +148,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         notes,
         backups: Vec::new(),
         collected_ms: seen.now_ms,
+        listener_costs,
     }
 }
 

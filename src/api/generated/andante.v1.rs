@@ -2411,6 +2411,10 @@ pub enum DeliveryCondition {
     Allowance = 23,
     /// The candidates that remain are enough for the plan.
     EnoughTraffic = 24,
+    /// The limit on listener cost leaves the boost high enough. It is checked after TRACK_QUALITY.
+    ListenerCost = 25,
+    /// Enough candidates are outside their slates, and the boost cap can move them in. It is checked after LISTENER_COST.
+    WithinReach = 26,
 }
 impl DeliveryCondition {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2444,6 +2448,8 @@ impl DeliveryCondition {
             Self::MoneyFree => "DELIVERY_CONDITION_MONEY_FREE",
             Self::Allowance => "DELIVERY_CONDITION_ALLOWANCE",
             Self::EnoughTraffic => "DELIVERY_CONDITION_ENOUGH_TRAFFIC",
+            Self::ListenerCost => "DELIVERY_CONDITION_LISTENER_COST",
+            Self::WithinReach => "DELIVERY_CONDITION_WITHIN_REACH",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2474,6 +2480,8 @@ impl DeliveryCondition {
             "DELIVERY_CONDITION_MONEY_FREE" => Some(Self::MoneyFree),
             "DELIVERY_CONDITION_ALLOWANCE" => Some(Self::Allowance),
             "DELIVERY_CONDITION_ENOUGH_TRAFFIC" => Some(Self::EnoughTraffic),
+            "DELIVERY_CONDITION_LISTENER_COST" => Some(Self::ListenerCost),
+            "DELIVERY_CONDITION_WITHIN_REACH" => Some(Self::WithinReach),
             _ => None,
         }
     }
@@ -4788,6 +4796,30 @@ pub struct GetClusterStatusResponse {
     /// When the status was collected, in UTC milliseconds. 0 if the answering node runs a program below feature level 4.
     #[prost(uint64, tag = "12")]
     pub collected_ms: u64,
+    /// The listener cost of each surface that has had requests with `slate_length` or `cutoff` in the last minutes.
+    #[prost(message, repeated, tag = "13")]
+    pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
+}
+/// What promotion has recently cost the listeners of one surface.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SurfaceCost {
+    /// The surface's name.
+    #[prost(string, tag = "1")]
+    pub surface: ::prost::alloc::string::String,
+    /// The number of recent slates. A slate's weight falls to about a third within five minutes.
+    #[prost(double, tag = "2")]
+    pub slates: f64,
+    /// The share of a slate's summed relevance that promotion gives up, averaged over these slates. Every paid offer counts
+    /// as played.
+    #[prost(double, tag = "3")]
+    pub cost: f64,
+    /// The surface's limit on that cost, or 0 if it has none.
+    #[prost(double, tag = "4")]
+    pub limit: f64,
+    /// Whether the limit has lowered the boosts of campaigns lately.
+    #[prost(bool, tag = "5")]
+    pub is_limiting: bool,
 }
 /// One schedule of backups, as its scheduler last reported it.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -5059,6 +5091,24 @@ pub struct ClusterSettings {
     /// is 0. A change does not affect existing campaigns. A value above 0 needs feature level 4.
     #[prost(uint64, tag = "8")]
     pub late_window_ms: u64,
+    /// The highest listener cost of each surface, above 0 and at most 1, or 0 for no limit. Listener cost is the share of a
+    /// slate's summed relevance that promotion gives up, averaged over slates. The limit applies to requests with
+    /// `slate_length` or `cutoff`. This setting and the following ones need feature level 5.
+    #[prost(double, tag = "9")]
+    pub listener_cost_limit: f64,
+    /// Limits for up to 1,024 surfaces, which replace `listener_cost_limit` there. Each is above 0 and at most 1.
+    #[prost(btree_map = "string, double", tag = "10")]
+    pub surface_cost_limits: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        f64,
+    >,
+    /// The most promoted tracks that one listener may have had recently, up to 1,000,000, or 0 for no limit. Callers count
+    /// them in `promoted_recently`.
+    #[prost(uint64, tag = "11")]
+    pub listener_cap: u64,
+    /// Whether promotion leaves the tracks of other running campaigns in their slates. In an update, not set means true.
+    #[prost(bool, optional, tag = "12")]
+    pub protect_rivals: ::core::option::Option<bool>,
 }
 /// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7262,7 +7312,8 @@ pub struct ScoreResponse {
     /// request's candidates. A candidate that no campaign contains has no entry.
     #[prost(message, repeated, tag = "6")]
     pub decisions: ::prost::alloc::vec::Vec<CampaignDecision>,
-    /// With `slots` and `slate_length`, the ids of the tracks to play, best first. It includes all placements.
+    /// With `slots` and `slate_length` but no `cutoff`, the ids of the tracks to play, best first. It includes all
+    /// placements.
     #[prost(string, repeated, tag = "7")]
     pub slate: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

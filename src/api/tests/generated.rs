@@ -182,6 +182,7 @@ const PRINTED: &[&str] = &[
     "OperationStep",
     "RecentCalls",
     "Remark",
+    "SurfaceCost",
     "ReplicaStatus",
     "ShardStatus",
 ];

@@ -20,13 +20,16 @@ const TOKENS_MISSING_MAX: f64 = 0.25;
 const PLACEMENTS_MIN: u64 = 20;
 
 /// The reasons that can block a running campaign, in the order in which a candidate meets them.
-const ORDER: [LostReason; 17] = {
+const ORDER: [LostReason; 20] = {
     use LostReason::*;
     [
         NoTraffic,
         OnlyPreviews,
         RelevanceFloor,
         HeldBack,
+        ListenerCost,
+        Organic,
+        BoostCap,
         FrequencyCap,
         ListenerLimit,
         SharedTrack,
@@ -126,6 +129,11 @@ impl Diagnosis {
             let limit = if candidates >= needed { worst.clamp(LOSS_LARGE, LOSS_SEVERE) } else { LOSS_SEVERE };
             // The assumed billable share of a new campaign is 0.5, which says nothing about its placements.
             stages().filter(|reason| lost_share(*reason) >= limit && worst > LOSS_LARGE).for_each(|r| self.block(r));
+            // The owner cannot see the limit anywhere else, so it is named whenever it makes the difference.
+            let limited = lost_share(LostReason::ListenerCost);
+            if limited >= LOSS_LARGE || reach >= 1.0 - limited {
+                self.block(LostReason::ListenerCost);
+            }
             if candidates < needed || self.blocking == 0 {
                 self.block(LostReason::LittleTraffic);
             }
@@ -255,6 +263,10 @@ mod tests {
             (funnel(100, 13, 13, &[(NoSlot, 40)]), CatchingUp),
             (funnel(100, 5, 5, &[(NoSlot, 15), (SharedTrack, 80)]), SharedTrack),
             (funnel(100_000, 1, 1, &[(FrequencyCap, 250)]), FrequencyCap),
+            (funnel(5, 5, 5, &[(Organic, 50)]), Organic),
+            (funnel(100, 5, 5, &[(BoostCap, 95)]), BoostCap),
+            (funnel(100, 13, 13, &[(BoostCap, 60)]), CatchingUp),
+            (funnel(100, 10, 10, &[(BoostCap, 85), (ListenerCost, 5)]), ListenerCost),
             (funnel(100, 0, 0, &[(ListenerLimit, 100)]), ListenerLimit),
             (funnel(100, 0, 0, &[(NoAllowance, 13)]), NoAllowance),
         ] {
@@ -339,7 +351,7 @@ mod tests {
         #[test]
         fn a_campaign_that_is_behind_always_has_an_explanation(
             (opportunities, offered, claimed) in (0..200u64, 0..50u64, 0..50u64),
-            lost in prop::array::uniform10(prop_oneof![3 => Just(0), 1 => 0..100u64]),
+            lost in prop::array::uniform13(prop_oneof![3 => Just(0), 1 => 0..100u64]),
             (billed, pending, expected_share) in (1.0..4_700.0f64, 0.0..5_000.0f64, 0.0..1.0f64),
         ) {
             let lost: Vec<_> = Losses::new(lost).each().collect();

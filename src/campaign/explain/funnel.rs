@@ -70,7 +70,7 @@ impl Funnel {
 
     /// The candidates that matched the targeting.
     pub(super) fn candidates(&self) -> f64 {
-        f64::from(self.opportunities) + self.lost(LostReason::RelevanceFloor)
+        f64::from(self.opportunities) + self.lost(LostReason::RelevanceFloor) + self.lost(LostReason::Organic)
     }
 
     pub(super) fn needed(&self) -> f64 {
@@ -100,7 +100,11 @@ impl Funnel {
     fn stage(&self, reason: LostReason) -> (f64, f64) {
         let [opportunities, wins, takes] = [self.opportunities, self.wins, self.takes].map(f64::from);
         match reason {
+            LostReason::Organic => (self.lost(reason), opportunities + self.lost(LostReason::RelevanceFloor)),
             LostReason::RelevanceFloor => (self.lost(reason), opportunities),
+            LostReason::BoostCap => {
+                (self.lost(reason), (opportunities - self.lost(LostReason::HeldBack) - self.lost(reason)).max(0.0))
+            }
             LostReason::HeldBack => (self.lost(reason), (opportunities - self.lost(reason)).max(0.0)),
             LostReason::SlateFull => (self.lost(reason), takes),
             LostReason::NotClaimed => {
@@ -124,14 +128,15 @@ impl Funnel {
     /// would fulfil its plan. It is therefore dropped after many losses, if nothing has passed the stage or if the
     /// campaign is behind its plan.
     pub(super) fn placeable_share(&self, is_behind: bool) -> f64 {
-        use LostReason::{HeldBack, NotClaimed, RelevanceFloor, SlateFull};
+        use LostReason::{BoostCap, HeldBack, NotClaimed, Organic, RelevanceFloor, SlateFull};
         let passing = |(lost, passed): (f64, f64)| {
             let is_clear = lost >= LOSSES_MANY && (passed == 0.0 || is_behind);
             let passed = if is_clear { passed } else { passed + ASSUMED_PASSED };
             passed / (lost + passed)
         };
         let contests: f64 = LostReason::CONTESTS.into_iter().map(|reason| self.lost(reason)).sum();
-        let stages = [RelevanceFloor, HeldBack, NotClaimed, SlateFull].map(|reason| self.stage(reason));
+        let stages =
+            [Organic, RelevanceFloor, HeldBack, BoostCap, NotClaimed, SlateFull].map(|reason| self.stage(reason));
         stages.into_iter().chain([(contests, self.wins.into())]).map(passing).product()
     }
 }

@@ -1844,4 +1844,7 @@ pub struct PacingEstimates {
     /// The placements among them (decayed).
     #[prost(double, tag = "25")]
     pub claimed: f64,
+    /// How much the campaign starves, from 0 to 1.
+    #[prost(float, tag = "26")]
+    pub hunger: f32,
 }

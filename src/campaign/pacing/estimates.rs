@@ -51,6 +51,7 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         last_seen_ms: pacer.last_seen_ms,
         offered: pacer.claims.offered,
         claimed: pacer.claims.claimed,
+        hunger: pacer.hunger,
     }
     .encode_to_vec()
 }
@@ -100,6 +101,9 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
     }
     if sound(&[stored.offered, stored.claimed]) {
         pacer.claims = ClaimedShare { offered: stored.offered, claimed: stored.claimed };
+    }
+    if (0.0..=1.0).contains(&stored.hunger) {
+        pacer.hunger = stored.hunger;
     }
     if sound(&[stored.gaps, stored.gaps_logarithms]) {
         pacer.gaps = Ratio { count: stored.gaps, mass: stored.gaps_logarithms };

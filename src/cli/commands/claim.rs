@@ -58,6 +58,9 @@ pub(crate) struct Args {
     /// The number of tracks in the slate. At most the cluster's promoted share of them is placed. Default: no limit.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     slate_size: Option<u32>,
+    /// The promoted tracks that the listener has had recently. They count toward the cluster's listener_cap.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    promoted_recently: Option<u32>,
     #[command(flatten)]
     pub(crate) common: Common,
 }
@@ -82,6 +85,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         measures_lift: args.measures_lift,
         hold_ms: args.hold_ms.unwrap_or(0),
         slate_size: args.slate_size.unwrap_or(0),
+        promoted_recently: args.promoted_recently.unwrap_or(0),
         request_id: new_request_id(),
     };
     let response = args.common.client()?.claim(request).await?;
@@ -113,7 +117,10 @@ fn read_quotes(text: &str) -> Result<Vec<Quoted>, String> {
     for node in document.values()? {
         let offers = member(node, "offers")?.map_or_else(|| Ok(vec![node]), Node::items)?;
         for offer in offers {
-            quoted.push(read_offer(offer)?);
+            // An offer that protects a track has nothing to claim.
+            if !member(offer, "protects")?.is_some_and(Node::is_true) {
+                quoted.push(read_offer(offer)?);
+            }
         }
     }
     Ok(quoted)

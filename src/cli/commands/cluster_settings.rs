@@ -6,8 +6,7 @@ use serde::Serialize;
 
 use crate::shared::{connect::Common, failure::Failure, look, output::Output, typed};
 use andante_api::v1;
-use andante_files::value::decimal;
-use andante_server::settings::{ClusterSetting, ClusterSettings, Currency, Kind, Value};
+use andante_server::settings::{BySurface, ClusterSetting, ClusterSettings, Currency, Kind, Value};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -40,13 +39,38 @@ fn pair(text: &str) -> Result<Change, String> {
         format!("unknown key. The cluster settings are {}", keys.join(", "))
     })?;
     let value = value.trim();
+    let is_none = value.eq_ignore_ascii_case("none");
     let value = match setting.kind {
         Kind::Time(..) | Kind::TimeOrNever(..) => typed::milliseconds(value).map(Value::Whole),
         Kind::Window(_) => typed::late_window(value).map(Value::Whole),
-        Kind::Share => decimal(value).map(Value::Share),
+        Kind::ShareOrNone if is_none => Ok(Value::Share(0.0)),
+        Kind::Share | Kind::ShareOrNone => typed::share(value).map(Value::Share),
+        Kind::BySurface if is_none || value.is_empty() => Ok(Value::BySurface(BySurface::new())),
+        Kind::BySurface => by_surface(value).map(Value::BySurface),
+        Kind::CountOrNone(_) if is_none => Ok(Value::Whole(0)),
+        Kind::CountOrNone(_) => typed::count(value).map(|count| Value::Whole(count.into())),
+        Kind::Switch => match value.to_lowercase().as_str() {
+            "true" | "on" | "yes" | "1" => Ok(Value::Switch(true)),
+            "false" | "off" | "no" | "0" => Ok(Value::Switch(false)),
+            _ => Err(format!("must be true or false, but is {value:?}")),
+        },
         Kind::Currency => Currency::try_from(value.to_owned()).map(Value::Currency).map_err(str::to_owned),
     };
     Ok((setting, value.map_err(|why| format!("{key}: {why}"))?))
+}
+
+/// Reads a list such as `radio:0.02,mix:0.5%`.
+fn by_surface(text: &str) -> Result<BySurface, String> {
+    let mut shares = BySurface::new();
+    for entry in text.split([',', ';']) {
+        let (surface, share) = entry
+            .split_once([':', '='])
+            .ok_or("expected SURFACE:SHARE with a decimal point, such as radio:0.02,mix:0.005")?;
+        if shares.insert(surface.trim().to_owned(), typed::share(share.trim())?).is_some() {
+            return Err(format!("the surface {} is given twice", surface.trim()));
+        }
+    }
+    Ok(shares)
 }
 
 #[derive(Debug, Serialize)]
@@ -65,9 +89,9 @@ impl Shown {
 
     /// With the settings after a change.
     fn with(self, set: &[Change]) -> anyhow::Result<Self> {
-        let mut then = self.settings;
+        let mut then = self.settings.clone();
         for (setting, value) in set {
-            setting.set(&mut then, *value);
+            setting.set(&mut then, value.clone());
         }
         let problems = then.problems();
         if !problems.is_empty() {
@@ -110,7 +134,7 @@ fn change(set: &[Change], etag: String) -> anyhow::Result<Option<v1::UpdateClust
             return Err(Failure::usage(format!("--set: {} is given twice", setting.name)).into());
         }
         paths.push(setting.name.to_owned());
-        setting.set(&mut new, *value);
+        setting.set(&mut new, value.clone());
     }
     Ok(Some(v1::UpdateClusterSettingsRequest {
         settings: Some(new.into()),
@@ -121,12 +145,19 @@ fn change(set: &[Change], etag: String) -> anyhow::Result<Option<v1::UpdateClust
 
 fn describe(shown: &Shown) -> String {
     let mut table = look::table(["setting", "value", "meaning"]);
+    let after = shown.would_be.as_ref().unwrap_or(&shown.settings);
     for setting in ClusterSettings::TABLE {
-        let (value, then) = (setting.get(&shown.settings), setting.get(&shown.would_be.unwrap_or(shown.settings)));
+        let (value, then) = (setting.get(&shown.settings), setting.get(after));
         let value = if value == then { value.to_string() } else { format!("{value}, would be {then}") };
         table.add_row([setting.name, &value, setting.meaning]);
     }
-    table.to_string()
+    if after.listener_cost_limit > 0.0 {
+        return table.to_string();
+    }
+    format!(
+        "{table}\n\nThe cluster has no limit on what promotion costs listeners. Try one on your own traffic with `andante market \
+         --replay`, and set it with `--set listener_cost_limit=0.01`."
+    )
 }
 
 #[cfg(test)]
@@ -155,6 +186,19 @@ mod tests {
             assert_eq!(read(text), Ok(("heal_after_ms", Value::Whole(9_000))), "{text}");
         }
         assert_eq!(read("promoted_share=0,2"), Ok(("promoted_share", Value::Share(0.2))));
+        for (text, value) in [
+            ("listener_cost_limit=1 %", Value::Share(0.01)),
+            ("listener_cost_limit=none", Value::Share(0.0)),
+            (
+                "surface_cost_limits=mix:0.5%, radio:0.02",
+                Value::BySurface([("mix".into(), 0.005), ("radio".into(), 0.02)].into()),
+            ),
+            ("surface_cost_limits=none", Value::BySurface(BySurface::new())),
+            ("listener_cap=20", Value::Whole(20)),
+            ("protect_rivals=off", Value::Switch(false)),
+        ] {
+            assert_eq!(read(text).map(|(_, value)| value), Ok(value), "{text}");
+        }
     }
 
     #[test]
@@ -165,6 +209,9 @@ mod tests {
             ("settings.tick_ms=5", "unknown key"),
             ("skew_margin_ms=soon", "skew_margin_ms: \"soon\" is not a whole number"),
             ("currency=€", "currency: must be a code of three letters"),
+            ("surface_cost_limits=radio:0,02", "with a decimal point"),
+            ("surface_cost_limits=mix:0.1,mix:0.2", "mix is given twice"),
+            ("protect_rivals=maybe", "must be true or false"),
             ("skew_margin_ms=-1", "skew_margin_ms: "),
         ] {
             let error = pair(text).expect_err("is wrong");
@@ -198,6 +245,8 @@ mod tests {
             skip_margin: None,
             currency: "EUR".into(),
             late_window_ms: 86_400_000,
+            surface_cost_limits: [("mix".into(), 0.02)].into(),
+            ..Default::default()
         };
         let shown = Shown::new(Some(settings), "7".into());
         let text = describe(&shown);
@@ -205,7 +254,8 @@ mod tests {
         let json = serde_json::to_value(&shown).expect("serializes");
         let expected = serde_json::json!({
             "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
-            "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7"
+            "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7",
+            "listener_cost_limit": 0.0, "surface_cost_limits": {"mix": 0.02}, "listener_cap": 0, "protect_rivals": true
         });
         assert_eq!(json, expected);
     }

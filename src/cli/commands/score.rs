@@ -23,7 +23,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Options of `andante score`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers --slate-length 1
   andante score --listener anna --market SE --candidate nl-01:0.9 --offers --explain
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --slots 1
   andante score --file request.json --json")]
@@ -64,7 +64,24 @@ pub(crate) struct Args {
     /// outcome`. Default: 0.
     #[arg(long)]
     slots: Option<u32>,
-    /// The number of tracks that you will play. At most the cluster's promoted share of them gets an offer or a slot.
+    /// The number of tracks that you will play. Campaigns then bid only to move tracks into that slate, and with --slots
+    /// the reply has the finished slate.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    slate_length: Option<u32>,
+    /// The lowest relevance in the slate that your own rules build without promotion. Default: the slate has the most
+    /// relevant candidates.
+    #[arg(long, value_name = "RELEVANCE", value_parser = value::decimal)]
+    cutoff: Option<f64>,
+    /// Do not promote the candidates down to this rank, because the listener would soon hear them anyway.
+    #[arg(long, value_name = "RANK", value_parser = typed::count)]
+    organic_depth: Option<u32>,
+    /// The promoted tracks that the listener has had recently. They count toward the cluster's listener_cap.
+    #[arg(long, value_name = "N", value_parser = typed::count)]
+    promoted_recently: Option<u32>,
+    /// Tracks that the listener has skipped. They are not promoted.
+    #[arg(long = "skipped", value_name = "TRACK,...", value_delimiter = ',')]
+    skipped_track_ids: Vec<String>,
+    /// The number of tracks to which the cluster's promoted share applies, without the other effects of --slate-length.
     /// Default: the share applies to the candidates.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     slate_size: Option<u32>,
@@ -126,6 +143,13 @@ impl Args {
         }
         request.slots = self.slots.unwrap_or(request.slots);
         request.slate_size = self.slate_size.unwrap_or(request.slate_size);
+        request.slate_length = self.slate_length.unwrap_or(request.slate_length);
+        request.cutoff = self.cutoff.unwrap_or(request.cutoff);
+        request.organic_depth = self.organic_depth.unwrap_or(request.organic_depth);
+        request.promoted_recently = self.promoted_recently.unwrap_or(request.promoted_recently);
+        if !self.skipped_track_ids.is_empty() {
+            request.skipped_track_ids = self.skipped_track_ids.iter().map(|track| value::clean(track)).collect();
+        }
         request.hold_ms = self.hold_ms.unwrap_or(request.hold_ms);
         Ok(completed(request))
     }

@@ -1,7 +1,10 @@
 //! The state of nodes and shards in words.
 
-use super::{look::counted, time};
-use andante_api::v1::{Cordon, NodeStatus, ReplicaStatus, ShardStatus};
+use super::{
+    look::{counted, percent},
+    time,
+};
+use andante_api::v1::{Cordon, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
 use andante_server::{operation::because, status::by};
 
 /// How one node reaches another.
@@ -44,6 +47,16 @@ pub(crate) fn cordoned(cordon: &Cordon) -> String {
     let until = if cordon.until_ms == 0 { String::new() } else { format!(" until {}", time::show(cordon.until_ms)) };
     let state = if cordon.maintenance { "put into maintenance" } else { "cordoned" };
     format!("{state} by {}{until}{}", by(&cordon.owner), because(&cordon.reason))
+}
+
+/// A surface's name, its listener cost, its limit, and the effect of that limit.
+pub(crate) fn listener_cost(surface: &SurfaceCost) -> [String; 4] {
+    let (limit, effect) = match (surface.limit > 0.0, surface.is_limiting) {
+        (false, _) => ("none".to_owned(), ""),
+        (true, false) => (percent::<2>(surface.limit), "not reached"),
+        (true, true) => (percent::<2>(surface.limit), "lowers boosts"),
+    };
+    [surface.surface.clone(), percent::<2>(surface.cost), limit, effect.to_owned()]
 }
 
 pub(crate) fn leader(shard: &ShardStatus) -> String {

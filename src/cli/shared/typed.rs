@@ -125,6 +125,14 @@ pub(crate) fn count(typed: &str) -> Result<u32, String> {
     u32::try_from(value::whole(typed)?).map_err(|_| format!("{typed:?} is too large"))
 }
 
+/// A share such as `0.01` or `1 %`.
+pub(crate) fn share(typed: &str) -> Result<f64, String> {
+    match typed.trim_end().strip_suffix('%') {
+        Some(percent) => value::decimal(percent.trim_end()).map(|percent| percent / 100.0),
+        None => value::decimal(typed),
+    }
+}
+
 /// The entries of an option for a list: separated by commas, or the option repeated, each once. `None`: it was not
 /// given.
 pub(crate) fn list(option: &str, typed: &[String]) -> Result<Option<Vec<String>>, Failure> {

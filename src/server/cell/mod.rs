@@ -5,6 +5,7 @@
 //! | type | job | used by |
 //! |---|---|---|
 //! | [`Cell::bid`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
+//! | [`Cell::bid_for_slate`], [`Cell::conclude`] | Bid one boost, and learn the boost that was needed. | the router |
 //! | [`Cell::claim`] | Issue a token for a quote. | the router |
 //! | [`Funds`] | Know whether the campaign has money left. | `apply`, the exchange |
 //! | [`Tokens`] | Track the holder and its allowance, and return unissued tokens. | the actor, its supervisor |
@@ -17,6 +18,7 @@
 //! working actor. When the actor dies, its guard seals the cell. When it leaves a message unanswered for two ticks, the
 //! cell suspends itself. The score path takes a lock only for the frequency cap and for the first request after a step.
 
+mod auction;
 mod block;
 mod claiming;
 mod follower;
@@ -43,6 +45,7 @@ use parking_lot::Mutex;
 pub use andante_campaign::token::track_key;
 
 pub use self::{
+    auction::{SlateBid, SlateTerms, Standing},
     block::{Block, Granted},
     claiming::{ClaimRefused, WaitingClaim},
     follower::Follower,

@@ -2,15 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Cell, CellSettings, HolderState};
+use super::{Cell, CellSettings, HolderState, View};
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     explain::LostReason,
     guardrails::Capped,
-    markets::served_as,
     merge::chance,
     score::{Intent, Verdict, bounded, scattered},
-    token::is_same_surface,
 };
 
 /// The parts of a score request that are the same for all its candidates.
@@ -45,7 +43,7 @@ impl ScoreQuery {
 
     /// A random number from 0 to 1 that depends on the request and on both arguments.
     #[inline]
-    fn random(&self, salt: u64, track: u64) -> f64 {
+    pub(super) fn random(&self, salt: u64, track: u64) -> f64 {
         chance(self.seed ^ track, salt) as f64 / 2f64.powi(64)
     }
 }
@@ -94,6 +92,17 @@ pub enum OffTarget {
     Surface,
 }
 
+/// Why a campaign does not promote a candidate: the loss that its cell counts, and the decision that callers see.
+pub(super) type Refusal = (Option<LostReason>, DecisionReason);
+
+impl View {
+    /// The higher of the campaign's two relevance floors, on the scale of this request.
+    #[inline]
+    pub(super) fn floor(&self, query: &ScoreQuery) -> f64 {
+        self.weights.relevance_floor.max(self.settings.relative_floor * query.typical_relevance)
+    }
+}
+
 impl Cell {
     /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
     /// because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
@@ -110,76 +119,119 @@ impl Cell {
         is_dry_run: bool,
     ) -> Result<Bid, DecisionReason> {
         let view = self.view.load();
-        let settings = &*view.settings;
-        self.check_targeting(query, track, settings)?;
-        let is_leader = self.shard.hosts_actors();
-        let quarantined = self.state() == HolderState::Quarantined;
-        // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
-        if !(is_dry_run || (quarantined && is_leader)) {
-            self.schedule().wake();
+        let (quality, is_held_back) = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let (value, price_micros) = (quality * query.value(self.key, track, relevance), view.settings.price_micros);
+        self.count_opportunity(query, (value, is_held_back), price_micros, is_dry_run);
+        if is_held_back {
+            return Err(self.refuse(query, (Some(LostReason::HeldBack), DecisionReason::HeldBack)));
         }
-        if quarantined {
-            return Err(DecisionReason::NoAllowance);
-        }
-        let is_preview = query.intent == Intent::Preview;
-        let lost = |lost: LostReason, reason: DecisionReason| {
-            if !is_preview {
-                self.traffic().lost(lost);
-            }
-            Err(reason)
-        };
-        let price_micros = settings.price_micros;
-        let quality = view.qualities.get(track);
-        let is_disliked = quality.is_held_back(query.skip_margin);
-        let is_held_back = is_disliked && query.random(!self.key, track) >= view.weights.probe_chance;
-        // The few candidates that a disliked track keeps must be able to win, so that it can recover.
-        let factor = if is_disliked { 1.0 } else { quality.factor.into() };
-        let value = factor * query.value(self.key, track, relevance);
         let verdict = view.weights.for_intent(query.intent).evaluate(relevance, value, price_micros);
-        if verdict == Verdict::BelowFloor || relevance < settings.relative_floor * query.typical_relevance {
+        let Verdict::Promote(score) = verdict else { return Err(self.why_paced(query)) };
+        self.check_delivery(query, &view).map_err(|refusal| self.refuse(query, refusal))?;
+        Ok(Bid { score, price_micros })
+    }
+
+    /// Checks that a candidate is an opportunity. Returns its track's quality, and whether the track is held back.
+    #[inline]
+    pub(super) fn admit(
+        &self,
+        query: &ScoreQuery,
+        view: &View,
+        (track, relevance): (u64, f64),
+        is_dry_run: bool,
+    ) -> Result<(f64, bool), DecisionReason> {
+        self.wake_for(query, view, track, is_dry_run)?;
+        if relevance.is_nan() || relevance < view.floor(query) {
             let reason =
                 if relevance.is_nan() { DecisionReason::InvalidRelevance } else { DecisionReason::RelevanceFloor };
-            return lost(LostReason::RelevanceFloor, reason);
+            return Err(self.refuse(query, (Some(LostReason::RelevanceFloor), reason)));
         }
-        if is_preview {
+        let quality = view.qualities.get(track);
+        if quality.is_held_back(query.skip_margin) {
+            // The few candidates that a disliked track keeps must be able to win, so that it can recover.
+            return Ok((1.0, query.random(!self.key, track) >= view.weights.probe_chance));
+        }
+        Ok((quality.factor.into(), false))
+    }
+
+    /// Checks the targeting, and has the next tick look at what the cell counts for this request.
+    #[inline]
+    pub(super) fn wake_for(
+        &self,
+        query: &ScoreQuery,
+        view: &View,
+        track: u64,
+        is_dry_run: bool,
+    ) -> Result<(), DecisionReason> {
+        self.check_targeting(query, track, &view.settings)?;
+        let quarantined = self.state() == HolderState::Quarantined;
+        // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
+        if !(is_dry_run || (quarantined && self.shard.hosts_actors())) {
+            self.schedule().wake();
+        }
+        if quarantined { Err(DecisionReason::NoAllowance) } else { Ok(()) }
+    }
+
+    /// Counts an opportunity of this value. The pacer does not plan to buy one that `is_closed`.
+    #[inline]
+    pub(super) fn count_opportunity(
+        &self,
+        query: &ScoreQuery,
+        (value, is_closed): (f64, bool),
+        price_micros: u64,
+        is_dry_run: bool,
+    ) {
+        if query.intent == Intent::Preview {
             if !is_dry_run {
-                self.traffic().preview(if is_held_back { 0.0 } else { value }, price_micros);
+                self.traffic().preview(if is_closed { 0.0 } else { value }, price_micros);
             }
-        } else if self.traffic().opportunity(value, is_held_back, price_micros) == self.schedule().step_threshold() {
+        } else if self.traffic().opportunity(value, is_closed, price_micros) == self.schedule().step_threshold() {
             self.schedule().wake_now();
         }
-        if is_held_back {
-            return lost(LostReason::HeldBack, DecisionReason::HeldBack);
+    }
+
+    /// Counts the loss, unless the request is a preview, and returns the decision.
+    #[inline]
+    pub(super) fn refuse(&self, query: &ScoreQuery, (lost, reason): Refusal) -> DecisionReason {
+        if let Some(lost) = lost.filter(|_| query.intent != Intent::Preview) {
+            self.traffic().lost(lost);
         }
-        let paced = || if self.is_capped(query.now_ms) { DecisionReason::DailyCap } else { DecisionReason::Pacing };
-        let Verdict::Promote(score) = verdict else { return Err(paced()) };
+        reason
+    }
+
+    #[inline]
+    pub(super) fn why_paced(&self, query: &ScoreQuery) -> DecisionReason {
+        if self.is_capped(query.now_ms) { DecisionReason::DailyCap } else { DecisionReason::Pacing }
+    }
+
+    /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens.
+    #[inline]
+    pub(super) fn check_delivery(&self, query: &ScoreQuery, view: &View) -> Result<(), Refusal> {
         if !view.weights.throttle.allows(self.traffic().wins(), query.now_ms) {
-            return Err(paced());
+            return Err((None, self.why_paced(query)));
         }
-        if settings.frequency.cap > 0
-            && let Err(capped) = self.frequency_cap().check(query)
-        {
-            return match capped {
-                Capped::Listener => lost(LostReason::FrequencyCap, DecisionReason::FrequencyCap),
-                Capped::Full => lost(LostReason::ListenerLimit, DecisionReason::ListenerLimit),
-            };
+        if view.settings.frequency.cap > 0 {
+            self.frequency_cap().check(query).map_err(|capped| match capped {
+                Capped::Listener => (Some(LostReason::FrequencyCap), DecisionReason::FrequencyCap),
+                Capped::Full => (Some(LostReason::ListenerLimit), DecisionReason::ListenerLimit),
+            })?;
         }
         let can_get_token = || {
-            let at_leader = !is_leader && self.follower().leader_has_tokens();
+            let at_leader = !self.shard.hosts_actors() && self.follower().leader_has_tokens();
             match query.intent {
                 Intent::Slots => at_leader,
                 _ => !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query)),
             }
         };
         if self.tokens().can_issue(query.monotonic_ms) || can_get_token() {
-            return Ok(Bid { score, price_micros });
+            return Ok(());
         }
         let reason = match (self.funds.is_nothing_free(), self.is_capped(query.now_ms)) {
             (true, _) => DecisionReason::BudgetReserved,
             (false, true) => DecisionReason::DailyCap,
             (false, false) => DecisionReason::NoAllowance,
         };
-        lost(LostReason::NoAllowance, reason)
+        Err((Some(LostReason::NoAllowance), reason))
     }
 
     #[inline]
@@ -187,15 +239,14 @@ impl Cell {
         if !settings.delivers(query.now_ms) {
             return Err(if settings.active { DecisionReason::OutsideFlight } else { DecisionReason::NotActive });
         }
-        let in_market = settings.markets.is_empty() || settings.markets.binary_search(&served_as(query.market)).is_ok();
-        let on_surface = settings.surfaces.is_empty()
-            || settings.surfaces.iter().any(|surface| is_same_surface(*surface, query.surface));
-        if !in_market || !on_surface {
+        if let Some(off_target) = settings.off_target(query.market, query.surface) {
             if query.intent != Intent::Preview {
-                let off_target = if in_market { OffTarget::Surface } else { OffTarget::Market(query.market) };
                 self.sample_off_target(off_target, query.now_ms);
             }
-            return Err(if in_market { DecisionReason::OtherSurface } else { DecisionReason::OtherMarket });
+            return Err(match off_target {
+                OffTarget::Market(_) => DecisionReason::OtherMarket,
+                OffTarget::Surface => DecisionReason::OtherSurface,
+            });
         }
         if settings.tracks.binary_search(&track).is_err() {
             return Err(DecisionReason::Unspecified);
@@ -207,8 +258,7 @@ impl Cell {
     pub(crate) fn relevance_needed(&self, query: &ScoreQuery, track: u64) -> f64 {
         let view = self.view.load();
         let value = view.weights.for_intent(query.intent).value_needed(view.settings.price_micros);
-        let multiple = (value / f64::from(view.qualities.get(track).factor)).max(view.settings.relative_floor);
-        (multiple * query.typical_relevance).max(view.weights.relevance_floor)
+        (value / f64::from(view.qualities.get(track).factor) * query.typical_relevance).max(view.floor(query))
     }
 
     /// The score that a candidate of this request would get without the random factor.

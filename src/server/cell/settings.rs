@@ -2,6 +2,8 @@
 
 use andante_campaign::{book::CampaignState, guardrails::FrequencyLimit, markets::served_as, proto::State, token};
 
+use super::OffTarget;
+
 /// Settings of a campaign, in the form that the score path reads.
 #[derive(Debug)]
 pub struct CellSettings {
@@ -65,6 +67,16 @@ impl CellSettings {
     /// A price of this campaign as money.
     pub(crate) fn money(&self, price_micros: u64) -> u64 {
         if self.counts_plays { 0 } else { price_micros }
+    }
+
+    /// The part of the targeting that a request from this market and surface does not match.
+    #[inline]
+    pub(super) fn off_target(&self, market: [u8; 2], surface: u64) -> Option<OffTarget> {
+        if !self.markets.is_empty() && self.markets.binary_search(&served_as(market)).is_err() {
+            return Some(OffTarget::Market(market));
+        }
+        let is_targeted = self.surfaces.iter().any(|targeted| token::is_same_surface(*targeted, surface));
+        (!self.surfaces.is_empty() && !is_targeted).then_some(OffTarget::Surface)
     }
 
     pub(super) fn flight_ms(&self) -> u64 {

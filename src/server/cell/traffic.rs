@@ -38,11 +38,11 @@ fn add_f64(bits: &AtomicU64, x: f64) {
 
 impl Traffic {
     /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for offers or slots.
-    /// Returns how many there are since the previous step. If its track is held back, it is sampled with a value of 0,
-    /// so that the pacer does not plan to buy it.
-    pub(crate) fn opportunity(&self, value: f64, is_held_back: bool, price_micros: u64) -> u64 {
+    /// Returns how many there are since the previous step. If it `is_closed`, as for a track that is held back, it is
+    /// sampled with a value of 0, so that the pacer does not plan to buy it.
+    pub(crate) fn opportunity(&self, value: f64, is_closed: bool, price_micros: u64) -> u64 {
         let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
-        self.sample(before, if is_held_back { 0.0 } else { value }, price_micros);
+        self.sample(before, if is_closed { 0.0 } else { value }, price_micros);
         add_f64(&self.value_sum_bits, value);
         self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
         before + 1

@@ -13,7 +13,7 @@ use andante_campaign::{
 };
 
 /// Lost placements that cells count, with their fields.
-fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 9] {
+fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 12] {
     [
         (LostReason::NoSlot, &mut seen.lost_slots),
         (LostReason::SharedTrack, &mut seen.lost_tracks),
@@ -24,6 +24,9 @@ fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 9] {
         (LostReason::HeldBack, &mut seen.lost_held_back),
         (LostReason::ListenerLimit, &mut seen.lost_listener_limit),
         (LostReason::SlateFull, &mut seen.lost_slates),
+        (LostReason::Organic, &mut seen.lost_organic),
+        (LostReason::BoostCap, &mut seen.lost_boost_cap),
+        (LostReason::ListenerCost, &mut seen.lost_listener_cost),
     ]
 }
 

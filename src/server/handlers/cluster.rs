@@ -68,7 +68,7 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
             let (changes, revision) = changes(request).map_err(ApiError::Invalid)?;
             let change = |settings: &mut ClusterSettings| {
                 for (setting, value) in &changes {
-                    setting.set(settings, *value);
+                    setting.set(settings, value.clone());
                 }
             };
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;

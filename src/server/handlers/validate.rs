@@ -72,6 +72,7 @@ pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
     bad.bytes("model", model, 0, MODEL_BYTES_MAX);
     bad.check(*arm <= ARM_MAX, || "arm".into(), || format!("must be at most {ARM_MAX}, but is {arm}"));
     let count = check_candidates(&mut bad, call);
+    check_slate(&mut bad, &call.fields);
     let why = "can't be combined with `offers` or `slots`, because a dry run is a preview";
     bad.check(!call.fields.dry_run || (!*offers && *slots == 0), || "dry_run".into(), || why.into());
     if *offers {
@@ -87,6 +88,17 @@ pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
         );
     }
     bad.finish()
+}
+
+fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
+    let (length, skipped) = (request.slate_length as usize, request.skipped_track_ids.len());
+    for (field, count, unit) in [("slate_length", length, "be"), ("skipped_track_ids", skipped, "have")] {
+        let why = || format!("must {unit} at most {CANDIDATES_MAX} tracks, and not {count}");
+        bad.check(count <= CANDIDATES_MAX, || field.into(), why);
+    }
+    let cutoff = request.cutoff;
+    let why = || format!("must be a relevance from 0 to 1,000,000, but is {cutoff}");
+    bad.check((0.0..=andante_campaign::limits::RELEVANCE_MAX).contains(&cutoff), || "cutoff".into(), why);
 }
 
 /// Checks the candidates in either form, and returns their number. Any relevance is valid here, because the router
@@ -329,6 +341,10 @@ mod tests {
             ("listener_id", |r| r.listener_id = "x".repeat(129)),
             ("surface", |r| r.surface = String::new()),
             ("surface", |r| r.surface = "Radio".into()),
+            ("slate_length", |r| r.slate_length = 501),
+            ("cutoff", |r| r.cutoff = f64::NAN),
+            ("cutoff", |r| r.cutoff = -0.5),
+            ("skipped_track_ids", |r| r.skipped_track_ids = vec!["a".into(); 501]),
             ("market", |r| r.market = "se".into()),
             ("market", |r| r.market = "SWE".into()),
             ("market", |r| r.market = String::new()),

@@ -1,8 +1,8 @@
 //! Everything a node counts, for Prometheus. The table in `deploy/metrics.md` is printed from here.
 //!
 //! One [`Metrics`] per node, made at start and shared by `Arc`. All fields count without locks unless their doc says
-//! otherwise. Labels have few values, all known beforehand, except for the ids of nodes and, bounded, campaigns
-//! ([`Metrics::set_campaign_stranded`]).
+//! otherwise. Labels have few values, all known beforehand, except for the ids of nodes and, bounded, surfaces and
+//! campaigns ([`Metrics::set_campaign_stranded`]).
 
 mod exposition;
 mod histogram;
@@ -28,18 +28,21 @@ pub use registrar::Description;
 pub use rpc::{RpcGuard, RpcMetrics, code_name};
 pub use transport::TransportMetrics;
 
-use self::registrar::{CounterBy, GaugeBy, Registrar};
-use crate::settings::{ClusterSetting, ClusterSettings, Kind, Value};
+use self::registrar::{CounterBy, GaugeBy, Registrar, ShareBy};
+use crate::{
+    records::SurfaceCost,
+    settings::{ClusterSetting, ClusterSettings, Kind, Value},
+};
 use andante_api::v1;
 use andante_campaign::proto;
 
 /// Campaigns whose stranded money is shown one by one: enough to act on, few enough for every scrape.
 pub const TOP_STRANDED: usize = 20;
 
-/// The gauge of a cluster setting. Times are printed as whole numbers.
+/// The gauge of a cluster setting.
 #[derive(Debug)]
 enum SettingGauge {
-    Time(Gauge),
+    Whole(Gauge),
     Share(Gauge<f64, std::sync::atomic::AtomicU64>),
 }
 
@@ -63,6 +66,8 @@ macro_rules! metrics {
             cluster_settings: Vec<Option<SettingGauge>>,
             /// Campaigns in `campaign_stranded_micros`.
             stranded_campaigns: Mutex<Vec<String>>,
+            /// The surfaces in the metrics of listener cost.
+            surfaces: Mutex<Vec<String>>,
             /// The readers in the metrics of the feed.
             feed_readers: Mutex<Vec<String>>,
         }
@@ -80,13 +85,16 @@ macro_rules! metrics {
                         .iter()
                         .map(|&ClusterSetting { name, meaning, kind, .. }| match kind {
                             Kind::Time(..) | Kind::TimeOrNever(..) | Kind::Window(_) => {
-                                Some(SettingGauge::Time(registrar.add(name.trim_end_matches("_ms"), "ms", meaning)))
+                                Some(SettingGauge::Whole(registrar.add(name.trim_end_matches("_ms"), "ms", meaning)))
                             }
-                            Kind::Share => Some(SettingGauge::Share(registrar.add(name, "ratio", meaning))),
-                            Kind::Currency => None,
+                            Kind::CountOrNone(_) => Some(SettingGauge::Whole(registrar.add(name, "count", meaning))),
+                            Kind::Switch => Some(SettingGauge::Whole(registrar.add(name, "bool", meaning))),
+                            Kind::Share | Kind::ShareOrNone => Some(SettingGauge::Share(registrar.add(name, "ratio", meaning))),
+                            Kind::BySurface | Kind::Currency => None,
                         })
                         .collect(),
                     stranded_campaigns: Mutex::default(),
+                    surfaces: Mutex::default(),
                     feed_readers: Mutex::default(),
                     registry: registrar.registry,
                     descriptions: registrar.descriptions,
@@ -122,6 +130,14 @@ metrics! {
         "Times a winning campaign had no token available, so the next best candidate was tried";
     missing_shards: CounterBy<v1::MissingReason> = "score_missing", "shards",
         "Shards that did not answer a score request, by reason";
+    listener_cost: ShareBy<String> = "listener_cost", "ratio",
+        "Share of a slate's relevance that promotion gives up, by surface. It is a mean over about five minutes";
+    recent_slates: ShareBy<String> = "listener_cost_recent", "slates",
+        "Slates behind that mean, by surface. Use them to weight the nodes";
+    surface_limit: ShareBy<String> = "surface_cost_limit", "ratio",
+        "Limit on the listener cost, by surface. It is 0 without a limit";
+    boost_ceiling: ShareBy<String> = "boost_ceiling", "ratio",
+        "Highest boost at the usual price, by surface. It is 0 unless the limit lowers boosts";
 
     outcomes: CounterBy<v1::OutcomeStatus> = "outcome", "events",
         "Outcome events answered, by status";
@@ -305,8 +321,9 @@ impl Metrics {
     pub fn set_cluster_settings(&self, settings: &ClusterSettings) {
         for (gauge, setting) in self.cluster_settings.iter().zip(ClusterSettings::TABLE) {
             match (gauge, setting.get(settings)) {
-                (Some(SettingGauge::Time(gauge)), Value::Whole(ms)) => _ = gauge.set(ms.cast_signed()),
+                (Some(SettingGauge::Whole(gauge)), Value::Whole(whole)) => _ = gauge.set(whole.cast_signed()),
                 (Some(SettingGauge::Share(gauge)), Value::Share(share)) => _ = gauge.set(share),
+                (Some(SettingGauge::Whole(gauge)), Value::Switch(is_on)) => _ = gauge.set(is_on.into()),
                 _ => {}
             }
         }
@@ -337,6 +354,21 @@ impl Metrics {
             self.campaign_stranded_micros.get_or_create(&[("campaign", name.clone())]).set(gauge_value(*micros));
         }
         *shown = top.iter().map(|(name, _)| name.clone()).collect();
+    }
+
+    /// Shows the listener cost of these surfaces, which are sorted by name, and of no others.
+    pub(crate) fn set_listener_costs(&self, costs: &[SurfaceCost]) {
+        let mut shown = self.surfaces.lock();
+        let gauges = [&self.listener_cost, &self.recent_slates, &self.surface_limit, &self.boost_ceiling];
+        for name in shown.drain(..).filter(|old| costs.binary_search_by(|new| new.surface.cmp(old)).is_err()) {
+            gauges.iter().for_each(|gauges| _ = gauges.remove(&[("surface", name.clone())]));
+        }
+        for SurfaceCost { surface, slates, cost, limit, ceiling } in costs {
+            for (gauges, value) in gauges.iter().zip([cost, slates, limit, ceiling]) {
+                gauges.get_or_create(&[("surface", surface.clone())]).set(*value);
+            }
+            shown.push(surface.clone());
+        }
     }
 
     /// Shows the lag in seconds and the dropped rows of these readers of the feed, and of no others.

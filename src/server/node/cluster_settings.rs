@@ -121,10 +121,10 @@ pub(super) async fn load_or_create(
     configured: ClusterSettings,
     deadline: Instant,
 ) -> anyhow::Result<VersionedSettings> {
-    if let Some(there) = found(&host.directory().borrow(), configured)? {
+    if let Some(there) = found(&host.directory().borrow(), configured.clone())? {
         return Ok(there);
     }
-    let revision = match host.put_setting(SETTING, Some(encode(configured).into()), Some(0), deadline).await {
+    let revision = match host.put_setting(SETTING, Some(encode(configured.clone()).into()), Some(0), deadline).await {
         // Another node was first: its settings count.
         Ok(revision) | Err(SettingError::Mismatch { revision }) => revision,
         Err(error) => return Err(error).context("the cluster's settings could not be stored"),
@@ -211,7 +211,7 @@ pub(super) fn apply(
     directory: &Directory,
 ) {
     match found(directory, in_force.get()) {
-        Ok(Some(there)) if in_force.advance(there) => {
+        Ok(Some(there)) if in_force.advance(there.clone()) => {
             tracing::info!(settings = ?there.settings, "the cluster's settings have changed");
             // Another task may have applied newer ones meanwhile.
             let in_force = in_force.get();
@@ -239,9 +239,10 @@ pub(super) async fn change(
 ) -> Result<VersionedSettings, SettingsChangeError> {
     let changed = directory_setting::change(host, SETTING, deadline, |directory| {
         let level = directory.cluster.as_ref().map_or(0, |cluster| cluster.feature_level);
-        let there = find(directory, own).map_err(|error| SettingsChangeError::Unusable(format!("{error:#}")))?;
+        let there =
+            find(directory, own.clone()).map_err(|error| SettingsChangeError::Unusable(format!("{error:#}")))?;
         let changed = changed(there, level, &change, expected_revision)?;
-        Ok::<_, SettingsChangeError>((encode(changed), changed))
+        Ok::<_, SettingsChangeError>((encode(changed.clone()), changed))
     });
     let (settings, revision) = changed.await?;
     Ok(VersionedSettings { settings, revision })
@@ -258,7 +259,7 @@ fn changed(
         return Err(SettingsChangeError::FeatureLevel { level, needed: CLUSTER_SETTINGS });
     }
     let there = there.ok_or_else(|| SettingsChangeError::Unusable("there are none".into()))?;
-    let mut settings = there.settings;
+    let mut settings = there.settings.clone();
     change(&mut settings);
     let problems = settings.problems();
     if !problems.is_empty() {
@@ -290,6 +291,10 @@ mod tests {
             promoted_share: 1.0,
             skip_margin: 0.3,
             currency: crate::settings::Currency::UNNAMED,
+            listener_cost_limit: 0.0,
+            surface_cost_limits: crate::settings::BySurface::new(),
+            listener_cap: 0,
+            protect_rivals: true,
         },
         revision: 7,
     };
@@ -311,12 +316,16 @@ mod tests {
             promoted_share: 0.2,
             skip_margin: 0.5,
             currency: "sek".to_owned().try_into().expect("a currency"),
+            listener_cost_limit: 0.01,
+            surface_cost_limits: [("radio".into(), 0.02)].into(),
+            listener_cap: 20,
+            protect_rivals: false,
         };
-        let versioned = VersionedSettings { settings, revision: 7 };
-        assert_eq!(find(&holding(encode(settings)), DEFAULT.settings).expect("decodes"), Some(versioned));
+        let versioned = VersionedSettings { settings: settings.clone(), revision: 7 };
+        assert_eq!(find(&holding(encode(settings.clone())), DEFAULT.settings).expect("decodes"), Some(versioned));
 
         // No program of this level writes such values.
-        let beyond = encode(ClusterSettings { skew_margin_ms: 60_001, ..settings });
+        let beyond = encode(ClusterSettings { skew_margin_ms: 60_001, ..settings.clone() });
         for (bad, why) in [(beyond, "skew_margin_ms"), (Vec::new(), "skew_margin_ms"), (vec![0xff], "varint")] {
             let error = format!("{:#}", found(&holding(bad), DEFAULT.settings).expect_err("can't be used"));
             assert!(error.contains("can't be used") && error.contains(why), "{error}");
@@ -337,13 +346,18 @@ mod tests {
             ..ClusterSettings::default()
         };
         let currency = "SEK".to_owned().try_into().expect("a currency");
-        let newer =
-            ClusterSettings { promoted_share: 0.25, skip_margin: 0.5, currency, late_window_ms: 604_800_000, ..older };
-        for (stored, settings) in [(level_3.to_vec(), older), (level_4.clone(), newer)] {
+        let newer = ClusterSettings {
+            promoted_share: 0.25,
+            skip_margin: 0.5,
+            currency,
+            late_window_ms: 604_800_000,
+            ..older.clone()
+        };
+        for (stored, settings) in [(level_3.to_vec(), older), (level_4.clone(), newer.clone())] {
             assert_eq!(cluster_settings_of(&holding(stored)).expect("decodes"), settings);
         }
         // Later settings follow these fields.
-        assert!(encode(newer).starts_with(&level_4), "{:x?}", encode(newer));
+        assert!(encode(newer.clone()).starts_with(&level_4), "{:x?}", encode(newer));
     }
 
     #[test]
@@ -351,7 +365,7 @@ mod tests {
         let older = records::ClusterSettings { skew_margin_ms: 5_000, retry_window_ms: 1_000, ..Default::default() };
         let own = ClusterSettings { promoted_share: 0.2, ..DEFAULT.settings };
         for (stored, share) in [(older.encode_to_vec(), 0.2), (encode(DEFAULT.settings), 1.0)] {
-            assert_eq!(find(&holding(stored), own).unwrap().unwrap().settings.promoted_share, share);
+            assert_eq!(find(&holding(stored), own.clone()).unwrap().unwrap().settings.promoted_share, share);
         }
     }
 
@@ -363,10 +377,10 @@ mod tests {
             let set_keys = set_keys.iter().map(|key| (*key).to_owned()).collect();
             overruled(&Configured { settings, set_keys }, in_force)
         };
-        assert_eq!(warning(own, &["settings.close_grace_ms"], own), None);
-        assert_eq!(warning(DEFAULT.settings, &["settings.tick_ms"], holds), None, "these were not configured");
+        assert_eq!(warning(own.clone(), &["settings.close_grace_ms"], own.clone()), None);
+        assert_eq!(warning(DEFAULT.settings, &["settings.tick_ms"], holds.clone()), None, "these were not configured");
         assert_eq!(
-            warning(own, &[], holds).expect("it differs"),
+            warning(own.clone(), &[], holds.clone()).expect("it differs"),
             "settings.close_grace_ms is 1000 on this node, but the cluster uses 2000; `andante cluster settings --set close_grace_ms=1000` \
              would change that for all nodes"
         );
@@ -392,6 +406,8 @@ mod tests {
         let share = |settings: &mut ClusterSettings| settings.promoted_share = 0.2;
         assert!(matches!(changed(Some(DEFAULT), 3, share, None), Err(FeatureLevel { level: 3, needed: 4 })));
         assert!(changed(Some(DEFAULT), 4, share, None).is_ok());
+        let limit = |settings: &mut ClusterSettings| settings.listener_cost_limit = 0.01;
+        assert!(matches!(changed(Some(DEFAULT), 4, limit, None), Err(FeatureLevel { level: 4, needed: 5 })));
         let later: [fn(&mut ClusterSettings); 3] = [
             |settings| settings.skip_margin = 0.5,
             |settings| settings.late_window_ms = 1,

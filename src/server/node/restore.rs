@@ -161,7 +161,7 @@ impl Node {
         }
         self.host.raise_incarnation(incarnation.into(), deadline).await?;
         self.campaigns.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
-        let apply = |settings: &mut ClusterSettings| *settings = settings.restored(&backup.settings);
+        let apply = |settings: &mut ClusterSettings| *settings = settings.clone().restored(&backup.settings);
         self.change_cluster_settings(apply, None, deadline).await?;
         self.campaigns.blocked().block(&backup.blocked_tracks, deadline).await.map_err(|error| match error {
             BlockError::Setting(error) => RestoreError::Directory(error),

@@ -89,6 +89,7 @@ async fn sample(sampled: &Sampled) {
             supported_level: host.supported_level(),
             tentative: host.is_tentative(),
             digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),
+            listener_costs: topology.listener_costs.sample(clock.monotonic_ms(), metrics),
         });
         metrics.cut_off.set((host.standing() == Standing::CutOff).into());
         metrics.relayed_peers.set(host.relayed_peers() as i64);

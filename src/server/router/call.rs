@@ -67,12 +67,14 @@ impl ScoreCall {
             ..Self::default()
         };
         let mut rest = message;
-        while let [key @ ..0x80, ..] = *rest {
+        while let [key, ..] = *rest {
             let field = rest;
-            rest = &rest[1..];
+            // The keys of the fields from 16 on have two bytes.
+            rest = rest.get(if key < 0x80 { 1 } else { 2 }..).filter(|_| key < 0x80 || field[1] < 0x80)?;
             let value = match key & 7 {
                 DELIMITED => delimited(&mut rest)?,
                 VARINT => rest.split_off(..rest.iter().position(|byte| *byte < 0x80)? + 1)?,
+                DOUBLE => rest.split_off(..8)?,
                 _ => return None,
             };
             let id = match key {
@@ -98,7 +100,9 @@ impl ScoreCall {
             }
             call.add_track(id.as_ptr().addr() - message.as_ptr().addr(), id);
         }
-        rest.is_empty().then_some(call)
+        // A candidate in an unusual encoding has gone to the generated decoder.
+        let v1::ScoreRequest { candidates, track_ids, relevances, .. } = &call.fields;
+        (candidates.is_empty() && track_ids.is_empty() && relevances.is_empty()).then_some(call)
     }
 
     /// Adds a track whose id begins at this position of the buffer.
@@ -157,6 +161,7 @@ impl From<&v1::ScoreRequest> for ScoreCall {
                 candidates: Vec::new(),
                 track_ids: Vec::new(),
                 relevances: Vec::new(),
+                skipped_track_ids: request.skipped_track_ids.clone(),
                 ..*request
             },
             relevances: candidates.iter().map(|each| each.relevance).chain(relevances.iter().copied()).collect(),
@@ -179,7 +184,7 @@ mod tests {
     use super::*;
 
     /// Everything that the router reads. Validation refuses a mix of both forms, so its order does not matter.
-    fn content(call: &ScoreCall) -> (v1::ScoreRequest, Vec<&str>, Vec<u64>, usize) {
+    fn content(call: &ScoreCall) -> (Vec<u8>, Vec<&str>, Vec<u64>, usize) {
         let mut ids: Vec<&str> = (0..call.ids.len()).map(|position| call.track_id(position)).collect();
         assert!(ids.iter().map(track_key).eq(call.tracks.iter().copied()));
         let mut relevances: Vec<u64> = call.relevances.iter().map(|relevance| (relevance + 0.0).to_bits()).collect();
@@ -187,7 +192,7 @@ mod tests {
             ids.sort_unstable();
             relevances.sort_unstable();
         }
-        (call.fields.clone(), ids, relevances, call.messages)
+        (call.fields.encode_to_vec(), ids, relevances, call.messages)
     }
 
     fn request() -> impl Strategy<Value = v1::ScoreRequest> {
@@ -195,7 +200,17 @@ mod tests {
         let candidates = prop::collection::vec((text(), prop_oneof![Just(0.0), -1.0..1e7f64]), 0..20);
         (text(), candidates, any::<(bool, u64, bool)>()).prop_map(
             |(model, candidates, (is_packed, hold_ms, offers))| {
-                let request = v1::ScoreRequest { model, hold_ms, offers, ..Default::default() };
+                let (slate_length, cutoff) = (hold_ms as u32, (hold_ms % 3) as f64);
+                let skipped_track_ids = vec![model.clone(); usize::from(offers)];
+                let request = v1::ScoreRequest {
+                    model,
+                    hold_ms,
+                    offers,
+                    slate_length,
+                    cutoff,
+                    skipped_track_ids,
+                    ..Default::default()
+                };
                 if is_packed {
                     let (track_ids, relevances) = candidates.into_iter().unzip();
                     return v1::ScoreRequest { track_ids, relevances, ..request };

@@ -17,7 +17,7 @@ use crate::{
 };
 use andante_api::v1::{self, ClaimStatus};
 use andante_campaign::{
-    guardrails::slate_placements,
+    guardrails::{listener_room, slate_placements},
     proto::{Kind, Outcome},
     quote::{Quote, QuoteError, cluster_tag},
     score::Intent,
@@ -70,8 +70,8 @@ impl Router {
                 Err(status) => results[position] = refused(status),
             }
         }
-        let room = slate_placements(request.slate_size, self.settings.get().promoted_share).unwrap_or(usize::MAX);
-        // The quotes beyond the slate's share get their turn if earlier ones are refused.
+        let (room, when_full) = self.room_for(request);
+        // The quotes beyond that room get their turn if earlier ones are refused.
         let mut surplus = open.split_off(open.len().min(room));
         let (mut backoff, mut in_line) = (RETRY, Vec::new());
         loop {
@@ -116,7 +116,7 @@ impl Router {
         }
         for (position, quote) in surplus {
             self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
-            results[position] = refused(ClaimStatus::PromotedShare);
+            results[position] = refused(when_full);
         }
         for (quote, position) in first_positions {
             self.topology.metrics.claim(results[position].status());
@@ -126,6 +126,16 @@ impl Router {
         }
         repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
         results
+    }
+
+    /// The most placements that a claim may make, and the status of the quotes beyond them.
+    fn room_for(&self, request: &v1::ClaimRequest) -> (usize, ClaimStatus) {
+        let settings = &self.settings.load().settings;
+        let of_listener = listener_room(settings.listener_cap, request.promoted_recently);
+        match slate_placements(request.slate_size, settings.promoted_share) {
+            Some(of_slate) if of_slate <= of_listener => (of_slate, ClaimStatus::PromotedShare),
+            _ => (of_listener, ClaimStatus::ListenerCap),
+        }
     }
 
     /// Makes one attempt for each quote that another node could not claim by itself.
@@ -276,6 +286,7 @@ fn refused(status: ClaimStatus) -> v1::ClaimResult {
         }
         ClaimStatus::Unavailable => "no token could be issued before the deadline",
         ClaimStatus::PromotedShare => "the slate already has the cluster's share of promoted tracks",
+        ClaimStatus::ListenerCap => "the listener has had the most promoted tracks that the cluster allows",
     };
     v1::ClaimResult { status: status.into(), placement: None, detail: detail.into() }
 }

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::{place::Placing, score::Scoring};
-use crate::{cell::Cell, topology::Entry};
+use crate::{
+    cell::{Cell, SlateTerms},
+    topology::Entry,
+};
 use andante_api::v1::{self, DecisionReason};
 use andante_campaign::{merge::Offer, score::Intent};
 
@@ -14,6 +17,9 @@ pub(super) struct Decided<'a> {
     pub(super) cell: &'a Cell,
     pub(super) reason: DecisionReason,
     pub(super) score: f64,
+    /// The score without the random factor, and the relevance from which the campaign promotes the track.
+    pub(super) steady_score: f64,
+    pub(super) relevance_needed: f64,
 }
 
 /// The decisions of all campaigns that contain a candidate, in the order of the candidates.
@@ -27,17 +33,30 @@ pub(super) fn decided<'a, L: AsRef<[Entry]>>(scoring: &'a Scoring<L>, placing: &
             let (reason, score) = known.get(&(position as u32, cell.key)).copied().unwrap_or((unknown, 0.0));
             // The catalog may still list a campaign for a track that it no longer contains.
             if reason != DecisionReason::Unspecified {
-                decisions.push(Decided { position, cell, reason, score });
+                let (steady_score, relevance_needed) = steady(scoring, placing, position, cell);
+                decisions.push(Decided { position, cell, reason, score, steady_score, relevance_needed });
             }
         }
     }
     decisions
 }
 
+/// The values of [`Decided`] that do not depend on chance.
+fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Cell) -> (f64, f64) {
+    let (query, track) = (&scoring.query, scoring.candidates.tracks[position]);
+    let relevance = scoring.candidates.relevances[position];
+    let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) else {
+        return (cell.steady_score(query, track, relevance), cell.relevance_needed(query, track));
+    };
+    let terms = SlateTerms { cutoff: awarded.contest.cutoff(position as u32), ..auction.terms };
+    let (score, needed) = cell.steady_bid(query, track, terms);
+    (if relevance >= needed && !scoring.organic.contains(position as u32, relevance) { score } else { 0.0 }, needed)
+}
+
 impl Decided<'_> {
     /// The decision as a response explains it.
     pub(super) fn explained<L>(&self, scoring: &Scoring<L>) -> v1::CampaignDecision {
-        let (Self { position, cell, reason, score }, view) = (*self, self.cell.view());
+        let (Self { position, reason, score, relevance_needed, .. }, view) = (*self, self.cell.view());
         v1::CampaignDecision {
             candidate: position as u32,
             track_id: scoring.candidates.track_id(position).into(),
@@ -46,7 +65,7 @@ impl Decided<'_> {
             detail: detail(reason).into(),
             score,
             price_micros: view.settings.money(view.settings.price_micros),
-            relevance_needed: cell.relevance_needed(&scoring.query, scoring.candidates.tracks[position]),
+            relevance_needed,
         }
     }
 }
@@ -61,6 +80,8 @@ fn known_decisions<L>(scoring: &Scoring<L>, placing: &Placing) -> BTreeMap<(u32,
     };
     let mut known = BTreeMap::new();
     known.extend(scoring.refusals.iter().map(|&(candidate, campaign, reason)| ((candidate, campaign), (reason, 0.0))));
+    let losers = placing.awarded.iter().flat_map(|awarded| &awarded.losers);
+    known.extend(losers.map(|&(candidate, campaign, reason, score)| ((candidate, campaign), (reason, score))));
     known.extend(placing.bids.iter().map(|bid| match intent {
         Intent::Preview => with_score(bid, DecisionReason::Outbid),
         // A bid that neither wins nor loses got no token.
@@ -95,6 +116,11 @@ fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::ListenerLimit => "the campaign's frequency cap cannot count another listener",
         DecisionReason::TrackBlocked => "the track is blocked in all campaigns",
         DecisionReason::DailyCap => "the campaign has reached its daily cap",
+        DecisionReason::Organic => "the listener hears the track without promotion",
+        DecisionReason::ListenerCost => "the limit on listener cost lowers the campaign's boost too far",
+        DecisionReason::ListenerCap => "the listener has had the most promoted tracks that the cluster allows",
+        DecisionReason::Skipped => "the listener has skipped the track",
+        DecisionReason::BoostCap => "even the boost cap would not move the track into the slate",
         DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",
     }
 }

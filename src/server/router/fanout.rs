@@ -89,7 +89,7 @@ impl Router {
                     if has_slots { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
                 fan_out.offers = offers;
                 fan_out.collect_offers(until - for_takes).await;
-                Placing::new(self, &fan_out.scoring, std::mem::take(&mut fan_out.offers))
+                Placing::new(&fan_out.scoring, std::mem::take(&mut fan_out.offers))
             }
         };
         fan_out.place(&mut placing, until).await;
@@ -137,6 +137,7 @@ impl<'a> FanOut<'a> {
 
     /// The part of the request for the node that leads these shards.
     fn part(&self, shards: ShardSet) -> NodePart {
+        let terms = self.scoring.auction.as_ref().map(|auction| auction.terms);
         let mut part = NodePart {
             shards,
             request: peer::ScoreRequest {
@@ -147,13 +148,16 @@ impl<'a> FanOut<'a> {
                 offers: self.scoring.query.intent == Intent::Offers,
                 typical_relevance: self.scoring.query.typical_relevance,
                 seed: self.scoring.query.seed,
+                cutoff: terms.map(|terms| terms.cutoff),
+                ceiling: terms.map_or(0.0, |terms| terms.ceiling.boost),
+                usual_price_micros: terms.map_or(0.0, |terms| terms.ceiling.usual_micros),
                 shards: shards.iter().map(|shard| shard.0).collect(),
                 ..Default::default()
             },
             candidates: Vec::new(),
         };
         let candidates = &self.scoring.candidates;
-        for i in 0..candidates.len() {
+        for i in (0..candidates.len()).filter(|i| self.scoring.why_excluded(*i).is_none()) {
             if self.scoring.entries(i).iter().any(|entry| shards.has(entry.shard())) {
                 part.candidates.push(i as u32);
                 part.request.tracks.push(candidates.tracks[i]);

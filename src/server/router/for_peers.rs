@@ -6,8 +6,12 @@ use andante_cluster::ShardId;
 use tonic::Status;
 
 use super::{Router, mint::Token};
-use crate::{cell::ScoreQuery, peer::v1, topology::ShardSet};
-use andante_campaign::{explain::LostReason, score::Intent, token::Origin};
+use crate::{
+    cell::{ScoreQuery, SlateTerms},
+    peer::v1,
+    topology::ShardSet,
+};
+use andante_campaign::{explain::LostReason, listener_cost::Ceiling, score::Intent, token::Origin};
 
 /// The most candidates in a request, which is the API's limit.
 const CANDIDATES_MAX: usize = 500;
@@ -46,14 +50,20 @@ impl Router {
             (false, false) => Intent::Preview,
         };
         let query = self.score_query(request.listener, surface, &request.market, intent);
-        let skip_margin = self.settings.get().skip_margin;
+        let skip_margin = self.settings.load().settings.skip_margin;
         let query = ScoreQuery { typical_relevance, skip_margin, seed: request.seed, ..query };
+        let ceiling = Ceiling { boost: request.ceiling, usual_micros: request.usual_price_micros };
+        let terms = request.cutoff.map(|cutoff| SlateTerms { cutoff, ceiling });
         let catalog = self.topology.catalog.pin();
         for (i, (track, relevance)) in request.tracks.iter().zip(&request.relevances).enumerate() {
             let entries = catalog.entries(*track).map_or(&[][..], AsRef::as_ref);
             for entry in entries.iter().filter(|entry| served.has(entry.shard())) {
                 let cell = &entry.cell;
-                if let Ok(bid) = cell.bid(&query, *track, *relevance) {
+                let bid = match terms {
+                    Some(terms) => cell.bid_alone(&query, terms, (*track, *relevance)),
+                    None => cell.bid(&query, *track, *relevance).ok(),
+                };
+                if let Some(bid) = bid {
                     if intent == Intent::Offers {
                         cell.traffic().offered();
                     }

@@ -5,6 +5,7 @@
 //! - `call` decodes a score request.
 //! - `score` collects the bids of this node's cells for the `candidates`, and `place` picks the winners. `reply` makes
 //!   the response, with its `coverage` and its `decisions`.
+//! - `slate` holds the auction of a request that says where its slate ends.
 //! - `claim` exchanges quotes for tokens, and `mint` signs each token.
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
@@ -28,6 +29,7 @@ mod reverse;
 mod sampling;
 mod score;
 mod settle;
+mod slate;
 mod sources;
 mod surfaces;
 

@@ -1,7 +1,7 @@
 //! Picks the winners among the bids of a request. For a request with slots, it takes their tokens from this node's cells
 //! and notes the winners for which a leader must be asked.
 
-use super::{Router, mint::Token, score::Scoring};
+use super::{Router, mint::Token, score::Scoring, slate::Awarded};
 use crate::{
     cell::{Cell, ScoreQuery, TakeRefused},
     topology::Entry,
@@ -28,22 +28,34 @@ pub(super) struct Placing {
     pub(super) at_leaders: Vec<Offer>,
     /// All bids, if the request is explained.
     pub(super) bids: Vec<Offer>,
+    /// Present if the request says where its slate ends.
+    pub(super) awarded: Option<Awarded>,
 }
 
 impl Placing {
     /// Picks the winners among these bids.
-    pub(super) fn new<L>(router: &Router, scoring: &Scoring<L>, offers: Vec<Offer>) -> Self {
+    pub(super) fn new<L: AsRef<[Entry]>>(scoring: &Scoring<L>, mut offers: Vec<Offer>) -> Self {
         let (request, intent, candidates) = (scoring.request, scoring.query.intent, &scoring.candidates);
-        let wanted = if intent == Intent::Offers { u32::MAX } else { request.slots }.min(candidates.distinct() as u32);
-        let share = router.settings.get().promoted_share;
-        let winners_max = match slate_placements(request.slate_size, share) {
+        let wanted = if intent == Intent::Slots { request.slots } else { u32::MAX }.min(candidates.distinct() as u32);
+        let length = if scoring.auction.is_some() { scoring.organic.length() as u32 } else { 0 };
+        let of_size = [request.slate_size, length].map(|size| slate_placements(size, scoring.promoted_share));
+        let winners_max = match of_size.into_iter().flatten().min() {
             Some(placements) => placements.min(wanted as usize),
-            None => max_placements(wanted, candidates.distinct(), share),
+            None => max_placements(wanted, candidates.distinct(), scoring.promoted_share),
         };
+        let winners_max = winners_max.min(scoring.listener_room);
+        let awarded = scoring.auction.as_ref().map(|auction| auction.award(scoring, &offers, winners_max));
+        if let Some(awarded) = &awarded {
+            offers.clone_from(&awarded.contest.winners);
+        }
         let lost = if winners_max < wanted as usize { LostReason::PromotedShare } else { LostReason::NoSlot };
         let bids = if scoring.explains { offers.clone() } else { Vec::new() };
         let highest = || best_per_candidate(candidates.len(), &offers).into_iter().flatten().collect();
         let (shown, selection) = match intent {
+            Intent::Preview | Intent::Offers if awarded.is_some() => {
+                offers.sort_unstable_by_key(|offer| offer.candidate);
+                (offers, Selection::new(0, Vec::new(), 0))
+            }
             Intent::Preview => (highest(), Selection::new(0, Vec::new(), 0)),
             Intent::Slots => (highest(), Selection::new(candidates.len(), offers, winners_max)),
             Intent::Offers => {
@@ -53,7 +65,7 @@ impl Placing {
                 (winners, selection)
             }
         };
-        Self { selection, lost, shown, placed: Vec::new(), at_leaders: Vec::new(), bids }
+        Self { selection, lost, shown, placed: Vec::new(), at_leaders: Vec::new(), bids, awarded }
     }
 
     /// For a request with slots, takes tokens for the best offers, one per candidate; a refused take falls to the next

@@ -12,10 +12,23 @@ use andante_campaign::{
 impl Router {
     /// Makes the reply, and counts its content.
     pub(super) fn response<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, mut placing: Placing) -> v1::ScoreResponse {
-        let offers =
+        let mut offers =
             if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
         let decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };
         let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
+        let (paid_offers, mut slate) = (offers.len(), Vec::new());
+        if let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) {
+            let placed: Vec<Offer> = placing.placed.iter().map(|(offer, _)| *offer).collect();
+            let has_slots = scoring.query.intent == Intent::Slots;
+            auction.measure(scoring, awarded, if has_slots { &placed } else { &placing.shown });
+            if has_slots && scoring.request.cutoff == 0.0 {
+                slate = awarded.slate(scoring, &placed);
+            }
+            if paid_offers > 0 {
+                offers.extend(awarded.protections(scoring, paid_offers));
+                offers.sort_unstable_by_key(|offer| offer.candidate);
+            }
+        }
         let placement = |(offer, token): (Offer, Token)| v1::Placement {
             track_id: scoring.candidates.track_id(offer.candidate as usize).into(),
             campaign: scoring.entry(&offer).map(Entry::name).unwrap_or_default(),
@@ -31,7 +44,7 @@ impl Router {
         let metrics = &self.topology.metrics;
         metrics.candidates.inc_by(scoring.candidates.distinct() as u64);
         metrics.promotable.inc_by(placing.shown.len() as u64);
-        metrics.offers.inc_by(offers.len() as u64);
+        metrics.offers.inc_by(paid_offers as u64);
         metrics.placements.inc_by(placements.len() as u64);
         let response = v1::ScoreResponse {
             scores: scores(scoring, &placing.shown),
@@ -40,6 +53,7 @@ impl Router {
             offers_expire_ms: if offers.is_empty() { 0 } else { scoring.query.now_ms + QUOTE_LIFE_MS },
             offers,
             decisions,
+            slate,
         };
         if scoring.explains && !scoring.request.dry_run && self.topology.decisions.samples(scoring.query.listener) {
             self.log_score(scoring, &decided, &response);
@@ -81,6 +95,7 @@ impl Router {
                 owner: String::from(&*settings.owner),
                 price_micros: settings.money(winner.price_micros),
                 quote: quote.sign(&keys, cluster),
+                protects: false,
             });
             true
         });

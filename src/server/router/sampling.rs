@@ -11,8 +11,8 @@ impl Router {
     /// Logs a score request with its response.
     pub(super) fn log_score<L>(&self, scoring: &Scoring<L>, decided: &[Decided], response: &v1::ScoreResponse) {
         let Scoring { request, query, candidates, .. } = scoring;
-        let bid = |&Decided { position, cell, reason, score }: &Decided| {
-            let (view, track) = (cell.view(), candidates.tracks[position]);
+        let bid = |&Decided { position, cell, reason, score, steady_score, relevance_needed }: &Decided| {
+            let view = cell.view();
             let is_promoted = reason == DecisionReason::Promoted;
             let offer = response.offers.iter().find(|offer| is_promoted && offer.candidate as usize == position);
             let placement = response
@@ -27,8 +27,8 @@ impl Router {
                 owner: String::from(&*view.settings.owner),
                 reason: reason.into(),
                 score,
-                score_without_randomness: cell.steady_score(query, track, candidates.relevances[position]),
-                relevance_needed: cell.relevance_needed(query, track),
+                score_without_randomness: steady_score,
+                relevance_needed,
                 price_micros: view.settings.money(view.settings.price_micros),
                 offer_id: offer.map(|offer| offer_id(&offer.quote)).unwrap_or_default(),
                 allowance,

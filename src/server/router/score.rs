@@ -6,15 +6,23 @@ use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
 
-use super::{Router, ScoreCall, candidates::Candidates, coverage::ShardCoverage, place::Placing};
+use super::{
+    Router, ScoreCall,
+    candidates::Candidates,
+    coverage::ShardCoverage,
+    place::Placing,
+    slate::{self, Auction},
+};
 use crate::{
-    cell::{Bid, Cell, ScoreQuery},
+    cell::{Bid, Cell, ScoreQuery, track_key},
     topology::{Entry, Route, TrackEntries},
 };
 use andante_api::v1::{self, DecisionReason, MissingReason};
 use andante_campaign::{
+    guardrails::listener_room,
     merge::{Offer, chance},
     score::Intent,
+    slate::Organic,
     token::listener_hash,
 };
 
@@ -54,6 +62,14 @@ pub(super) struct Scoring<'a, L> {
     pub(super) explains: bool,
     pub(super) surface: Surface,
     pub(super) candidates: Candidates<'a>,
+    pub(super) organic: Organic,
+    /// Present if the request says where its slate ends.
+    pub(super) auction: Option<Auction>,
+    /// The sorted hashes of the tracks that the listener has skipped.
+    skipped: Vec<u64>,
+    /// The cluster's promoted share, and how many more promoted tracks the listener may have.
+    pub(super) promoted_share: f64,
+    pub(super) listener_room: usize,
     /// The campaigns of each candidate. A repeat or a blocked track has none.
     lists: Vec<Option<L>>,
     /// With `explains`, the position and the campaigns of each blocked candidate.
@@ -80,16 +96,46 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         offers: &mut Vec<Offer>,
         mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
     ) {
+        let (query, is_dry_run) = (&self.query, self.request.dry_run);
         for (i, list) in self.lists.iter().enumerate() {
             let Some(list) = list else { continue };
-            for entry in list.as_ref().iter().filter(|entry| is_local(&mut self.coverage, entry.shard())) {
-                let (track, relevance) = (self.candidates.tracks[i], self.candidates.relevances[i]);
-                match entry.cell.bid_as(&self.query, track, relevance, self.request.dry_run) {
-                    Ok(bid) => offers.push(offer(&self.query, i, entry.key(), bid)),
+            let (track, relevance) = (self.candidates.tracks[i], self.candidates.relevances[i]);
+            let excluded = self.why_excluded(i);
+            for (place, entry) in
+                (0..).zip(list.as_ref()).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
+            {
+                let bid = match (excluded, &mut self.auction) {
+                    (Some(DecisionReason::Organic), _) => Err(entry.cell.pass_organic(query, track, is_dry_run)),
+                    (Some(reason), _) => Err(reason),
+                    (None, Some(auction)) => {
+                        entry.cell.bid_for_slate(query, auction.terms, (track, relevance), is_dry_run).map(|bid| {
+                            auction.bids.push((i as u32, place, bid));
+                            bid.offer(query, auction.terms, i as u32, entry.key())
+                        })
+                    }
+                    (None, None) => entry
+                        .cell
+                        .bid_as(query, track, relevance, is_dry_run)
+                        .map(|bid| Some(offer(query, i, entry.key(), bid))),
+                };
+                match bid {
+                    Ok(offer) => offers.extend(offer),
                     Err(reason) if self.explains => self.refusals.push((i as u32, entry.key(), reason)),
                     Err(_) => {}
                 }
             }
+        }
+    }
+
+    /// Why no campaign may promote a candidate in this request.
+    #[inline]
+    pub(super) fn why_excluded(&self, candidate: usize) -> Option<DecisionReason> {
+        if self.listener_room == 0 {
+            Some(DecisionReason::ListenerCap)
+        } else if self.organic.contains(candidate as u32, self.candidates.relevances[candidate]) {
+            Some(DecisionReason::Organic)
+        } else {
+            self.skipped.binary_search(&self.candidates.tracks[candidate]).ok().map(|_| DecisionReason::Skipped)
         }
     }
 }
@@ -97,12 +143,40 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
 impl<'a> Scoring<'a, &TrackEntries> {
     /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
     fn partial(self, found: Found) -> LocalScore<'a> {
-        let Self { request, query, explains, surface, candidates, lists, blocked, coverage, refusals } = self;
+        let Self {
+            request,
+            query,
+            explains,
+            surface,
+            candidates,
+            organic,
+            auction,
+            skipped,
+            promoted_share,
+            listener_room,
+            lists,
+            blocked,
+            coverage,
+            refusals,
+        } = self;
         let lists = lists.into_iter().map(|list| list.cloned()).collect();
-        LocalScore::Partial(Box::new((
-            Scoring { request, query, explains, surface, candidates, lists, blocked, coverage, refusals },
-            found,
-        )))
+        let scoring = Scoring {
+            request,
+            query,
+            explains,
+            surface,
+            candidates,
+            organic,
+            auction,
+            skipped,
+            promoted_share,
+            listener_room,
+            lists,
+            blocked,
+            coverage,
+            refusals,
+        };
+        LocalScore::Partial(Box::new((scoring, found)))
     }
 }
 
@@ -113,13 +187,14 @@ impl Router {
         let in_time = Instant::now() < deadline;
         let (listener, candidates) = (listener_hash(&request.listener_id), Candidates::of(call));
         let relevances = candidates.relevances.iter().copied();
+        let settings = &self.settings.load().settings;
         let query = ScoreQuery {
             typical_relevance: if request.dry_run {
                 self.sources.peek(surface.hash, &request.model, relevances)
             } else {
                 self.sources.typical(surface.hash, &request.model, relevances)
             },
-            skip_margin: self.settings.get().skip_margin,
+            skip_margin: settings.skip_margin,
             seed: self.sources.seed(listener),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
@@ -145,8 +220,28 @@ impl Router {
             Cell::preload(&cells);
         }
         let mut offers = Vec::with_capacity(promoted);
-        let mut scoring =
-            Scoring { request, query, explains, surface, candidates, lists, blocked, coverage, refusals: Vec::new() };
+        let organic = slate::organic(request, &candidates.relevances);
+        let mut auction =
+            organic.has_slate().then(|| Auction::new(self, settings, (surface.hash, &request.surface), &organic));
+        auction.iter_mut().for_each(|auction| auction.bids.reserve(promoted));
+        let mut skipped: Vec<u64> = request.skipped_track_ids.iter().map(track_key).collect();
+        skipped.sort_unstable();
+        let mut scoring = Scoring {
+            request,
+            query,
+            explains,
+            surface,
+            candidates,
+            organic,
+            auction,
+            skipped,
+            promoted_share: settings.promoted_share,
+            listener_room: listener_room(settings.listener_cap, request.promoted_recently),
+            lists,
+            blocked,
+            coverage,
+            refusals: Vec::new(),
+        };
         scoring.collect_bids(&mut offers, |coverage, shard| {
             let route =
                 || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
@@ -155,7 +250,7 @@ impl Router {
         if !scoring.coverage.remote().is_empty() {
             return scoring.partial(Found::Offers(offers));
         }
-        let mut placing = Placing::new(self, &scoring, offers);
+        let mut placing = Placing::new(&scoring, offers);
         placing.take_here(self, &scoring, |_| false);
         if placing.waits_for_leaders() {
             return scoring.partial(Found::Winners(placing));

@@ -13,12 +13,12 @@ use std::{
 use arc_swap::ArcSwap;
 use serde::Serialize;
 
-pub use self::setting::{ClusterSetting, Currency, Kind, Value};
+pub use self::setting::{BySurface, ClusterSetting, Currency, Kind, Value};
 use self::setting::{Field, Restored, cluster_settings};
 use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
 use crate::{
     documented::meaning,
-    feature::{CLUSTER_SETTINGS, GUARDRAILS},
+    feature::{ALLOCATION, CLUSTER_SETTINGS, GUARDRAILS},
     records,
 };
 use andante_api::v1;
@@ -37,6 +37,7 @@ const RETRY_WINDOW_MAX_MS: u64 = DAY_MS;
 /// Shortest time before healing: a restart takes seconds.
 const HEAL_AFTER_MIN_MS: u64 = 5_000;
 const HEAL_AFTER_MAX_MS: u64 = 7 * DAY_MS;
+const LISTENER_CAP_MAX: u64 = 1_000_000;
 
 cluster_settings! {
     /// The largest difference between the nodes' clocks that the cluster tolerates. A larger margin keeps unused
@@ -71,6 +72,25 @@ cluster_settings! {
     skip_margin: f64 = 0.3,
         number: 6, kind: Kind::Share, level: GUARDRAILS, restored: Lower, configured: skip_margin;
 
+    /// The largest share of their slates' relevance that promotion may cost the listeners of each surface, such as 0.01.
+    /// 0 means no limit.
+    listener_cost_limit: f64 = 0.0,
+        number: 9, kind: Kind::ShareOrNone, level: ALLOCATION, restored: LowerIfSet;
+
+    /// Limits that replace `listener_cost_limit` on single surfaces, such as radio:0.02,mix:0.005.
+    surface_cost_limits: BySurface = BySurface::new(),
+        number: 10, kind: Kind::BySurface, level: ALLOCATION, restored: BackupIfSet;
+
+    /// The most promoted tracks that one listener gets from all campaigns, in the period for which the ranker counts
+    /// them. 0 means no limit.
+    listener_cap: u64 = 0,
+        number: 11, kind: Kind::CountOrNone(LISTENER_CAP_MAX), level: ALLOCATION, restored: LowerIfSet;
+
+    /// Whether promotion leaves the tracks of other running campaigns in their slates. Without this, campaigns pay to
+    /// displace each other.
+    protect_rivals: bool = true,
+        number: 12, kind: Kind::Switch, level: ALLOCATION, restored: BackupIfSet;
+
     /// The late window of new campaigns that do not set their own. With 0, a token stops billing after its hold time.
     late_window_ms: u64 = 0,
         number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS, restored: Higher;
@@ -90,6 +110,14 @@ impl ClusterSettings {
     /// [`ClusterSettings::heal_after_ms`]; `None`: never.
     pub fn heal_after(&self) -> Option<Duration> {
         Some(Duration::from_millis(self.heal_after_ms)).filter(|after| !after.is_zero())
+    }
+
+    /// The limit on the listener cost of a surface, if it has one.
+    pub fn cost_limit(&self, surface: &str) -> Option<f64> {
+        self.surface_cost_limits
+            .get(surface)
+            .copied()
+            .or((self.listener_cost_limit > 0.0).then_some(self.listener_cost_limit))
     }
 
     /// Every field that is out of its limits.
@@ -143,7 +171,7 @@ impl From<v1::ClusterSettings> for ClusterSettings {
 }
 
 /// The cluster's settings and their version.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct VersionedSettings {
     /// The values.
     pub settings: ClusterSettings,
@@ -182,12 +210,18 @@ impl SettingsInForce {
 
     /// The values and their version.
     pub fn versioned(&self) -> VersionedSettings {
-        **self.0.settings.load()
+        VersionedSettings::clone(&self.load())
+    }
+
+    /// The same without a copy, for the score path. Do not keep the guard across an await.
+    pub(crate) fn load(&self) -> arc_swap::Guard<Arc<VersionedSettings>> {
+        self.0.settings.load()
     }
 
     /// Replaces the settings by newer ones; `false`: those given are not newer, and nothing changed.
     pub fn advance(&self, to: VersionedSettings) -> bool {
-        let before = self.0.settings.rcu(|now| if to.revision > now.revision { Arc::new(to) } else { now.clone() });
+        let to = Arc::new(to);
+        let before = self.0.settings.rcu(|now| if to.revision > now.revision { &to } else { now }.clone());
         to.revision > before.revision
     }
 
@@ -279,10 +313,35 @@ mod tests {
         let own =
             ClusterSettings { heal_after_ms: 0, promoted_share: 0.2, late_window_ms: 5, currency: eur, ..DEFAULT };
         let backup = ClusterSettings { skew_margin_ms: 8_000, skip_margin: 0.1, ..DEFAULT };
-        assert_eq!(own.restored(&backup), ClusterSettings { skew_margin_ms: 8_000, skip_margin: 0.1, ..own });
+        assert_eq!(
+            own.clone().restored(&backup),
+            ClusterSettings { skew_margin_ms: 8_000, skip_margin: 0.1, ..own.clone() }
+        );
         let backup =
             ClusterSettings { promoted_share: 0.1, skip_margin: 0.9, late_window_ms: 9, currency: sek, ..DEFAULT };
         assert_eq!(own.restored(&backup), ClusterSettings { heal_after_ms: 0, skip_margin: 0.3, ..backup });
+    }
+
+    #[test]
+    fn a_restore_never_lifts_a_limit_on_listener_cost() {
+        let with = |listener_cost_limit| ClusterSettings { listener_cost_limit, ..DEFAULT };
+        for (own, backup, after) in [(0.0, 0.02, 0.02), (0.01, 0.0, 0.01), (0.01, 0.02, 0.01), (0.02, 0.01, 0.01)] {
+            assert_eq!(with(own).restored(&with(backup)), with(after));
+        }
+    }
+
+    #[test]
+    fn a_surface_has_its_own_limit_or_that_of_the_cluster() {
+        let with = |surface: &str, limit| ClusterSettings {
+            surface_cost_limits: [(surface.into(), limit)].into(),
+            listener_cost_limit: 0.01,
+            ..DEFAULT
+        };
+        assert_eq!(["mix", "radio"].map(|surface| with("mix", 1.0).cost_limit(surface)), [Some(1.0), Some(0.01)]);
+        assert_eq!((DEFAULT.cost_limit("mix"), with("mix", 1.0).validate()), (None, Ok(())));
+        for wrong in [with("mix", 0.0), with("mix", f64::NAN), with("Mix", 0.5)] {
+            assert_eq!(wrong.validate().map_err(|error| error.field), Err("surface_cost_limits"));
+        }
     }
 
     #[test]

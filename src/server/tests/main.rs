@@ -16,4 +16,5 @@ mod offers;
 mod owners;
 mod partition;
 mod reports;
+mod slates;
 mod status;

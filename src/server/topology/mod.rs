@@ -29,6 +29,7 @@ use crate::{
     cell::LocalShard,
     clock::NodeClock,
     decision_log::DecisionLog,
+    listener_cost::ListenerCosts,
     metrics::Metrics,
     peer::{Links, v1::SilentShard},
     shard::Shard,
@@ -45,6 +46,7 @@ pub(crate) struct Topology {
     pub(crate) blocked: Blocked,
     /// The sampled decisions that wait for their readers.
     pub(crate) decisions: DecisionLog,
+    pub(crate) listener_costs: ListenerCosts,
     pub(crate) links: Links,
     pub(crate) clock: Arc<NodeClock>,
     pub(crate) metrics: Arc<Metrics>,
@@ -72,7 +74,8 @@ impl Topology {
         let (me, shards, ready) =
             (host.identity().node_id, Shards::new(shards), tokio::sync::watch::Sender::new(false));
         let (blocked, decisions) = (Blocked::start(host.clone()), DecisionLog::new(metrics.clone()));
-        Arc::new(Self { me, host, shards, catalog, blocked, decisions, links, clock, metrics, ready })
+        let listener_costs = ListenerCosts::default();
+        Arc::new(Self { me, host, shards, catalog, blocked, decisions, listener_costs, links, clock, metrics, ready })
     }
 
     /// The state that a shard's cells share on this node.

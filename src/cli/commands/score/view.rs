@@ -18,6 +18,9 @@ pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> Stri
         lines.push(decisions(&response.decisions));
     }
     lines.extend(response.placements.iter().map(placement));
+    if !response.slate.is_empty() {
+        lines.push(format!("slate: {}", in_line(&response.slate.join(", "))));
+    }
     lines.extend(response.offers.iter().map(offer));
     if !response.offers.is_empty() {
         let expiry = time::show(response.offers_expire_ms);
@@ -52,6 +55,9 @@ pub(crate) fn placement(placement: &Placement) -> String {
 fn offer(offer: &Offer) -> String {
     let (track, owner, price) = (in_line(&offer.track_id), in_line(&offer.owner), money(offer.price_micros));
     let (campaign, quote) = (&offer.campaign, token_to_text(&offer.quote));
+    if offer.protects {
+        return format!("{track} is in the slate anyway and stays there, because campaign {campaign} contains it");
+    }
     format!("offer for {track} from campaign {campaign} of {owner} at {price}\n  quote {quote}")
 }
 

@@ -80,6 +80,7 @@ struct Cluster<'a> {
     picture: Vec<NodeShards>,
     shards: Vec<ShardRow>,
     traffic: Traffic,
+    listener_costs: Vec<[String; 4]>,
     backups: Vec<BackupRow<'a>>,
 }
 
@@ -107,6 +108,7 @@ impl<'a> Cluster<'a> {
             picture: picture::present(status),
             shards: numbered.chain(directory).collect(),
             traffic: Traffic::new(&status.nodes),
+            listener_costs: status.listener_costs.iter().map(crate::shared::status::listener_cost).collect(),
             backups: status.backups.iter().map(|backup| BackupRow::new(backup, status.collected_ms)).collect(),
         }
     }

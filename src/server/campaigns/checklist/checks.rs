@@ -40,13 +40,17 @@ pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
         checks.extend(of_candidates(facts, &diagnosis));
         checks.extend(of_placements(facts, &diagnosis));
     }
-    let conditions = (1..).map_while(|number| Condition::try_from(number).ok());
+    let mut conditions: Vec<_> = (1..).map_while(|number| Condition::try_from(number).ok()).collect();
+    conditions.sort_by_key(|condition| match condition {
+        Condition::ListenerCost | Condition::WithinReach => Condition::TrackQuality,
+        other => *other,
+    });
     let check_of = |condition: Condition| {
         let unknown =
             || DeliveryCheck { condition: condition.into(), result: CheckResult::Unknown.into(), ..Default::default() };
         checks.iter().find(|check| check.condition() == condition).cloned().unwrap_or_else(unknown)
     };
-    conditions.map(check_of).collect()
+    conditions.into_iter().map(check_of).collect()
 }
 
 fn check(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
@@ -211,6 +215,27 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             ),
             "Promote other tracks, or raise the relevance floor so that the tracks reach listeners who like them.",
         ),
+        stage(
+            Condition::ListenerCost,
+            ListenerCost,
+            format!("{} of its bids fail because the limit on listener cost lowers its boost.", lost(ListenerCost)),
+            "Raise the price, promote tracks that fit more listeners, or extend the flight. The operator sets the limit.",
+        ),
+        check(
+            Condition::WithinReach,
+            diagnosis.blocks(Organic) || diagnosis.blocks(BoostCap),
+            format!(
+                "{} of its candidates are heard anyway, and {} of the others need more than its boost cap of {}.",
+                lost(Organic),
+                lost(BoostCap),
+                spec.boost_cap
+            ),
+            if diagnosis.blocks(Organic) {
+                "Promote tracks that listeners hear less often, or lower the budget."
+            } else {
+                "Raise the boost cap, or promote tracks that fit more listeners."
+            },
+        ),
         stage(Condition::FrequencyCap, FrequencyCap, cap, "Raise the cap, shorten its window, or add markets."),
         stage(
             Condition::ListenerLimit,
@@ -234,7 +259,7 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             Condition::PromotedShare,
             diagnosis.blocks(PromotedShare) || diagnosis.blocks(SlateFull),
             format!("{over_share} of its bids exceed the promoted share of {}.", percent::<0>(facts.promoted_share)),
-            "Raise the boost cap, or ask the operator about the cluster's setting `promoted_share`.",
+            "Raise the boost cap, or ask the operator about the cluster's settings `promoted_share` and `listener_cap`.",
         ),
         stage(
             Condition::OffersClaimed,

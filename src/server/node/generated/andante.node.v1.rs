@@ -70,6 +70,24 @@ pub struct ReadConditionResponse {
     /// The latest digests of the books on this node. Empty before level 5.
     #[prost(message, repeated, tag = "12")]
     pub digests: ::prost::alloc::vec::Vec<BookDigest>,
+    /// The surfaces for which the node has recently scored slates. Empty before level 5.
+    #[prost(message, repeated, tag = "13")]
+    pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
+}
+/// The recent listener cost of one surface on one node. `andante.v1.SurfaceCost` describes the first four fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SurfaceCost {
+    #[prost(string, tag = "1")]
+    pub surface: ::prost::alloc::string::String,
+    #[prost(double, tag = "2")]
+    pub slates: f64,
+    #[prost(double, tag = "3")]
+    pub cost: f64,
+    #[prost(double, tag = "4")]
+    pub limit: f64,
+    /// The highest boost at the usual price, or 0 if that has lowered no boost lately.
+    #[prost(double, tag = "5")]
+    pub ceiling: f64,
 }
 /// The hash of a shard's whole state after one log entry. It is the same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -495,6 +513,20 @@ pub struct ClusterSettings {
     /// The late window of campaigns that do not set their own. Feature level 4.
     #[prost(uint64, tag = "8")]
     pub late_window_ms: u64,
+    /// The highest listener cost of each surface, or 0, and the surfaces with limits of their own. Feature level 5.
+    #[prost(double, tag = "9")]
+    pub listener_cost_limit: f64,
+    #[prost(btree_map = "string, double", tag = "10")]
+    pub surface_cost_limits: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        f64,
+    >,
+    /// The most recent promotions of one listener, or 0. Feature level 5.
+    #[prost(uint64, tag = "11")]
+    pub listener_cap: u64,
+    /// Whether the tracks of other running campaigns are protected. Not set means true. Feature level 5.
+    #[prost(bool, optional, tag = "12")]
+    pub protect_rivals: ::core::option::Option<bool>,
 }
 /// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
 /// Feature level 4.

@@ -45,6 +45,14 @@ pub struct ScoreRequest {
     /// Whether the request asks for offers. `placing` is then true as well. Feature level 4.
     #[prost(bool, tag = "14")]
     pub offers: bool,
+    /// The lowest relevance in the request's slate, if it names one. Feature level 5.
+    #[prost(double, optional, tag = "15")]
+    pub cutoff: ::core::option::Option<f64>,
+    /// With `cutoff`, the highest boost at the usual price, and that price. Feature level 5.
+    #[prost(double, tag = "16")]
+    pub ceiling: f64,
+    #[prost(double, tag = "17")]
+    pub usual_price_micros: f64,
 }
 /// Offers, as lists of the same length.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -707,6 +715,15 @@ pub struct Seen {
     /// Claims refused because their slate had its share of promoted tracks. Feature level 4.
     #[prost(uint64, tag = "18")]
     pub lost_slates: u64,
+    /// Candidates that were in their slate or within its organic depth anyway. Feature level 5.
+    #[prost(uint64, tag = "19")]
+    pub lost_organic: u64,
+    /// Opportunities that needed more than the boost cap. Feature level 5.
+    #[prost(uint64, tag = "20")]
+    pub lost_boost_cap: u64,
+    /// Placements lost to the limit on listener cost. Feature level 5.
+    #[prost(uint64, tag = "21")]
+    pub lost_listener_cost: u64,
 }
 /// The leader's answers to the reports.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,6 +1,6 @@
 //! One row of the table of cluster settings, and the macro that makes the table.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,10 @@ use crate::{
     settings::{SettingsError, within},
 };
 use andante_api::v1;
+use andante_campaign::spec::is_surface;
+
+/// The most surfaces in one setting.
+const SURFACES_MAX: usize = 1_024;
 
 /// Declares the cluster settings. Each has its help text, type and default, and the columns of [`ClusterSetting`].
 /// `configured` names the field of a node's `Settings` from which a new cluster takes the value, if there is one.
@@ -22,7 +26,7 @@ macro_rules! cluster_settings {
     )+) => {
         /// Settings on which all nodes of a cluster agree. A shard's leader puts them into its commands, so that
         /// replicas never differ. Leaders of different shards agree through the directory.
-        #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+        #[derive(Debug, Clone, PartialEq, Serialize)]
         pub struct ClusterSettings {
             $($(#[doc = $doc])+ pub $field: $type,)+
         }
@@ -105,9 +109,20 @@ pub enum Kind {
     Window(u64),
     /// A number above 0 and at most 1.
     Share,
+    /// The same, or 0 for no limit.
+    ShareOrNone,
+    /// A share for each of some surfaces.
+    BySurface,
+    /// A whole number up to a maximum, or 0 for no limit.
+    CountOrNone(u64),
+    /// True or false.
+    Switch,
     /// A [`Currency`].
     Currency,
 }
+
+/// A share for each of some surfaces, by their names.
+pub type BySurface = BTreeMap<String, f64>;
 
 /// The value that a setting has after a restore. An older backup has only the default of a later setting, so such a
 /// setting must not take the backup's value blindly.
@@ -119,6 +134,8 @@ pub(super) enum Restored {
     /// The setting has nothing to do with the campaigns, so the cluster keeps its value.
     Own,
     Lower,
+    /// The lower value, where the default means no limit.
+    LowerIfSet,
     Higher,
 }
 
@@ -152,23 +169,47 @@ impl ClusterSetting {
     }
 
     pub(super) fn check(&self, value: Value) -> Result<(), SettingsError> {
-        match self.kind {
-            Kind::Currency => Ok(()),
-            Kind::TimeOrNever(..) if value == Value::Whole(0) => Ok(()),
-            Kind::Time(min, max) | Kind::TimeOrNever(min, max) => within(self.name, Field::of(value), min, max),
-            Kind::Window(max) => within(self.name, Field::of(value), 0, max),
-            Kind::Share if f64::of(value) > 0.0 && f64::of(value) <= 1.0 => Ok(()),
-            Kind::Share => Err(SettingsError {
-                field: self.name,
-                reason: format!("must be above 0 and at most 1, but is {value}"),
-            }),
-        }
+        let is_share = |share: f64| share > 0.0 && share <= 1.0;
+        let reason = match (self.kind, &value) {
+            (Kind::TimeOrNever(..), Value::Whole(0)) | (Kind::ShareOrNone, Value::Share(0.0)) => return Ok(()),
+            (Kind::Time(min, max) | Kind::TimeOrNever(min, max), &Value::Whole(ms)) => {
+                return within(self.name, ms, min, max);
+            }
+            (Kind::Window(max), &Value::Whole(ms)) => return within(self.name, ms, 0, max),
+            (Kind::CountOrNone(max), &Value::Whole(count)) if count > max => {
+                format!("must be at most {max}, but is {count}")
+            }
+            (Kind::Share, &Value::Share(share)) if !is_share(share) => {
+                format!("must be above 0 and at most 1, but is {share}")
+            }
+            (Kind::ShareOrNone, &Value::Share(share)) if !is_share(share) => {
+                format!("must be from 0 to 1, such as 0.01 for 1 %, but is {share}")
+            }
+            (_, Value::BySurface(shares)) if shares.len() > SURFACES_MAX => {
+                format!("must have at most {SURFACES_MAX} surfaces, but has {}", shares.len())
+            }
+            (_, Value::BySurface(shares)) => {
+                match shares.iter().find(|(name, share)| !is_surface(name) || !is_share(**share)) {
+                    Some((name, share)) if is_surface(name) => {
+                        format!("must be above 0 and at most 1, but is {share} for {name}")
+                    }
+                    Some((name, _)) => format!(
+                        "{name:.40} is not the name of a surface, which has 1 to 32 lowercase letters, digits, underscores or hyphens"
+                    ),
+                    None => return Ok(()),
+                }
+            }
+            _ => return Ok(()),
+        };
+        Err(SettingsError { field: self.name, reason })
     }
 
     pub(super) fn after_restore(&self, own: Value, backup: Value) -> Value {
+        let default = self.get(&ClusterSettings::default());
         let is_taken = match self.restored {
             Restored::Backup => true,
-            Restored::BackupIfSet => backup != self.get(&ClusterSettings::default()),
+            Restored::BackupIfSet => backup != default,
+            Restored::LowerIfSet => backup != default && (own == default || backup < own),
             Restored::Own => false,
             Restored::Lower => backup < own,
             Restored::Higher => backup > own,
@@ -178,24 +219,33 @@ impl ClusterSetting {
 }
 
 /// The value of a setting.
-#[derive(Debug, Clone, Copy, PartialEq, PartialOrd, Serialize)]
+#[derive(Debug, Clone, PartialEq, PartialOrd, Serialize)]
 #[serde(untagged)]
 pub enum Value {
-    /// A time in milliseconds.
+    /// A time in milliseconds, or a count.
     Whole(u64),
     /// A share.
     Share(f64),
+    /// Shares by surface.
+    BySurface(BySurface),
+    /// True or false.
+    Switch(bool),
     /// A currency.
     Currency(Currency),
 }
 
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match *self {
+        match self {
+            Self::BySurface(shares) if shares.is_empty() => f.write_str("none"),
+            Self::BySurface(shares) => f.write_str(
+                &shares.iter().map(|(name, share)| format!("{name}:{share}")).collect::<Vec<_>>().join(", "),
+            ),
+            Self::Switch(is_on) => write!(f, "{is_on}"),
             Self::Whole(number) => write!(f, "{number}"),
             Self::Share(share) => write!(f, "{share}"),
             Self::Currency(Currency::UNNAMED) => f.write_str("not named"),
-            Self::Currency(currency) => f.write_str(&String::from(currency)),
+            Self::Currency(currency) => f.write_str(&String::from(*currency)),
         }
     }
 }
@@ -240,7 +290,7 @@ macro_rules! fields {
     ($($type:ty: $variant:ident),+) => {$(
         impl Field for $type {
             fn read(&self) -> Given {
-                Ok(Some(Value::$variant(*self)))
+                Ok(Some(Value::$variant(self.to_owned())))
             }
 
             fn of(value: Value) -> Self {
@@ -251,7 +301,7 @@ macro_rules! fields {
     )+};
 }
 
-fields!(u64: Whole, f64: Share, Currency: Currency);
+fields!(u64: Whole, f64: Share, BySurface: BySurface, bool: Switch, Currency: Currency);
 
 impl Field for String {
     fn read(&self) -> Given {

@@ -1,0 +1,187 @@
+//! Measures what promotion costs the listeners of a surface, and holds that cost at a limit.
+//!
+//! *Listener cost* is the share of a slate's summed relevance that promotion gives up, averaged over slates. One ceiling
+//! on all boosts steers it. After each slate, the ceiling's logarithm moves in proportion to the relative error. The
+//! errors therefore sum to almost nothing, so that the mean cost meets the limit.
+
+use crate::limits::BOOST_CAP_DEFAULT;
+
+/// The change of the ceiling's logarithm after a slate that cost nothing. The ceiling then follows a change within a few
+/// hundred slates, and chance moves it by less than a tenth.
+const STEP: f64 = 0.01;
+/// The first steps under a new limit are larger. The `n`-th one is 1 / (`n` + this).
+const FIRST_STEPS: f64 = 10.0;
+/// One slate lowers the logarithm by at most this much.
+const FALL_MAX: f64 = 0.5;
+/// The ceiling rises only if it has lowered a boost within this many slates. It would otherwise grow without end while
+/// demand is low, and take long to return.
+const BINDING_SLATES: u32 = 64;
+/// The lowest ceiling. It lets nothing pass, even at a hundred times the usual price.
+const CEILING_MIN: f64 = 1e-5;
+/// The usual price is a mean over about this many slates.
+const PRICE_MEMORY: f64 = 1_000.0;
+/// A slate's weight in the recent cost falls to a third within this time.
+const MEMORY_MS: f64 = 300_000.0;
+
+/// The highest boost of any campaign. It is proportional to the campaign's price.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Ceiling {
+    /// The highest boost at the usual price.
+    pub boost: f64,
+    /// The usual price, or 0 while it is not known.
+    pub usual_micros: f64,
+}
+
+impl Ceiling {
+    /// No limit.
+    pub const NONE: Self = Self { boost: f64::INFINITY, usual_micros: 0.0 };
+
+    /// The highest boost at this price. A campaign with a goal in plays has the price 0, and counts as usual.
+    #[inline]
+    pub fn at(self, price_micros: u64) -> f64 {
+        if price_micros == 0 || self.usual_micros == 0.0 {
+            self.boost
+        } else {
+            self.boost * price_micros as f64 / self.usual_micros
+        }
+    }
+}
+
+/// What one slate has shown.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct SlateCost {
+    /// The share of its relevance that promotion gave up.
+    pub cost: f64,
+    /// Whether the ceiling lowered a boost.
+    pub is_lowered: bool,
+    /// The mean price of the campaigns that could have promoted a candidate, or 0.
+    pub price_micros: f64,
+}
+
+/// The listener cost and the ceiling of one surface on one node.
+#[derive(Clone, Debug, Default)]
+pub struct CostMeter {
+    /// The recent slates and their summed cost, decayed until `at_ms`.
+    slates: f64,
+    cost: f64,
+    at_ms: u64,
+    /// The mean logarithm of the prices, and their number.
+    log_price: f64,
+    prices: f64,
+    steering: Option<Steering>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Steering {
+    limit: f64,
+    ceiling: f64,
+    /// The slates under this limit, and those for which the ceiling may still rise.
+    slates: f64,
+    binding_slates: u32,
+}
+
+impl CostMeter {
+    /// Sets the limit, and returns the ceiling for the next slate.
+    pub fn ceiling(&mut self, limit: Option<f64>) -> Ceiling {
+        if self.limit() != limit {
+            let ceiling = self.steering.map_or(BOOST_CAP_DEFAULT, |steering| steering.ceiling);
+            self.steering = limit.map(|limit| Steering { limit, ceiling, slates: 0.0, binding_slates: 0 });
+        }
+        let usual_micros = if self.prices > 0.0 { self.log_price.exp() } else { 0.0 };
+        self.steering.map_or(Ceiling::NONE, |steering| Ceiling { boost: steering.ceiling, usual_micros })
+    }
+
+    /// Counts a slate, and moves the ceiling.
+    pub fn observe(&mut self, slate: SlateCost, monotonic_ms: u64) {
+        let keep = self.kept(monotonic_ms);
+        (self.slates, self.cost) = (self.slates * keep + 1.0, self.cost * keep + slate.cost);
+        self.at_ms = self.at_ms.max(monotonic_ms);
+        if slate.price_micros > 0.0 {
+            self.prices = (self.prices + 1.0).min(PRICE_MEMORY);
+            self.log_price += (slate.price_micros.ln() - self.log_price) / self.prices;
+        }
+        let Some(Steering { limit, ceiling, slates, binding_slates }) = &mut self.steering else { return };
+        *binding_slates = if slate.is_lowered { BINDING_SLATES } else { binding_slates.saturating_sub(1) };
+        let change = STEP.max(1.0 / (*slates + FIRST_STEPS)) * (1.0 - slate.cost / *limit);
+        if change < 0.0 || *binding_slates > 0 {
+            *ceiling = (*ceiling * change.max(-FALL_MAX).exp()).max(CEILING_MIN);
+        }
+        *slates += 1.0;
+    }
+
+    fn kept(&self, monotonic_ms: u64) -> f64 {
+        (-(monotonic_ms.saturating_sub(self.at_ms) as f64) / MEMORY_MS).exp()
+    }
+
+    /// The weight of the slates of about the last five minutes, and their mean cost.
+    pub fn recent(&self, monotonic_ms: u64) -> (f64, f64) {
+        (self.slates * self.kept(monotonic_ms), self.cost / self.slates.max(1.0))
+    }
+
+    /// The limit that the latest slate had.
+    pub fn limit(&self) -> Option<f64> {
+        self.steering.map(|steering| steering.limit)
+    }
+
+    /// The ceiling at the usual price, if it has lowered a boost lately.
+    pub fn binding_ceiling(&self) -> Option<f64> {
+        self.steering.filter(|steering| steering.binding_slates > 0).map(|steering| steering.ceiling)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::merge::chance;
+
+    /// The mean cost of some slates. Each has one candidate, which needs a boost of up to 1 and costs a tenth of that.
+    fn mean_cost(meter: &mut CostMeter, limit: f64, wanted: f64, slates: u64) -> f64 {
+        let mut sum = 0.0;
+        for slate in 0..slates {
+            let (ceiling, need) = (meter.ceiling(Some(limit)).at(20), chance(slate, 1) as f64 / 2f64.powi(64));
+            let cost = if need < wanted.min(ceiling) { need / 10.0 } else { 0.0 };
+            meter.observe(SlateCost { cost, is_lowered: ceiling < wanted, price_micros: 20.0 }, slate);
+            sum += cost;
+        }
+        sum / slates as f64
+    }
+
+    #[test]
+    fn the_mean_cost_meets_the_limit_from_the_start_and_after_a_change() {
+        let mut meter = CostMeter::default();
+        for limit in [0.01, 0.001, 0.03] {
+            let cost = mean_cost(&mut meter, limit, 1.0, 5_000);
+            assert!((cost / limit - 1.0).abs() < 0.05, "{cost} against {limit}");
+            assert!(meter.binding_ceiling().is_some());
+        }
+    }
+
+    #[test]
+    fn a_long_time_of_low_demand_neither_lowers_boosts_nor_delays_the_limit() {
+        let mut meter = CostMeter::default();
+        let cost = mean_cost(&mut meter, 0.01, 0.2, 100_000);
+        assert!((cost / 0.002 - 1.0).abs() < 0.03 && meter.binding_ceiling().is_none(), "{cost}");
+        let cost = mean_cost(&mut meter, 0.01, 1.0, 2_000);
+        assert!((cost / 0.01 - 1.0).abs() < 0.1, "{cost}");
+    }
+
+    #[test]
+    fn the_ceiling_is_proportional_to_the_price_and_goes_with_the_limit() {
+        let mut meter = CostMeter::default();
+        mean_cost(&mut meter, 0.01, 1.0, 500);
+        let ceiling = meter.ceiling(Some(0.01));
+        assert!(
+            (ceiling.at(40) / ceiling.at(20) - 2.0).abs() < 1e-9 && (ceiling.at(0) / ceiling.at(20) - 1.0).abs() < 1e-9
+        );
+        assert_eq!(meter.ceiling(None), Ceiling::NONE);
+    }
+
+    #[test]
+    fn the_recent_cost_forgets_old_slates() {
+        let mut meter = CostMeter::default();
+        meter.observe(SlateCost { cost: 0.5, ..SlateCost::default() }, 0);
+        meter.observe(SlateCost { cost: 0.1, ..SlateCost::default() }, 3_600_000);
+        let (slates, cost) = meter.recent(3_600_000);
+        assert!((slates - 1.0).abs() < 1e-3 && (cost - 0.1).abs() < 1e-3, "{slates} {cost}");
+    }
+}

@@ -1,0 +1,178 @@
+//! The score path of a request that says where its slate ends.
+//!
+//! A candidate's cutoff depends on the other campaigns' boosts, so there are two steps. First each cell bids its one
+//! boost. After the contest, each cell learns which boost its candidate would have needed.
+
+use andante_api::v1::DecisionReason;
+use andante_campaign::{
+    explain::LostReason,
+    listener_cost::{Ceiling, SlateCost},
+    merge::{Offer, chance},
+    quote::quoted_score,
+    score::{Intent, need, scattered, value_of_need},
+    slate::Contest,
+};
+
+use super::{Bid, Cell, ScoreQuery, View, scoring::Refusal};
+
+/// What all bids of a request have in common.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct SlateTerms {
+    /// The lowest relevance in the slate without promotion.
+    pub cutoff: f64,
+    /// The limit on all boosts.
+    pub ceiling: Ceiling,
+}
+
+/// A campaign's boost for one candidate that it may promote.
+#[derive(Debug, Clone, Copy)]
+pub struct SlateBid {
+    relevance: f64,
+    /// The track's quality with the random factor.
+    factor: f64,
+    /// The score, the score without the ceiling, and the campaign's boost cap.
+    score: f64,
+    wanted: f64,
+    cap: f64,
+    /// The price in the ledger, and as money.
+    price_micros: u64,
+    money_micros: u64,
+    is_held_back: bool,
+    /// Why the campaign would get no placement even if its score were enough.
+    refusal: Option<Refusal>,
+}
+
+impl SlateBid {
+    /// The bid as it enters the contest. It is `None` if it cannot win.
+    #[inline]
+    pub fn offer(&self, query: &ScoreQuery, terms: SlateTerms, candidate: u32, campaign: u64) -> Option<Offer> {
+        let Self { score, price_micros, .. } = *self;
+        (self.refusal.is_none() && score > need(self.relevance, terms.cutoff)).then(|| Offer {
+            candidate,
+            campaign,
+            score,
+            price_micros,
+            chance: chance(query.seed, campaign),
+        })
+    }
+
+    /// The campaign's score for the candidate.
+    pub fn score(&self) -> f64 {
+        self.score
+    }
+
+    /// What a slate with these bids and this cost tells the meter of its surface.
+    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, cost: f64) -> SlateCost {
+        let (mut is_lowered, mut sum_micros, mut prices) = (false, 0.0, 0u32);
+        for bid in bids {
+            is_lowered |= bid.score < bid.wanted;
+            sum_micros += bid.money_micros as f64;
+            prices += u32::from(bid.money_micros > 0);
+        }
+        SlateCost { cost, is_lowered, price_micros: sum_micros / f64::from(prices.max(1)) }
+    }
+}
+
+/// How a candidate fared in the contest.
+#[derive(Debug, Clone, Copy)]
+pub struct Standing {
+    /// The value that it had to beat.
+    pub cutoff: f64,
+    /// The campaign that moved it into the slate.
+    pub winner: Option<u64>,
+}
+
+impl Standing {
+    /// The standing of the candidate at this position.
+    #[inline]
+    pub fn of(contest: &Contest, candidate: u32) -> Self {
+        Self { cutoff: contest.cutoff(candidate), winner: contest.winner(candidate).map(|bid| bid.campaign) }
+    }
+}
+
+/// The score of a candidate with this factor, and the score without the ceiling. Both fit into a quote exactly.
+#[inline]
+fn scores(view: &View, intent: Intent, factor: f64, ceiling: Ceiling) -> [f64; 2] {
+    let boost = view.weights.for_intent(intent).boost(view.settings.price_micros);
+    let lowered = boost.min(ceiling.at(view.settings.money(view.settings.price_micros)));
+    [lowered, boost].map(|boost| quoted_score((boost * factor).min(view.weights.boost_cap)).into())
+}
+
+impl Cell {
+    /// The campaign's boost for a candidate outside the slate, or the reason why the candidate is no opportunity. Call
+    /// [`Cell::conclude`] for every bid.
+    #[inline]
+    pub fn bid_for_slate(
+        &self,
+        query: &ScoreQuery,
+        terms: SlateTerms,
+        (track, relevance): (u64, f64),
+        is_dry_run: bool,
+    ) -> Result<SlateBid, DecisionReason> {
+        let view = self.view.load();
+        let (quality, is_held_back) = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let factor = scattered(quality, query.random(self.key, track));
+        let [score, wanted] = scores(&view, query.intent, factor, terms.ceiling);
+        let refusal = match is_held_back {
+            true => Some((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
+            // The checks cost more than the rest, and most candidates are out of reach.
+            false if wanted > need(relevance, terms.cutoff) => self.check_delivery(query, &view).err(),
+            false => None,
+        };
+        let (cap, price_micros) = (view.weights.boost_cap, view.settings.price_micros);
+        let money_micros = view.settings.money(price_micros);
+        Ok(SlateBid { relevance, factor, score, wanted, cap, price_micros, money_micros, is_held_back, refusal })
+    }
+
+    /// Counts the opportunity of a bid, and what became of it. Returns the decision.
+    #[inline]
+    pub fn conclude(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing, is_dry_run: bool) -> DecisionReason {
+        let need = need(bid.relevance, standing.cutoff);
+        let is_won = standing.winner == Some(self.key);
+        let is_out_of_reach = need >= bid.cap && !is_won;
+        let value = bid.factor * value_of_need(need);
+        self.count_opportunity(query, (value, bid.is_held_back || is_out_of_reach), bid.price_micros, is_dry_run);
+        let refusal = match bid.refusal {
+            _ if is_won => return DecisionReason::Promoted,
+            Some(refusal) if bid.is_held_back || bid.wanted > need => refusal,
+            _ if is_out_of_reach => (Some(LostReason::BoostCap), DecisionReason::BoostCap),
+            _ if bid.wanted <= need => (None, self.why_paced(query)),
+            _ if bid.score <= need => (Some(LostReason::ListenerCost), DecisionReason::ListenerCost),
+            _ if standing.winner.is_some() => (Some(LostReason::SharedTrack), DecisionReason::Outbid),
+            _ => (Some(LostReason::PromotedShare), DecisionReason::NoSlot),
+        };
+        self.refuse(query, refusal)
+    }
+
+    /// Takes both steps for a contest on another node. The campaign counts as the only bidder.
+    pub(crate) fn bid_alone(&self, query: &ScoreQuery, terms: SlateTerms, candidate: (u64, f64)) -> Option<Bid> {
+        let bid = self.bid_for_slate(query, terms, candidate, false).ok()?;
+        let winner = bid.offer(query, terms, 0, self.key).map(|offer| offer.campaign);
+        self.conclude(query, &bid, Standing { cutoff: terms.cutoff, winner }, false);
+        winner.map(|_| Bid { score: bid.score, price_micros: bid.price_micros })
+    }
+
+    /// Counts a candidate that the listener hears without promotion. Returns the decision.
+    pub fn pass_organic(&self, query: &ScoreQuery, track: u64, is_dry_run: bool) -> DecisionReason {
+        match self.wake_for(query, &self.view.load(), track, is_dry_run) {
+            Ok(()) => self.refuse(query, (Some(LostReason::Organic), DecisionReason::Organic)),
+            Err(reason) => reason,
+        }
+    }
+
+    /// Whether the campaign is running, targets this request and contains the track. That still holds after its budget is
+    /// spent, because it would otherwise lose plays that it has paid for.
+    pub fn protects(&self, query: &ScoreQuery, track: u64) -> bool {
+        let settings = &*self.view.load().settings;
+        settings.delivers(query.now_ms)
+            && settings.off_target(query.market, query.surface).is_none()
+            && settings.tracks.binary_search(&track).is_ok()
+    }
+
+    /// A track's score without the random factor, and the relevance from which that score beats the cutoff.
+    pub(crate) fn steady_bid(&self, query: &ScoreQuery, track: u64, terms: SlateTerms) -> (f64, f64) {
+        let view = self.view.load();
+        let [score, _] = scores(&view, query.intent, view.qualities.get(track).factor.into(), terms.ceiling);
+        (score, (terms.cutoff / (1.0 + score)).max(view.floor(query)).min(f64::MAX))
+    }
+}

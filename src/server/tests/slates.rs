@@ -1,0 +1,143 @@
+//! Requests that say where their slate ends, and the settings that limit what promotion costs listeners.
+
+use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
+use andante_server::settings::ClusterSettings;
+use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
+use tokio::time::Instant;
+
+/// A slate of three has the tracks a, b and c without promotion.
+const TRACKS: [(&str, f64); 6] = [("a", 1.0), ("b", 0.9), ("c", 0.8), ("d", 0.7), ("e", 0.5), ("f", 0.1)];
+
+fn deadline() -> Instant {
+    Instant::now() + TIMEOUT
+}
+
+/// Starts a node with campaigns that want every candidate. Each letter is a track, and the letters name the campaign.
+async fn with_campaigns(campaigns: &[&str]) -> Served {
+    let served = Served::start().await;
+    for name in campaigns {
+        let track_ids = name.chars().map(String::from).collect();
+        served.create(v1::CampaignSpec { track_ids, budget_micros: 1_000_000_000_000, ..spec(name) }).await;
+    }
+    served
+}
+
+fn request() -> v1::ScoreRequest {
+    let candidates = TRACKS.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
+    v1::ScoreRequest { offers: true, explain: true, slate_length: 3, candidates, ..score_request("", 0) }
+}
+
+async fn score(served: &Served, request: v1::ScoreRequest) -> v1::ScoreResponse {
+    served.node.router().score(&request, deadline()).await
+}
+
+async fn set(served: &Served, change: impl Fn(&mut ClusterSettings) + Send + Sync) {
+    served.node.change_cluster_settings(change, None, deadline()).await.expect("changes");
+}
+
+/// The paid offers, and the protected tracks in capitals.
+fn offers(response: &v1::ScoreResponse) -> String {
+    let shown = |offer: &v1::Offer| if offer.protects { offer.track_id.to_uppercase() } else { offer.track_id.clone() };
+    response.offers.iter().map(shown).collect()
+}
+
+fn reason(response: &v1::ScoreResponse, track: &str) -> DecisionReason {
+    response.decisions.iter().find(|decision| decision.track_id == track).expect("has a campaign").reason()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_tracks_that_enter_the_slate_get_paid_offers_and_running_campaigns_keep_their_tracks() {
+    let served = with_campaigns(&["c", "def"]).await;
+    let response = score(&served, request()).await;
+    // The track e reaches 1.0 with the highest boost, which is not above the track a.
+    assert_eq!(offers(&response), "Cd");
+    let [kept, paid] = &response.offers[..] else { panic!("{response:?}") };
+    assert!(kept.quote.is_empty() && kept.price_micros == 0 && (0.125..0.126).contains(&kept.score), "{kept:?}");
+    assert_eq!(paid.score, 1.0);
+    let reasons = ["c", "d", "f"].map(|track| reason(&response, track));
+    assert_eq!(reasons, [DecisionReason::Organic, DecisionReason::Promoted, DecisionReason::BoostCap]);
+
+    for (changed, expected, why) in [
+        (v1::ScoreRequest { organic_depth: 4, ..request() }, "Ce", DecisionReason::Organic),
+        (v1::ScoreRequest { cutoff: 0.7, ..request() }, "CDe", DecisionReason::Organic),
+        (v1::ScoreRequest { skipped_track_ids: vec!["d".into()], ..request() }, "Ce", DecisionReason::Skipped),
+    ] {
+        let response = score(&served, changed).await;
+        assert_eq!((&*offers(&response), reason(&response, "d")), (expected, why));
+    }
+
+    let pause = v1::PauseCampaignRequest { name: "c".into(), ..Default::default() };
+    served.campaign().pause_campaign(pause).await.expect("pauses");
+    assert_eq!(offers(&score(&served, request()).await), "de");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_protection_of_rivals_a_campaign_still_keeps_its_own_tracks() {
+    let served = with_campaigns(&["ab", "cd"]).await;
+    assert_eq!(offers(&score(&served, request()).await), "");
+    set(&served, |settings| settings.protect_rivals = false).await;
+    assert_eq!(offers(&score(&served, request()).await), "Cd");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_with_slots_gets_the_finished_slate() {
+    let served = with_campaigns(&["c", "d"]).await;
+    let until = deadline();
+    // The campaign gets no slot until it has an allowance.
+    loop {
+        let response = score(&served, v1::ScoreRequest { offers: false, slots: 2, ..request() }).await;
+        let placed: Vec<_> = response.placements.iter().map(|placement| &*placement.track_id).collect();
+        if placed.is_empty() {
+            assert!(response.slate == ["a", "b", "c"] && Instant::now() < until, "{response:?}");
+            tokio::task::yield_now().await;
+        } else {
+            assert_eq!((placed, response.slate.concat()), (vec!["d"], "dac".to_owned()));
+            break;
+        }
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_listener_gets_at_most_the_cap_from_all_campaigns_and_hold_outs_count_alike() {
+    let served = with_campaigns(&["d", "e"]).await;
+    set(&served, |settings| settings.listener_cap = 5).await;
+    let after = |promoted_recently| score(&served, v1::ScoreRequest { promoted_recently, ..request() });
+    let response = after(5).await;
+    assert_eq!((&*offers(&response), reason(&response, "d")), ("", DecisionReason::ListenerCap));
+    assert_eq!(offers(&after(4).await), "d");
+    for hold_out in [false, true] {
+        let quotes = after(3).await.offers.into_iter().map(|offer| offer.quote).collect();
+        let claim = v1::ClaimRequest { quotes, hold_out, promoted_recently: 4, ..Default::default() };
+        let results = served.node.router().claim(&claim, deadline()).await;
+        assert!(results.iter().map(v1::ClaimResult::status).eq([ClaimStatus::Placed, ClaimStatus::ListenerCap]));
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_surface_holds_its_own_limit_and_explain_names_it() {
+    let served = with_campaigns(&["d"]).await;
+    set(&served, |settings| settings.surface_cost_limits = [("radio".into(), 0.005)].into()).await;
+    let mut promoted = 0;
+    for _ in 0..3_000 {
+        promoted += score(&served, request()).await.offers.len();
+    }
+    // Each offer costs 0.1 of 2.7, so the limit allows 405 of them.
+    assert!((365..=445).contains(&promoted), "{promoted}");
+
+    let until = deadline();
+    let explain = v1::ExplainCampaignRequest { name: "d".into() };
+    loop {
+        score(&served, request()).await;
+        let explained = served.campaign().explain_campaign(explain.clone()).await.expect("explains").into_inner();
+        if explained.blocked_by() == DeliveryCondition::ListenerCost {
+            break;
+        }
+        assert!(Instant::now() < until, "{explained:?}");
+    }
+    assert_eq!(offers(&score(&served, v1::ScoreRequest { surface: "mix".into(), ..request() }).await), "d");
+    served.stop().await;
+}
