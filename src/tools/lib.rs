@@ -16,6 +16,7 @@ pub mod demo;
 pub mod load;
 pub mod market;
 pub mod replay;
+mod slate;
 pub mod trace;
 pub mod verify;
 mod week;

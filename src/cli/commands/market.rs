@@ -2,22 +2,33 @@
 
 use std::{
     io::{Write, stdout},
+    path::{Path, PathBuf},
     process::ExitCode,
+    sync::Arc,
 };
 
-use andante_files::value;
+use andante_files::{text, value};
 use andante_tools::{
     backtest::KnownWeek,
-    market::{self, DAY_MS, Options, Report, Reports},
+    market::{
+        self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, RECORDING_BYTES_MAX, Recording, Report,
+        Reports, SHEET_CAMPAIGNS_MAX,
+    },
 };
 use comfy_table::CellAlignment;
 
 use crate::shared::{
+    campaign::{file, sheet::Reading},
     connect::Common,
+    failure::Failure,
+    input::unread,
     look::{self, percent},
     output::Output,
     time, typed,
 };
+
+/// The largest sheet of campaigns.
+const SHEET_BYTES_MAX: u64 = 256 << 20;
 
 /// Options of `andante market`.
 #[derive(Debug, clap::Args)]
@@ -26,6 +37,8 @@ use crate::shared::{
   andante market --slots
   andante market --days 7 --nodes 5 --requests 300000
   andante market --flight 2h --plays 10-100 --reports complete
+  andante market --slate-length 10 --cost-limit 1%
+  andante market --replay requests.jsonl --slate-length 10 --campaign-file campaigns.csv
   andante market --live --flight 10m --campaigns 50 --requests 6000 --disliked 0.2")]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
@@ -39,7 +52,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=31))]
     days: u64,
     /// Length of the campaigns instead of --days, from 10s to 31d. Traffic is even in a flight shorter than a day.
-    #[arg(long, value_name = "TIME", conflicts_with = "days", value_parser = typed::milliseconds_within::<10_000, { 31 * DAY_MS }>)]
+    #[arg(long, value_name = "TIME", conflicts_with = "days", value_parser = typed::milliseconds_within::<FLIGHT_MIN_MS, FLIGHT_MAX_MS>)]
     flight: Option<u64>,
     /// Divide the hold time and the delays of outcomes by this number, from 1 to 270. With 144, a flight of ten minutes
     /// stands for a day.
@@ -72,9 +85,55 @@ pub(crate) struct Args {
     /// Give the promoted tracks no relevance in the first request, and send a hundred requests with extreme relevances.
     #[arg(long)]
     odd_input: bool,
+    /// Let the callers build slates of this length, from 1 to 100, and send it with each request. The campaigns then have
+    /// one or two tracks from the head, the middle or the tail.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
+    slate_length: Option<u32>,
+    /// Let the callers build the same slates and claim only the tracks that a boost has moved, without sending the length.
+    #[arg(long, requires = "slate_length", conflicts_with_all = ["cost_limit", "unprotected", "organic_depth"])]
+    withhold_length: bool,
+    /// Limit the listener cost of each surface to this share, such as 1%.
+    #[arg(long, value_name = "SHARE", requires = "slate_length", value_parser = typed::share)]
+    cost_limit: Option<f64>,
+    /// Let campaigns displace each other's tracks, as the cluster setting protect_rivals=false does.
+    #[arg(long, requires = "slate_length")]
+    unprotected: bool,
+    /// Let the callers ask that candidates down to this rank are not promoted, from 1 to 500.
+    #[arg(long, value_name = "N", requires = "slate_length", value_parser = clap::value_parser!(u32).range(1..=500))]
+    organic_depth: Option<u32>,
+    /// Let visits have about this many slates without repeats, from 1 to 5. After each slate, a visit ends with a chance
+    /// of one in N. It has at most five slates.
+    #[arg(long, value_name = "N", default_value_t = 1.0, value_parser = value::decimal)]
+    slates: f64,
+    /// Multiply all budgets by this factor, from 0.0001 to 1,000.
+    #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
+    demand: f64,
+    /// Give each campaign a daily cap of this many times its budget for an average day, from 0.1 to 31.
+    #[arg(long, value_name = "X", conflicts_with = "campaign_file", value_parser = value::decimal)]
+    daily_cap: Option<f64>,
+    /// The share of the plays that are reported late, after two days on average. The campaigns get the longest late window.
+    #[arg(long, value_name = "SHARE", default_value_t = 0.0, value_parser = typed::share)]
+    late: f64,
+    /// Report each outcome this long after its placement, up to 4h. Default: most come within five minutes.
+    #[arg(long, value_name = "TIME", value_parser = typed::milliseconds_within::<0, { DAY_MS / 6 }>)]
+    report_after: Option<u64>,
+    /// Multiply the relevances of a tenth of the listeners by this factor, from 0.001 to 1,000.
+    #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
+    listener_scale: f64,
+    /// Play the ranked requests of this file instead of generated ones, or those of standard input for `-`. Each JSON line
+    /// has at_ms, listener, surface, track_ids and relevances. The output of `andante feed decisions` has this form.
+    #[arg(long, value_name = "FILE", value_parser = typed::path(),
+        conflicts_with_all = ["days", "flight", "requests", "rescale", "reports", "disliked", "edits", "odd_input"])]
+    replay: Option<PathBuf>,
+    /// Replay with the campaigns of this file, which `andante campaign import` could read. Their dates are stretched over
+    /// the time of the requests. Default: campaigns are drawn from the tracks of the requests.
+    #[arg(long, value_name = "FILE", value_parser = typed::path(), requires = "replay", conflicts_with_all = ["campaigns", "plays"])]
+    campaign_file: Option<PathBuf>,
+    #[command(flatten)]
+    reading: Reading,
     /// Play the market on the cluster at --addr, in real time. The command creates campaigns there and deletes them
     /// afterwards. Use a test cluster.
-    #[arg(long, conflicts_with_all = ["nodes", "known_week"])]
+    #[arg(long, conflicts_with_all = ["nodes", "known_week", "cost_limit", "unprotected", "late", "replay"])]
     live: bool,
     /// Seed from which tracks, listeners and outcomes are generated.
     #[arg(long, default_value_t = 1)]
@@ -97,6 +156,19 @@ fn plays(text: &str) -> Result<[u64; 2], String> {
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     anyhow::ensure!((1e-6..=1e6).contains(&args.rescale), "--rescale must be 0.000001 to 1000000");
     anyhow::ensure!((0.0..=1.0).contains(&args.disliked), "--disliked must be from 0 to 1");
+    for (option, value, [least, most]) in [
+        ("--cost-limit", args.cost_limit, [0.0001, 1.0]),
+        ("--slates", Some(args.slates), [1.0, 5.0]),
+        ("--demand", Some(args.demand), [0.0001, 1_000.0]),
+        ("--daily-cap", args.daily_cap, [0.1, 31.0]),
+        ("--late", Some(args.late), [0.0, 1.0]),
+        ("--listener-scale", Some(args.listener_scale), [0.001, 1_000.0]),
+    ] {
+        if let Some(value) = value.filter(|value| !(least..=most).contains(value)) {
+            return Err(Failure::usage(format!("{option} must be from {least} to {most}, but is {value}")).into());
+        }
+    }
+    let recording = args.replay.as_deref().map(|path| recording(path, &args)).transpose()?;
     let options = Options {
         campaigns: args.campaigns as usize,
         plays: args.plays,
@@ -111,7 +183,20 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         disliked: args.disliked,
         edits: args.edits,
         odd_input: args.odd_input,
+        slate_length: args.slate_length,
+        withholds_length: args.withhold_length,
+        organic_depth: args.organic_depth.unwrap_or(0),
+        slates: args.slates,
+        cost_limit: args.cost_limit,
+        protects_rivals: !args.unprotected,
+        demand: args.demand,
+        daily_cap: args.daily_cap,
+        late: args.late,
+        report_after_ms: args.report_after,
+        listener_scale: args.listener_scale,
+        recording: recording.map(Arc::new),
         seed: args.seed,
+        ..Options::default()
     };
     let report = if args.live {
         Output::new(args.common.json).note(format_args!(
@@ -120,7 +205,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         ));
         market::run_live(&options, &args.common.client()?).await?
     } else {
-        tokio::task::spawn_blocking(move || market::run(&options)).await?
+        tokio::task::spawn_blocking(move || market::run(&options)).await??
     };
     if args.common.json {
         writeln!(stdout(), "{}", serde_json::to_string(&report)?)?;
@@ -128,6 +213,24 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         print(&report, &args)?;
     }
     Ok(if report.overspend_micros == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Reads the requests to replay, and their campaigns.
+fn recording(path: &Path, args: &Args) -> anyhow::Result<Recording> {
+    let wrong = |path: &Path, why: String| Failure::usage(format!("{}: {why}", path.display()));
+    let text = text::read(path, RECORDING_BYTES_MAX).map_err(unread)?;
+    let mut recording = Recording::read(&text).map_err(|why| wrong(path, why))?;
+    if let Some(path) = &args.campaign_file {
+        let mut sheet = Vec::new();
+        let findings = file::each(path, SHEET_BYTES_MAX, &args.reading, |given| {
+            // One campaign too many is enough for the error.
+            sheet.extend((sheet.len() <= SHEET_CAMPAIGNS_MAX).then_some((given.line, given.spec)));
+        })?;
+        let notes = recording.add_campaigns(sheet, time::command_ms()).map_err(|why| wrong(path, why))?;
+        let output = Output::new(args.common.json);
+        findings.notes().iter().chain(&notes).for_each(|note| output.note(format_args!("note: {note}")));
+    }
+    Ok(recording)
 }
 
 fn print(report: &Report, args: &Args) -> std::io::Result<()> {
@@ -151,7 +254,12 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
             [at.flight, at.planned, at.billed, at.on_plan, at.stranded, at.stranded_reported].map(percent::<1>),
         );
     }
-    for mut table in [sizes, progress] {
+    let mut classes = look::table(["popularity", "campaigns", "delivered", "net gain"]);
+    for class in &report.allocation.popularity {
+        let name = class.popularity.name().to_owned();
+        classes.add_row([name, class.campaigns.to_string(), percent::<1>(class.delivered), class.net_gain.to_string()]);
+    }
+    for mut table in [sizes, progress, classes] {
         table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
         writeln!(out, "{table}")?;
     }
@@ -167,8 +275,18 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         writeln!(out, "old price     {} placements later than two seconds after an edit", report.at_old_price)?;
     }
     writeln!(out, "overspent     {} micros", report.overspend_micros)?;
-    let equal = report.equal_share * 100.0;
-    writeln!(out, "equals        identical campaigns split their plays {equal:.1} : {:.1} at worst", 100.0 - equal)?;
+    if args.slate_length.is_none() && args.replay.is_none() {
+        let equal = report.equal_share * 100.0;
+        writeln!(
+            out,
+            "equals        identical campaigns split their plays {equal:.1} : {:.1} at worst",
+            100.0 - equal
+        )?;
+    }
+    if let Some(used) = report.daily_cap_used {
+        writeln!(out, "daily caps    a campaign spent at most {} of its cap in a day", percent::<1>(used))?;
+    }
+    print_allocation(&mut out, &report.allocation, args)?;
     for hour in [6, 12, 18] {
         if let Some(until) = report.hours.get(hour - 1) {
             let [spend, traffic] = [until.spend, until.traffic].map(percent::<0>);
@@ -181,6 +299,44 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
     }
     for lost in &report.lost {
         writeln!(out, "lost          {}: {}", lost.count, lost.reason)?;
+    }
+    Ok(())
+}
+
+fn print_allocation(out: &mut impl Write, allocation: &Allocation, args: &Args) -> std::io::Result<()> {
+    let Allocation { campaigns, net_gain, losing_campaigns, .. } = allocation;
+    if args.late > 0.0 {
+        let (late, unfunded) = campaigns.iter().fold((0, 0), |sum, of| (sum.0 + of.billed_late, sum.1 + of.unfunded));
+        writeln!(out, "late plays    {late} billed, {unfunded} unfunded")?;
+    }
+    write!(out, "listener cost {} of the slates' relevance", percent::<2>(allocation.listener_cost))?;
+    if let Some((optimum, ratio)) = allocation.optimum_cost.zip(allocation.cost_ratio) {
+        write!(out, ", which is {ratio:.2} times the optimum of {}", percent::<2>(optimum))?;
+    }
+    writeln!(out)?;
+    for of in allocation.surfaces.iter().filter(|_| allocation.surfaces.len() > 1) {
+        writeln!(out, "              {} on {:?}", percent::<2>(of.listener_cost), of.surface)?;
+    }
+    writeln!(
+        out,
+        "net gain      {net_gain} plays, which is {} of the billed ones",
+        percent::<1>(allocation.net_gain_share)
+    )?;
+    writeln!(
+        out,
+        "anyway        {} of the paid plays would have come without promotion",
+        percent::<1>(allocation.anyway_share)
+    )?;
+    writeln!(
+        out,
+        "losers        {losing_campaigns} of {} campaigns have fewer plays than without promotion",
+        campaigns.len()
+    )?;
+    let scaled = (args.listener_scale != 1.0).then_some(("the tenth on another scale", allocation.scaled));
+    let groups = [("the ten most promoted", allocation.most_promoted), ("the heaviest tenth", allocation.heaviest)];
+    for (group, share) in groups.into_iter().chain(scaled) {
+        let [placements, requests] = [share.placements, share.requests].map(percent::<1>);
+        writeln!(out, "listeners     {group} had {placements} of the placements and {requests} of the requests")?;
     }
     Ok(())
 }

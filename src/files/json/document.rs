@@ -9,6 +9,7 @@ use serde::{
 use serde_json::value::RawValue;
 
 use super::JsonError;
+use crate::name::is_same;
 
 /// Characters of a value that an error shows.
 const SHOWN_CHARS: usize = 40;
@@ -106,6 +107,32 @@ impl<'a> Node<'a> {
         Ok(members.into_iter().map(|(name, value)| (name, Node { raw: value.get(), ..self })).collect())
     }
 
+    /// The members with these names, however each name is written. A member that is `null` counts as absent.
+    ///
+    /// # Errors
+    /// It is no object, or has one of the members twice.
+    pub fn fields<const N: usize>(self, names: [&str; N]) -> Result<[Option<Node<'a>>; N], JsonError> {
+        let mut fields = [None; N];
+        for (written, value) in self.members()?.into_iter().filter(|(_, value)| !value.is_null()) {
+            if let Some(at) = names.iter().position(|name| is_same(&written, name))
+                && fields[at].replace(value).is_some()
+            {
+                return Err(value.wrong(names[at], "it is given twice"));
+            }
+        }
+        Ok(fields)
+    }
+
+    /// An error in this value, which is the field at `path`.
+    pub fn wrong(self, path: impl fmt::Display, why: impl Into<String>) -> JsonError {
+        self.error(why).within(path)
+    }
+
+    /// Like [`Node::wrong`], for a value that is not what was `expected`.
+    pub fn unexpected(self, path: impl fmt::Display, expected: impl fmt::Display) -> JsonError {
+        self.wrong(path, format!("expected {expected}, got {}", self.shown()))
+    }
+
     /// What a text says.
     ///
     /// # Errors
@@ -122,6 +149,11 @@ impl<'a> Node<'a> {
     /// Its value if it is a whole number, also in quotes.
     pub fn whole(self) -> Option<u64> {
         crate::value::whole_literal(self.shown().trim_matches('"')).ok()
+    }
+
+    /// Its value if it is a finite number, also in quotes.
+    pub fn decimal(self) -> Option<f64> {
+        crate::value::decimal(self.raw.trim_matches('"')).ok()
     }
 
     pub(super) fn is_list(self) -> bool {

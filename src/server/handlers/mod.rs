@@ -54,5 +54,5 @@ pub mod http;
 
 pub use import::doubts;
 pub use pages::Pages;
-pub use review::{Review, review_new, review_update, setting_changes};
+pub use review::{Review, review_new, review_update, setting_changes, stored_settings};
 pub use serve::{Listeners, ServeConfig, serve};

@@ -23,10 +23,22 @@ pub struct Review {
 /// # Errors
 /// The fields that `CreateCampaign` would refuse.
 pub fn review_new(given: &CampaignSpec, now_ms: u64) -> Result<Review, Vec<FieldViolation>> {
-    let new = spec::from_wire(given, now_ms)?;
-    validate_new(&new, now_ms).map_err(spec::violations)?;
+    let new = stored_settings(given, now_ms)?;
     let spec = CampaignSpec { late_window_ms: given.late_window_ms, ..spec::to_wire(&new) };
     Ok(Review { spec, changes: Vec::new(), warnings: warnings::warnings(&new) })
+}
+
+/// The settings that the book would store for a new campaign, with their defaults.
+///
+/// # Errors
+/// The fields that `CreateCampaign` would refuse.
+pub fn stored_settings(
+    given: &CampaignSpec,
+    now_ms: u64,
+) -> Result<andante_campaign::proto::Spec, Vec<FieldViolation>> {
+    let new = spec::from_wire(given, now_ms)?;
+    validate_new(&new, now_ms).map_err(spec::violations)?;
+    Ok(new)
 }
 
 /// Reviews an update of the settings that `paths` names.

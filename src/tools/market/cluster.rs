@@ -29,12 +29,14 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use andante_server::{
     actor::{Executor, TimerQueue},
+    calendar,
     cell::{Cell, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
     feature::{self, FEATURE_LEVEL},
     settings::Settings,
 };
+use anyhow::Context as _;
 
-use super::{START_MS, record::Balance, world::Fate};
+use super::{record::Balance, world::Fate};
 
 /// The position of the node that leads the shard.
 const LEADER: usize = 0;
@@ -80,6 +82,7 @@ pub(super) struct Placed {
     pub(super) token: Taken,
     pub(super) track: u64,
     pub(super) surface: u32,
+    pub(super) issued_ms: u64,
 }
 
 /// An outcome that a caller will report.
@@ -92,18 +95,26 @@ struct PendingOutcome {
     track: u64,
     surface: u32,
     fate: Fate,
+    issued_ms: u64,
 }
 
 impl Cluster {
     /// Starts `nodes` nodes and creates the campaigns, which expect their traffic to follow `week`.
-    pub(super) fn new(nodes: usize, campaigns: impl Iterator<Item = Spec>, week: Arc<Shape>) -> Self {
+    pub(super) fn new(
+        nodes: usize,
+        campaigns: impl Iterator<Item = Spec>,
+        week: Arc<Shape>,
+        now_ms: u64,
+    ) -> anyhow::Result<Self> {
         let (settings, mut book) = (Settings::default(), Book::new());
-        let create = |spec| {
-            let create = Create { request_id: String::new(), spec: Some(spec), now_ms: START_MS };
-            book.apply(&Command { kind: Some(command::Kind::Create(create)) }).campaign
+        let create = |spec: Spec| {
+            let name = spec.name.clone();
+            let create = Create { request_id: String::new(), spec: Some(spec), now_ms };
+            let reply = book.apply(&Command { kind: Some(command::Kind::Create(create)) });
+            let key = reply.campaign.as_ref().map(|created| created.key);
+            key.with_context(|| format!("the settings of campaign {name} are not valid in this market: {reply:?}"))
         };
-        let keys: Vec<u64> =
-            campaigns.map(create).map(|created| created.expect("the settings are valid").key).collect();
+        let keys: Vec<u64> = campaigns.map(create).collect::<Result<_, _>>()?;
         let node = |position| {
             let shard = LocalShard::new(ShardId(0), settings.tick_ms);
             if position == LEADER {
@@ -120,7 +131,7 @@ impl Cluster {
             };
             Node { cells: keys.iter().map(cell).collect(), shard, expiries: BTreeSet::new() }
         };
-        Self {
+        Ok(Self {
             nodes: (0..nodes).map(node).collect(),
             positions: keys.iter().copied().zip(0..).collect(),
             actors: keys.iter().map(|_| None).collect(),
@@ -134,13 +145,25 @@ impl Cluster {
             stranded_micros: vec![0; keys.len()],
             lost: Losses::default(),
             epoch: 0,
-            now_ms: START_MS,
-        }
+            now_ms,
+        })
     }
 
     /// A campaign's cell on one node.
     pub(super) fn cell(&self, node: usize, campaign: usize) -> &Arc<Cell> {
         &self.nodes[node].cells[campaign]
+    }
+
+    /// The position of the campaign with this key.
+    pub(super) fn position(&self, key: u64) -> usize {
+        self.positions[&key]
+    }
+
+    /// Runs until all outcomes have arrived and `until_ms` has come. Stops the process if the book is then inconsistent.
+    pub(super) fn finish(&mut self, until_ms: u64) {
+        let last_ms = self.outcomes.iter().map(|Reverse(outcome)| outcome.due_ms + self.settings.tick_ms).max();
+        self.advance(until_ms.max(last_ms.unwrap_or(0)));
+        self.book.check().expect("the book is consistent");
     }
 
     /// A campaign's money.
@@ -152,6 +175,8 @@ impl Cluster {
             open_micros: ledger.open_micros(),
             stranded_micros: self.stranded_micros[campaign],
             billed: counters.billed,
+            billed_late: counters.billed_late,
+            unfunded: counters.unfunded,
         }
     }
 
@@ -199,8 +224,17 @@ impl Cluster {
 
     /// Has a caller report the outcome of a placement at `due_ms`.
     pub(super) fn report_at(&mut self, due_ms: u64, placed: Placed, fate: Fate) {
-        let Placed { campaign, token: Taken { number, sequence, .. }, track, surface } = placed;
-        self.outcomes.push(Reverse(PendingOutcome { due_ms, campaign, number, sequence, track, surface, fate }));
+        let Placed { campaign, token: Taken { number, sequence, .. }, track, surface, issued_ms } = placed;
+        self.outcomes.push(Reverse(PendingOutcome {
+            due_ms,
+            campaign,
+            number,
+            sequence,
+            track,
+            surface,
+            fate,
+            issued_ms,
+        }));
     }
 
     /// Runs all events up to and including `until_ms`. Ticks with nothing to do are skipped.
@@ -279,7 +313,7 @@ impl Cluster {
     fn settle(&mut self) {
         let mut outcomes = Vec::new();
         while self.outcomes.peek().is_some_and(|Reverse(outcome)| outcome.due_ms <= self.now_ms)
-            && let Some(Reverse(PendingOutcome { campaign, number, sequence, track, surface, fate, .. })) =
+            && let Some(Reverse(PendingOutcome { campaign, number, sequence, track, surface, fate, issued_ms, .. })) =
                 self.outcomes.pop()
         {
             let Cell { key, incarnation, .. } = **self.cell(LEADER, campaign);
@@ -293,6 +327,8 @@ impl Cluster {
                 last: fate.last,
                 track: track & TRACK_MASK,
                 surface,
+                // Only the late window needs the exact time.
+                issued_s: if self.state(campaign).spec.late_window_ms > 0 { (issued_ms / 1_000) as u32 } else { 0 },
                 ..Outcome::default()
             });
         }
@@ -310,8 +346,10 @@ impl Cluster {
         let (campaign, shard_time_ms) = (self.book.campaign(key).expect("campaigns stay"), self.book.shard_time_ms());
         let actor = self.actors[position].get_or_insert_with(|| {
             self.epoch += 1;
-            let (time, holder) =
-                (StepTime { now_ms: at.now_ms, shard_time_ms, today: None }, holder(LEADER, self.epoch));
+            let (time, holder) = (
+                StepTime { now_ms: at.now_ms, shard_time_ms, today: calendar::today(&self.book, campaign, at.now_ms) },
+                holder(LEADER, self.epoch),
+            );
             let pacer = restore_pacer(campaign, self.week.clone());
             let controller = Controller::new(time, campaign, pacer, holder, self.settings.allowance_life_max_ms);
             Executor::start(cell.clone(), controller, None)

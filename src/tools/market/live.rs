@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use andante_api::v1::{self, OutcomeKind};
 use andante_campaign::{explain::Losses, proto::Kind, relevance::SourceScale};
 use andante_client::{ClaimOptions, Client, RankRequest};
+use andante_server::feature;
 use anyhow::{Context as _, ensure};
 use async_recursion::async_recursion as boxed;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -14,7 +15,8 @@ use tokio::time::{Duration, Instant, sleep, sleep_until};
 use super::{
     Options, Report, SLOTS,
     record::{Balance, Placement, Record},
-    world::{Milestone, Request, World},
+    visit::{Request, Slate, Visit},
+    world::{Milestone, World},
 };
 
 /// The time for creating the campaigns before the flight begins.
@@ -30,11 +32,17 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 /// A call has failed. The figures would then not describe the pacing.
 #[boxed(?Send)]
 pub async fn run_live(options: &Options, client: &Client) -> anyhow::Result<Report> {
-    let now_ms = client.server_info().await?.now_ms;
-    let (began, world) = (Instant::now(), World::new(options, now_ms + LEAD_MS));
+    ensure!(options.recording.is_none(), "a recording can only be played offline");
+    let v1::GetServerInfoResponse { now_ms, feature_level, .. } = client.server_info().await?;
+    ensure!(
+        feature_level >= feature::ALLOCATION || options.slate_length.is_none() || options.withholds_length,
+        "a slate length needs feature level {}, but the cluster has level {feature_level}",
+        feature::ALLOCATION
+    );
+    let (began, world) = (Instant::now(), World::new(options, now_ms + LEAD_MS)?);
     // The names and the tracks of each run are its own, so that it disturbs no other campaign.
     let prefix = format!("market-{now_ms}-");
-    let names: Vec<_> = (0..world.campaigns.len()).map(|at| format!("{prefix}{}", world.spec(at).name)).collect();
+    let names: Vec<_> = world.campaigns.iter().map(|plan| format!("{prefix}{}", plan.spec.name)).collect();
     let positions = names.iter().cloned().zip(0..).collect();
     let state = Mutex::new(State { record: Record::new(&world), sources: BTreeMap::new(), outcomes: Vec::new() });
     let market = Live { options, world: &world, client, began: (began, now_ms), prefix, names, positions, state };
@@ -80,11 +88,11 @@ impl Live<'_> {
         let specs = (0..self.names.len()).map(|campaign| self.spec(campaign)).collect();
         let imported = self.client.import_campaigns(specs, |_| {}).await?;
         ensure!(imported.failed == 0, "the cluster refused the campaigns: {:?}", imported.failures.first());
-        let due = stream::iter(0..self.options.requests).then(|number| async move {
-            self.until(self.world.request_ms(number)).await;
-            Ok(self.world.request(number))
+        let due = stream::iter(0..self.world.visits).then(|number| async move {
+            self.until(self.world.visit_ms(number)).await;
+            Ok(self.world.visit(number))
         });
-        let requests = due.try_for_each_concurrent(CALLS_MAX, |request| Box::pin(self.serve(request)));
+        let requests = due.try_for_each_concurrent(CALLS_MAX, |visit| Box::pin(self.visit(visit)));
         let flight = async { futures::try_join!(requests, Box::pin(self.pass_milestones())) };
         let mut flight = Box::pin(flight);
         // The flight goes on while a batch of outcomes is being reported.
@@ -102,49 +110,75 @@ impl Live<'_> {
     }
 
     fn spec(&self, campaign: usize) -> v1::CampaignSpec {
-        let spec = self.world.spec(campaign);
+        let spec = &self.world.campaigns[campaign].spec;
         v1::CampaignSpec {
             name: self.names[campaign].clone(),
-            owner: spec.owner,
+            owner: spec.owner.clone(),
             track_ids: spec.tracks.iter().map(|track| format!("{}{track}", self.prefix)).collect(),
             start_ms: spec.start_ms,
             end_ms: spec.end_ms,
             budget_micros: spec.budget_micros,
             price_micros: spec.price_micros,
             hold_ms: spec.hold_ms,
+            daily_cap_micros: spec.daily_cap_micros,
             ..Default::default()
         }
     }
 
-    /// Scores a request, and records its opportunities and placements.
-    async fn serve(&self, request: Request) -> anyhow::Result<()> {
-        let track_id = |track| format!("{}{}", self.prefix, super::world::track_id(track));
-        let candidates = request.candidates.iter().map(|(track, relevance)| (track_id(*track), *relevance));
-        let (listener, surface) = (request.listener.to_string(), format!("market-{}", request.surface));
-        let ranked = RankRequest::new(listener, surface, "GB", candidates);
-        let placements = if self.options.slots {
-            self.client.score(v1::ScoreRequest { offers: false, slots: SLOTS, ..(&ranked).into() }).await?.placements
-        } else {
-            let offers = self.client.score((&ranked).into()).await?.offers;
-            let offers = request.in_slate(offers, |offer| (offer.candidate, offer.score));
-            let results = self.client.claim_offers(&offers, ClaimOptions::default()).await?;
-            results.into_iter().filter_map(|result| result.placement).collect()
-        };
-        let (now_ms, mut state) = (self.now_ms(), self.state.lock());
-        let relevances = request.candidates.iter().map(|(_, relevance)| *relevance);
-        let typical = state.sources.entry(request.surface).or_default().learn(relevances);
-        state.record.request(request.now_ms);
-        for &(track, relevance) in &request.candidates {
-            self.world.promoted[track].iter().for_each(|at| state.record.opportunity(*at, relevance / typical));
+    /// Plays the slates of a visit, one after the other.
+    async fn visit(&self, mut visit: Visit) -> anyhow::Result<()> {
+        loop {
+            let slate = self.serve(&visit.request).await?;
+            let Some(next) = self.state.lock().record.hearing.slate(visit, &slate) else { return Ok(()) };
+            visit = next;
         }
+    }
+
+    /// Scores a request, and records its opportunities and placements.
+    async fn serve(&self, request: &Request) -> anyhow::Result<Slate> {
+        let (world, rule, length) = (self.world, self.world.slate_rule(), self.world.slate_length());
+        let track_id = |track: u32| format!("{}{}", self.prefix, world.track_ids[track as usize]);
+        let track_ids: Vec<String> = request.candidates.iter().map(|candidate| track_id(candidate.track)).collect();
+        let candidates = track_ids.iter().cloned().zip(request.relevances());
+        let ranked =
+            RankRequest::new(request.listener.to_string(), world.surfaces[request.surface].clone(), "GB", candidates);
+        let asked = v1::ScoreRequest {
+            offers: !self.options.slots,
+            slots: if self.options.slots { SLOTS.min(length as u32) } else { 0 },
+            slate_length: rule.length as u32,
+            organic_depth: rule.organic_depth as u32,
+            ..(&ranked).into()
+        };
+        let v1::ScoreResponse { offers, mut placements, slate: finished, .. } = self.client.score(asked).await?;
+        let (protections, mut offers): (Vec<_>, Vec<_>) = offers.into_iter().partition(|offer| offer.protects);
+        if rule.length == 0 {
+            offers = request.to_claim(world.claiming(), offers, |offer| (offer.candidate, offer.score));
+        }
+        if !self.options.slots {
+            let results = self.client.claim_offers(&offers, ClaimOptions::default()).await?;
+            placements = results.into_iter().filter_map(|result| result.placement).collect();
+        }
+        let position = |track_id: &String| {
+            track_ids.iter().position(|id| id == track_id).map(|at| at as u32).context("a reply has a foreign track")
+        };
+        let mut boosts: Vec<_> = protections.iter().map(|offer| (offer.candidate, offer.score)).collect();
+        let mut slate = Slate { tracks: finished.iter().map(position).collect::<Result<_, _>>()?, paid: Vec::new() };
+
+        let (now_ms, mut state) = (self.now_ms(), self.state.lock());
+        let typical = state.sources.entry(request.surface).or_default().learn(request.relevances());
+        let unit = state.record.unit(request, typical);
+        state.record.request(request.now_ms);
+        state.record.opportunities(request, unit);
         for v1::Placement { track_id, campaign, token, price_micros, .. } in placements {
-            let position = ranked.candidates.iter().position(|(id, _)| *id == track_id);
-            let (position, campaign) = position.zip(self.positions.get(&campaign)).context("a placement is foreign")?;
-            let (track, relevance) = request.candidates[position];
-            let fate = self.world.fate(request.number, track);
-            state
-                .record
-                .placement(*campaign, Placement { at_ms: now_ms, value: relevance / typical, price_micros, fate });
+            let (position, campaign) =
+                (position(&track_id)?, *self.positions.get(&campaign).context("a placement is foreign")?);
+            // The caller plays a slot's track whatever its score.
+            let offer = offers.iter().find(|offer| offer.candidate == position);
+            boosts.push((position, offer.map_or(f64::INFINITY, |offer| offer.score)));
+            slate.paid.push((position, campaign));
+            let candidate = request.candidates[position as usize];
+            let (value, fate) = (candidate.relevance / unit, world.fate(request.number, candidate));
+            state.record.placement(campaign, Placement { at_ms: now_ms, value, price_micros, fate });
             if let Some(fate) = fate {
                 let kind = match fate.kind {
                     Kind::Stream => OutcomeKind::Stream,
@@ -155,7 +189,10 @@ impl Live<'_> {
                 state.outcomes.push((now_ms + fate.delay_ms, event));
             }
         }
-        Ok(())
+        if slate.tracks.is_empty() {
+            slate.tracks = request.slate(length, boosts);
+        }
+        Ok(slate)
     }
 
     /// Waits for the next batch, and reports the outcomes whose time has come.
@@ -208,7 +245,7 @@ impl Live<'_> {
             let mut watch = self.client.watch_pacing(v1::WatchPacingRequest { name, interval_ms: 0 }).await?;
             let pacing = watch.message().await?.context("a campaign of the market was deleted")?;
             let v1::WatchPacingResponse { budget_micros, settled_micros, open_micros, stranded_micros, .. } = pacing;
-            Ok(Balance { budget_micros, settled_micros, open_micros, stranded_micros, billed })
+            Ok(Balance { budget_micros, settled_micros, open_micros, stranded_micros, billed, ..Balance::default() })
         };
         stream::iter(self.names.clone()).map(balance).buffered(CALLS_MAX).try_collect().await
     }

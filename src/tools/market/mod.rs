@@ -3,29 +3,48 @@
 //! Callers send a hundred candidates in each request. A caller either ranks them with the offers and claims those in its
 //! slate, or asks for ten slots. Each surface has its own scale of relevance.
 //!
-//! - `world` generates the campaigns, the requests and the outcomes.
-//! - `offline` plays them in simulated time, on the `cluster` that stands in for the nodes.
+//! - `world` generates the campaigns, the requests and the outcomes, or takes them from a `recording`. For a market with a
+//!   slate length, `survey` draws the campaigns.
+//! - `visit` is the caller's side: it builds slates from the candidates and the offers.
+//! - `offline` plays them in simulated time, on the `cluster` and the `auction` that stand in for the nodes.
 //! - `live` plays the same on a real cluster.
-//! - `record` holds what the callers saw, and `report` sums it up.
+//! - `record` holds what the callers saw, and `report` sums it up. `allocation` compares the slates with those without
+//!   promotion, and with the `optimum`.
 
+mod allocation;
+mod auction;
 mod cluster;
 mod live;
 mod offline;
+mod optimum;
 mod record;
+mod recording;
 mod report;
+mod survey;
+mod visit;
 mod world;
+
+use std::sync::Arc;
 
 use andante_campaign::traffic::HOUR_MS;
 
 use crate::backtest::KnownWeek;
+pub use allocation::{Allocation, CampaignResult, ListenerShare, PopularityClass, SurfaceResult};
 pub use live::run_live;
 pub use offline::run;
+pub use recording::{RECORDING_BYTES_MAX, Recording, SHEET_CAMPAIGNS_MAX};
 pub use report::{HourShare, Lost, Progress, Report, SizeClass};
+pub use survey::Popularity;
 
 /// The start of an offline market: a Monday, 00:00 UTC.
 pub const START_MS: u64 = 1_704_067_200_000;
 /// The length of a day.
 pub const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// The shortest flight.
+pub const FLIGHT_MIN_MS: u64 = 10_000;
+/// The longest flight.
+pub const FLIGHT_MAX_MS: u64 = 31 * DAY_MS;
 
 /// The placements that a caller with slots asks for.
 const SLOTS: u32 = 10;
@@ -59,6 +78,34 @@ pub struct Options {
     pub edits: bool,
     /// Whether the first request has no relevance for promoted tracks, and a hundred later ones have extreme relevances.
     pub odd_input: bool,
+    /// The length of the callers' slates. Callers then pay only for tracks that a boost has moved into the slate, and the
+    /// campaigns are drawn from the head, the middle and the tail of the tracks.
+    pub slate_length: Option<u32>,
+    /// Whether callers keep that length to themselves, as those of earlier releases do.
+    pub withholds_length: bool,
+    /// Callers ask that candidates down to this rank are not promoted.
+    pub organic_depth: u32,
+    /// After each slate, a visit ends with a chance of one in this number. It has at most five slates.
+    pub slates: f64,
+    /// The limit on listener cost in an offline cluster.
+    pub cost_limit: Option<f64>,
+    /// Whether an offline cluster keeps campaigns from displacing each other's tracks.
+    pub protects_rivals: bool,
+    /// All budgets are multiplied by this.
+    pub demand: f64,
+    /// Each campaign's daily cap, as a multiple of its budget for an average day.
+    pub daily_cap: Option<f64>,
+    /// The share of the plays that are reported late, after two days on average. If it is above 0, the campaigns have the
+    /// longest late window.
+    pub late: f64,
+    /// The delay of all other reports. By default it differs from play to play.
+    pub report_after_ms: Option<u64>,
+    /// The relevances of a tenth of the listeners are multiplied by this.
+    pub listener_scale: f64,
+    /// The optimum is computed from at most about this many slates.
+    pub optimum_slates: u64,
+    /// Real requests to play instead of generated ones. They decide the flight and the number of requests.
+    pub recording: Option<Arc<Recording>>,
     /// Seed of everything.
     pub seed: u64,
 }
@@ -90,6 +137,19 @@ impl Default for Options {
             disliked: 0.0,
             edits: false,
             odd_input: false,
+            slate_length: None,
+            withholds_length: false,
+            organic_depth: 0,
+            slates: 1.0,
+            cost_limit: None,
+            protects_rivals: true,
+            demand: 1.0,
+            daily_cap: None,
+            late: 0.0,
+            report_after_ms: None,
+            listener_scale: 1.0,
+            optimum_slates: 20_000,
+            recording: None,
             seed: 1,
         }
     }

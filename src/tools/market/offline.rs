@@ -5,21 +5,25 @@ use std::{collections::BTreeMap, sync::Arc};
 use andante_campaign::{
     explain::LostReason,
     guardrails::max_placements,
+    listener_cost::CostMeter,
     markets::typical_shape,
     merge::{Offer, Selection, chance},
     relevance::SourceScale,
     score::Intent,
+    token::surface_hash,
     traffic::HOUR_MS,
 };
-use andante_server::cell::{Bid, ClaimRefused, ScoreQuery, Taken, WaitingClaim, track_key};
+use andante_server::cell::{Bid, ClaimRefused, ScoreQuery, Taken, WaitingClaim};
 
 use super::{
     Options, Report, SLOTS, START_MS,
+    auction::Awarded,
     cluster::{Cluster, Placed},
     record::{Placement, Record},
-    world::{Milestone, Request, World, track_id},
+    visit::{Candidate, Request, Slate, Visit},
+    world::{Milestone, World},
 };
-use crate::backtest::KnownWeek;
+use crate::{backtest::KnownWeek, slate::Boost};
 
 /// The time after the flights in which the last outcomes arrive and the last allowances close.
 const AFTER_FLIGHT_MS: u64 = 4 * HOUR_MS;
@@ -32,68 +36,73 @@ const CLAIM_RETRY_MS: u64 = 20;
 const NODE: u64 = 0x0de;
 
 /// Plays a market. The same options always give the same report.
-pub fn run(options: &Options) -> Report {
-    let world = World::new(options, START_MS);
-    Market::new(options, &world).run()
+///
+/// # Errors
+/// The traffic is too thin for any campaign.
+pub fn run(options: &Options) -> anyhow::Result<Report> {
+    let world = World::new(options, START_MS)?;
+    Ok(Market::new(options, &world)?.run())
 }
 
 struct Market<'a> {
     options: &'a Options,
     world: &'a World,
     cluster: Cluster,
-    /// The key of each track, as cells know it.
-    track_keys: Vec<u64>,
-    /// The scale of relevance that each node has learned for each surface.
-    sources: BTreeMap<(usize, usize), SourceScale>,
+    /// The scale of relevance that each node has learned for each surface, and the node's meter of that surface.
+    sources: BTreeMap<(usize, usize), (SourceScale, CostMeter)>,
     record: Record<'a>,
-    /// The claims that wait for an allowance, and the time of their next attempt.
-    waiting: Vec<(Winner, WaitingClaim)>,
+    /// The slates whose claims are not all decided, and the time of the next attempt.
+    waiting: Vec<Draft>,
     retry_ms: u64,
 }
 
-/// A candidate that a caller will play as a promoted track.
-#[derive(Clone, Copy)]
-struct Winner {
+/// A slate that a caller is building.
+struct Draft {
+    visit: Visit,
     node: usize,
-    campaign: usize,
-    /// The number of the request, and its surface.
-    request: u64,
-    surface: usize,
     query: ScoreQuery,
-    track: usize,
-    relevance: f64,
+    /// The relevance that has the value 1 in the record.
+    unit: f64,
+    /// The offers that are still to be claimed, and their places in the lines of their cells. An offer names its campaign
+    /// by position.
+    claims: Vec<(Offer, Option<WaitingClaim>)>,
+    /// The scores of the placed and the protected candidates.
+    boosts: Vec<Boost>,
+    /// It has no tracks until the claims are decided, unless the node has finished it.
+    slate: Slate,
 }
 
 impl<'a> Market<'a> {
-    fn new(options: &'a Options, world: &'a World) -> Self {
+    fn new(options: &'a Options, world: &'a World) -> anyhow::Result<Self> {
         let known_week = Arc::new(match options.known_week {
             KnownWeek::Typical => typical_shape(&["GB"]),
             KnownWeek::Learned => world.week.clone(),
         });
-        let specs = (0..world.campaigns.len()).map(|campaign| world.spec(campaign));
-        Market {
+        let specs = world.campaigns.iter().map(|plan| plan.spec.clone());
+        Ok(Market {
             options,
             world,
-            cluster: Cluster::new(options.nodes, specs, known_week),
-            track_keys: (0..world.promoted.len()).map(|track| track_key(track_id(track))).collect(),
+            cluster: Cluster::new(options.nodes, specs, known_week, world.start_ms)?,
             sources: BTreeMap::new(),
             record: Record::new(world),
             waiting: Vec::new(),
             retry_ms: 0,
-        }
+        })
     }
 
     fn run(mut self) -> Report {
         let mut milestones = self.world.milestones().into_iter().peekable();
-        for request in (0..self.options.requests).map(|number| self.world.request(number)) {
-            while let Some((at_ms, milestone)) = milestones.next_if(|(at_ms, _)| *at_ms <= request.now_ms) {
+        for visit in (0..self.world.visits).map(|number| self.world.visit(number)) {
+            let now_ms = visit.request.now_ms;
+            while let Some((at_ms, milestone)) = milestones.next_if(|(at_ms, _)| *at_ms <= now_ms) {
                 self.reach(at_ms, milestone);
             }
-            self.advance(request.now_ms);
-            self.record.request(request.now_ms);
-            self.serve(&request);
+            self.advance(now_ms);
+            let draft = self.serve(visit);
+            self.proceed(draft, now_ms);
         }
         self.advance(self.world.end_ms + AFTER_FLIGHT_MS);
+        self.cluster.finish(self.world.end_ms + AFTER_FLIGHT_MS);
         let campaigns = 0..self.world.campaigns.len();
         let balances: Vec<_> = campaigns.map(|campaign| self.cluster.balance(campaign)).collect();
         Report::new(&self.record, &balances, self.cluster.lost())
@@ -120,47 +129,97 @@ impl<'a> Market<'a> {
         while !self.waiting.is_empty() && self.retry_ms <= until_ms {
             let now_ms = self.retry_ms;
             self.cluster.advance(now_ms);
-            std::mem::take(&mut self.waiting).into_iter().for_each(|(winner, _)| self.claim(winner, now_ms));
+            std::mem::take(&mut self.waiting).into_iter().for_each(|draft| self.proceed(draft, now_ms));
         }
         self.cluster.advance(until_ms);
     }
 
-    /// Scores a request on a random node, and places its winners.
-    fn serve(&mut self, request: &Request) {
-        let seed = chance(request.number, self.options.seed);
+    /// Makes one attempt at each open claim of a slate. Once all are decided, the listener hears the slate, and the visit's
+    /// next one is scored at once.
+    fn proceed(&mut self, mut draft: Draft, now_ms: u64) {
+        loop {
+            for (offer, _in_line) in std::mem::take(&mut draft.claims) {
+                self.claim(&mut draft, offer, now_ms);
+            }
+            if !draft.claims.is_empty() {
+                if self.waiting.is_empty() {
+                    self.retry_ms = now_ms + CLAIM_RETRY_MS;
+                }
+                return self.waiting.push(draft);
+            }
+            let Draft { visit, boosts, mut slate, .. } = draft;
+            if slate.tracks.is_empty() {
+                slate.tracks = visit.request.slate(self.world.slate_length(), boosts);
+            }
+            let Some(mut visit) = self.record.hearing.slate(visit, &slate) else { return };
+            visit.request.now_ms = now_ms;
+            draft = self.serve(visit);
+        }
+    }
+
+    /// Scores the next request of a visit on a random node.
+    fn serve(&mut self, visit: Visit) -> Draft {
+        let request = &visit.request;
+        self.record.request(request.now_ms);
+        let seed = chance(request.number ^ (visit.slates_done as u64) << 48, self.options.seed);
         let node = (chance(seed, NODE) % self.options.nodes as u64) as usize;
-        let relevances = request.candidates.iter().map(|(_, relevance)| *relevance);
-        // The campaigns have no targeting and no frequency cap, so cells ignore listener, surface and market.
+        let (scale, _) = self.sources.entry((node, request.surface)).or_default();
+        // The campaigns have no frequency cap, so cells ignore the listener.
         let query = ScoreQuery {
             now_ms: request.now_ms,
             monotonic_ms: request.now_ms,
             listener: 0,
-            surface: 0,
-            market: *b"GB",
+            surface: surface_hash(&self.world.surfaces[request.surface]),
+            market: request.market,
             intent: if self.options.slots { Intent::Slots } else { Intent::Offers },
-            typical_relevance: self.sources.entry((node, request.surface)).or_default().learn(relevances),
+            typical_relevance: scale.learn(request.relevances()),
             skip_margin: self.cluster.skip_margin(),
             seed,
         };
-        let offers = self.offers(node, request, &query);
-        let candidates = request.candidates.len();
-        let mut selection = if self.options.slots {
-            Selection::new(candidates, offers, max_placements(SLOTS, candidates, 1.0))
+        let unit = self.record.unit(request, query.typical_relevance);
+        let mut draft =
+            Draft { visit, node, query, unit, claims: Vec::new(), boosts: Vec::new(), slate: Slate::default() };
+        if self.world.slate_rule().length > 0 {
+            self.score_with_length(&mut draft);
         } else {
-            Selection::for_ranker(candidates, offers, candidates)
-        };
-        let winner = |offer: &Offer| {
-            let (track, relevance) = request.candidates[offer.candidate as usize];
-            let (campaign, surface) = (offer.campaign as usize, request.surface);
-            Winner { node, campaign, request: request.number, surface, query, track, relevance }
-        };
+            self.score_without_length(&mut draft);
+        }
+        draft
+    }
+
+    fn score_with_length(&mut self, draft: &mut Draft) {
+        let (request, node) = (&draft.visit.request, draft.node);
+        let source = (node, request.surface);
+        self.record.opportunities(request, draft.unit);
+        let (_, meter) = self.sources.entry(source).or_default();
+        let awarded = Awarded::new(self.world, (&self.cluster, node), meter, request, &draft.query);
+        let by_position = |offer: &Offer| Offer { campaign: self.cluster.position(offer.campaign) as u64, ..*offer };
+        let mut played: Vec<Offer> = awarded.contest.winners.iter().map(by_position).collect();
         if self.options.slots {
-            self.fill_slots(&mut selection, winner);
+            played.retain(|offer| self.take(draft, offer));
+            draft.slate.tracks = awarded.contest.slate(&awarded.relevances, &played);
         } else {
+            played.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
+            draft.claims.extend(played.iter().map(|offer| (*offer, None)));
+            draft.boosts.extend(awarded.contest.protections(played.len()));
+        }
+        self.sources.entry(source).or_default().1.observe(awarded.cost(&played), draft.query.monotonic_ms);
+    }
+
+    fn score_without_length(&mut self, draft: &mut Draft) {
+        let (request, node) = (&draft.visit.request, draft.node);
+        let (offers, candidates) = (self.offers(node, request, &draft.query), request.candidates.len());
+        let mut selection;
+        if self.options.slots {
+            let slots = SLOTS.min(self.world.slate_length() as u32);
+            selection = Selection::new(candidates, offers, max_placements(slots, candidates, 1.0));
+            self.fill_slots(&mut selection, draft);
+        } else {
+            selection = Selection::for_ranker(candidates, offers, candidates);
             let offers = selection.winners();
             offers.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
-            let in_slate = request.in_slate(offers, |offer| (offer.candidate, offer.score));
-            in_slate.iter().for_each(|offer| self.claim(winner(offer), request.now_ms));
+            let wanted = request.to_claim(self.world.claiming(), offers, |offer| (offer.candidate, offer.score));
+            draft.claims.extend(wanted.into_iter().map(|offer| (offer, None)));
         }
         for offer in selection.losers() {
             let reason = if selection.is_shared(offer) { LostReason::SharedTrack } else { LostReason::NoSlot };
@@ -169,57 +228,61 @@ impl<'a> Market<'a> {
     }
 
     /// Takes a token for each winner. If a winner has none, the next best offer wins.
-    fn fill_slots(&mut self, selection: &mut Selection, winner: impl Fn(&Offer) -> Winner) {
+    fn fill_slots(&mut self, selection: &mut Selection, draft: &mut Draft) {
         loop {
             let offers = selection.winners();
             if offers.is_empty() {
                 return;
             }
-            for offer in offers {
-                let winner = winner(&offer);
-                match self.cluster.take(winner.node, winner.campaign, &winner.query) {
-                    Some(token) => self.play(&winner, token, winner.query.now_ms),
-                    None => selection.refuse(&offer),
-                }
-            }
+            offers.iter().filter(|offer| !self.take(draft, offer)).for_each(|offer| selection.refuse(offer));
         }
     }
 
+    /// Fills a slot. Returns whether the campaign had a token.
+    fn take(&mut self, draft: &mut Draft, offer: &Offer) -> bool {
+        let token = self.cluster.take(draft.node, offer.campaign as usize, &draft.query);
+        // The caller plays a slot's track whatever its score.
+        token
+            .map(|token| self.play(draft, Offer { score: f64::INFINITY, ..*offer }, token, draft.query.now_ms))
+            .is_some()
+    }
+
     /// Makes one attempt to claim an offer.
-    fn claim(&mut self, winner: Winner, now_ms: u64) {
-        let query = ScoreQuery { now_ms, monotonic_ms: now_ms, ..winner.query };
-        match self.cluster.claim(winner.node, winner.campaign, &query) {
-            Ok(token) => self.play(&winner, token, now_ms),
+    fn claim(&mut self, draft: &mut Draft, offer: Offer, now_ms: u64) {
+        let (query, campaign) = (ScoreQuery { now_ms, monotonic_ms: now_ms, ..draft.query }, offer.campaign as usize);
+        match self.cluster.claim(draft.node, campaign, &query) {
+            Ok(token) => self.play(draft, offer, token, now_ms),
             Err(ClaimRefused::Final(_)) => {}
-            Err(ClaimRefused::NotYet) if now_ms >= winner.query.now_ms + CLAIM_DEADLINE_MS => {
-                self.cluster.cell(winner.node, winner.campaign).claim_timed_out(now_ms);
+            Err(ClaimRefused::NotYet) if now_ms >= draft.query.now_ms + CLAIM_DEADLINE_MS => {
+                self.cluster.cell(draft.node, campaign).claim_timed_out(now_ms);
             }
             Err(ClaimRefused::NotYet) => {
-                if self.waiting.is_empty() {
-                    self.retry_ms = now_ms + CLAIM_RETRY_MS;
-                }
-                self.waiting.push((winner, WaitingClaim::new(self.cluster.cell(winner.node, winner.campaign).clone())));
+                draft.claims.push((offer, Some(WaitingClaim::new(self.cluster.cell(draft.node, campaign).clone()))));
             }
         }
     }
 
     /// Counts a placement and schedules its outcome.
-    fn play(&mut self, winner: &Winner, token: Taken, now_ms: u64) {
-        let Winner { campaign, surface, track, .. } = *winner;
-        let (value, fate) = (winner.relevance / winner.query.typical_relevance, self.world.fate(winner.request, track));
+    fn play(&mut self, draft: &mut Draft, offer: Offer, token: Taken, now_ms: u64) {
+        let (request, campaign) = (&draft.visit.request, offer.campaign as usize);
+        let candidate = request.candidates[offer.candidate as usize];
+        let (value, fate) = (candidate.relevance / draft.unit, self.world.fate(request.number, candidate));
         self.record.placement(campaign, Placement { at_ms: now_ms, value, price_micros: token.price_micros, fate });
         if let Some(fate) = fate {
-            let placed = Placed { campaign, token, track: self.track_keys[track], surface: surface as u32 };
+            let (track, surface) = (self.world.track_keys[candidate.track as usize], request.surface as u32);
+            let placed = Placed { campaign, token, track, surface, issued_ms: now_ms };
             self.cluster.report_at(now_ms + fate.delay_ms, placed, fate);
         }
+        draft.boosts.push((offer.candidate, offer.score));
+        draft.slate.paid.push((offer.candidate, campaign));
     }
 
-    /// The bids of one node's cells. An offer names its campaign by position.
+    /// The bids of one node's cells for a request without a slate length.
     fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery) -> Vec<Offer> {
         let mut offers = Vec::new();
-        for (candidate, &(track, relevance)) in (0..).zip(&request.candidates) {
-            for &campaign in &self.world.promoted[track] {
-                let (cell, track) = (self.cluster.cell(node, campaign), self.track_keys[track]);
+        for (candidate, &Candidate { track, relevance, .. }) in (0..).zip(&request.candidates) {
+            for &campaign in &self.world.promoted[track as usize] {
+                let (cell, track) = (self.cluster.cell(node, campaign), self.world.track_keys[track as usize]);
                 self.record.opportunity(campaign, query.value(cell.key, track, relevance));
                 if let Ok(Bid { score, price_micros }) = cell.bid(query, track, relevance) {
                     let (campaign, chance) = (campaign as u64, chance(query.seed, cell.key));

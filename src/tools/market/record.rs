@@ -2,7 +2,11 @@
 
 use andante_campaign::{proto::Kind, traffic::HOUR_MS};
 
-use super::world::{Fate, World};
+use super::{
+    allocation::Hearing,
+    visit::Request,
+    world::{Fate, World},
+};
 
 /// Placements may have the old price for this long after an edit.
 const EDIT_MS: u64 = 2_000;
@@ -11,7 +15,7 @@ const EDIT_MS: u64 = 2_000;
 #[derive(Clone, Copy)]
 pub(super) struct Placement {
     pub(super) at_ms: u64,
-    /// Its relevance, as a multiple of the typical one.
+    /// Its relevance, as a multiple of the [`Record::unit`].
     pub(super) value: f64,
     pub(super) price_micros: u64,
     pub(super) fate: Option<Fate>,
@@ -26,6 +30,15 @@ pub(super) struct Balance {
     pub(super) stranded_micros: u64,
     /// The number of billed placements.
     pub(super) billed: u64,
+    /// The late plays that were billed, and those for which no money was left.
+    pub(super) billed_late: u64,
+    pub(super) unfunded: u64,
+}
+
+impl Balance {
+    pub(super) fn billed_share(&self) -> f64 {
+        self.settled_micros as f64 / self.budget_micros as f64
+    }
 }
 
 /// The opportunities and the placements of one campaign.
@@ -63,13 +76,14 @@ pub(super) struct Record<'a> {
     pub(super) hours: Vec<u64>,
     /// The balances of all campaigns at some times of the flight.
     pub(super) samples: Vec<(u64, Vec<Balance>)>,
+    pub(super) hearing: Hearing<'a>,
 }
 
 impl<'a> Record<'a> {
     pub(super) fn new(world: &'a World) -> Self {
         let tallies = world.campaigns.iter().map(|_| Tally::default()).collect();
         let hours = vec![0; ((world.end_ms - world.start_ms) / HOUR_MS) as usize + 1];
-        Self { world, tallies, hours, samples: Vec::new() }
+        Self { world, tallies, hours, samples: Vec::new(), hearing: Hearing::new(world) }
     }
 
     /// The hour of the flight that contains this time.
@@ -80,6 +94,24 @@ impl<'a> Record<'a> {
     pub(super) fn request(&mut self, at_ms: u64) {
         let hour = self.hour(at_ms);
         self.hours[hour] += 1;
+    }
+
+    /// The relevance that has the value 1 in a request. It is the slate's cutoff if the request has a slate length, and
+    /// otherwise the typical relevance.
+    pub(super) fn unit(&self, request: &Request, typical_relevance: f64) -> f64 {
+        match self.world.slate_rule().length {
+            0 => typical_relevance,
+            length => request.cutoff(length).max(f64::MIN_POSITIVE),
+        }
+    }
+
+    /// Counts the opportunities of a request with their plain values. A track in a slate of known length is none.
+    pub(super) fn opportunities(&mut self, request: &Request, unit: f64) {
+        let world = self.world;
+        let limit = if world.slate_rule().length > 0 { unit } else { f64::INFINITY };
+        for candidate in request.candidates.iter().filter(|candidate| candidate.relevance < limit) {
+            world.owners(request, candidate.track).for_each(|at| self.opportunity(at, candidate.relevance / unit));
+        }
     }
 
     pub(super) fn opportunity(&mut self, campaign: usize, value: f64) {

@@ -4,8 +4,8 @@ use andante_campaign::{explain::Losses, proto::Kind};
 use serde::Serialize;
 
 use super::{
+    Allocation, DAY_MS,
     record::{Balance, Record, Tally},
-    world::PAIRS,
 };
 
 /// Campaigns with as many plays or more hold to their plan by the hour.
@@ -50,6 +50,11 @@ pub struct Report {
     pub at_old_price: u64,
     /// The state of the market after an eighth of the flight, and after each of its first three quarters.
     pub progress: Vec<Progress>,
+    /// With the option `daily_cap`, the highest share of its cap that a campaign has spent on the placements of one day.
+    /// Late plays are left out.
+    pub daily_cap_used: Option<f64>,
+    /// Listener cost, net gain, and who got the placements.
+    pub allocation: Allocation,
 }
 
 /// The state of a market at one time of the flight. All figures are shares.
@@ -106,11 +111,11 @@ impl Report {
         let Record { world, tallies, .. } = record;
         let utilisation = |campaigns: &[usize]| utilisation(campaigns.iter().map(|at| &balances[*at]));
         let mut by_size: Vec<usize> = (0..tallies.len()).collect();
-        by_size.sort_by_key(|at| world.campaigns[*at].plays);
+        by_size.sort_by_key(|at| world.campaigns[*at].plays());
         let sizes = by_size
             .chunks(tallies.len().div_ceil(10).max(1))
             .map(|class| SizeClass {
-                plays: [class[0], class[class.len() - 1]].map(|at| world.campaigns[at].plays),
+                plays: [class[0], class[class.len() - 1]].map(|at| world.campaigns[at].plays()),
                 campaigns: class.len(),
                 utilisation: utilisation(class),
                 value_ratio: value_ratio(class.iter().map(|at| &tallies[*at])),
@@ -118,13 +123,13 @@ impl Report {
             .collect();
         let liked: Vec<usize> = by_size.iter().copied().filter(|at| !world.campaigns[*at].is_disliked).collect();
 
-        let pairs = tallies.chunks_exact(2).take(PAIRS).map(|pair| [0, 1].map(|at| pair[at].placements.len()));
+        let pairs = tallies.chunks_exact(2).take(world.pairs).map(|pair| [0, 1].map(|at| pair[at].placements.len()));
         let shares = pairs.filter(|[a, b]| a + b >= SURE_PLACEMENTS).map(|[a, b]| a.min(b) as f64 / (a + b) as f64);
 
         let hours = hours(record);
         let placements = || tallies.iter().flat_map(|tally| &tally.placements);
         let at_old_price =
-            tallies.iter().zip(&world.campaigns).map(|(tally, plan)| tally.at_old_price(plan.price_micros));
+            tallies.iter().zip(&world.campaigns).map(|(tally, plan)| tally.at_old_price(plan.spec.price_micros));
         let lost = losses.each().map(|(reason, count)| Lost { reason: reason.text(), count });
         Report {
             requests: record.hours.iter().sum(),
@@ -144,12 +149,14 @@ impl Report {
             liked_utilisation: utilisation(&liked),
             at_old_price: at_old_price.sum::<usize>() as u64,
             progress: record.samples.iter().map(|(at_ms, balances)| progress(record, *at_ms, balances)).collect(),
+            daily_cap_used: world.options.daily_cap.map(|_| daily_cap_used(record)),
+            allocation: record.hearing.allocation(balances),
         }
     }
 }
 
 fn utilisation<'a>(balances: impl Iterator<Item = &'a Balance> + Clone) -> [f64; 3] {
-    let mut shares: Vec<f64> = balances.clone().map(billed_share).collect();
+    let mut shares: Vec<f64> = balances.clone().map(Balance::billed_share).collect();
     if shares.is_empty() {
         return [0.0; 3];
     }
@@ -158,24 +165,37 @@ fn utilisation<'a>(balances: impl Iterator<Item = &'a Balance> + Clone) -> [f64;
     [shares[shares.len() / 20], shares[shares.len() / 2], billed as f64 / budget as f64]
 }
 
-fn billed_share(balance: &Balance) -> f64 {
-    balance.settled_micros as f64 / balance.budget_micros as f64
+fn daily_cap_used(Record { world, tallies, .. }: &Record) -> f64 {
+    let mut most = 0.0f64;
+    for (tally, plan) in tallies.iter().zip(&world.campaigns) {
+        for day in tally.placements.chunk_by(|one, other| one.at_ms / DAY_MS == other.at_ms / DAY_MS) {
+            let billed = day.iter().filter(|placement| {
+                placement.fate.is_some_and(|fate| fate.kind == Kind::Stream && fate.delay_ms < plan.spec.hold_ms)
+            });
+            let micros: u64 = billed.map(|placement| placement.price_micros).sum();
+            most = most.max(micros as f64 / plan.spec.daily_cap_micros as f64);
+        }
+    }
+    most
 }
 
 fn progress(record: &Record, at_ms: u64, balances: &[Balance]) -> Progress {
     let (world, campaigns) = (record.world, balances.len() as f64);
-    let planned = world.week.mass(world.start_ms, at_ms) / world.week.mass(world.start_ms, world.end_ms);
+    let planned_of = |start_ms: u64, end_ms: u64| {
+        world.week.mass(start_ms, at_ms.clamp(start_ms, end_ms)) / world.week.mass(start_ms, end_ms)
+    };
     let on_plan = balances.iter().zip(&world.campaigns).filter(|(balance, plan)| {
         // A difference of exactly the tolerance must not fail by rounding.
-        (billed_share(balance) - planned).abs() <= ON_PLAN_SHARE.max(ON_PLAN_PLAYS / plan.plays as f64) + 1e-9
+        (balance.billed_share() - planned_of(plan.spec.start_ms, plan.spec.end_ms)).abs()
+            <= ON_PLAN_SHARE.max(ON_PLAN_PLAYS / plan.plays() as f64) + 1e-9
     });
     let sum = |of: fn(&Balance) -> u64| balances.iter().map(of).sum::<u64>() as f64;
     let billing_micros: u64 = record.tallies.iter().map(|tally| tally.billing_micros(at_ms)).sum();
     let budgets = sum(|balance| balance.budget_micros);
     Progress {
         flight: (at_ms - world.start_ms) as f64 / (world.end_ms - world.start_ms) as f64,
-        planned,
-        billed: balances.iter().map(billed_share).sum::<f64>() / campaigns,
+        planned: planned_of(world.start_ms, world.end_ms),
+        billed: balances.iter().map(Balance::billed_share).sum::<f64>() / campaigns,
         on_plan: on_plan.count() as f64 / campaigns,
         stranded_reported: sum(|balance| balance.stranded_micros) / budgets,
         stranded: (sum(|balance| balance.open_micros) - billing_micros as f64).max(0.0) / budgets,
@@ -197,7 +217,7 @@ fn value_ratio<'a>(tallies: impl Iterator<Item = &'a Tally>) -> f64 {
 fn hours(record: &Record) -> Vec<HourShare> {
     // Each campaign counts the same, however large.
     let mut spend = vec![0.0; record.hours.len()];
-    let steady = record.tallies.iter().zip(&record.world.campaigns).filter(|(_, plan)| plan.plays >= STEADY_PLAYS);
+    let steady = record.tallies.iter().zip(&record.world.campaigns).filter(|(_, plan)| plan.plays() >= STEADY_PLAYS);
     for (Tally { placements, .. }, _) in steady {
         let all_micros = placements.iter().map(|placement| placement.price_micros).sum::<u64>() as f64;
         for placement in placements {

@@ -1,14 +1,23 @@
-//! Generates a market's campaigns, requests and outcomes from its seed.
+//! Generates a market's campaigns, requests and outcomes from its seed, or takes them from a recording.
 
 use andante_campaign::{
     limits::{
-        BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, HOLD_DEFAULT_MS, HOLD_MIN_MS, MIN_STREAM_DEFAULT_MS, TRACKS_MAX,
+        BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, HOLD_DEFAULT_MS, HOLD_MIN_MS, LATE_WINDOW_MAX_MS, MICROS_MAX,
+        MIN_STREAM_DEFAULT_MS, TRACKS_MAX,
     },
+    markets::served_as,
     proto::{Kind, Spec},
+    slate::SlateRule,
+    token::track_key,
     traffic::Shape,
 };
+use anyhow::ensure;
 
-use super::{DAY_MS, Options, Reports};
+use super::{
+    DAY_MS, Options, Reports,
+    survey::{self, Popularity},
+    visit::{Candidate, Request, Visit},
+};
 use crate::{
     chance::{bits, uniform},
     week::{self, Calendar},
@@ -26,6 +35,11 @@ const LISTENERS: u64 = 20_000;
 const TASTE: f64 = 0.8;
 const MOOD: f64 = 0.3;
 
+/// In a market with a slate length, popular tracks are more relevant, as they are to a real recommender. Relevance falls
+/// with this power of a track's rank, and tastes explain less of it.
+const FAME_SLOPE: f64 = 0.25;
+const TASTE_BESIDE_FAME: f64 = 0.35;
+
 /// The scales of the surfaces' relevance: probabilities, points, a score to 1.
 const SCALES: [f64; 3] = [0.01, 50.0, 1.0];
 
@@ -40,10 +54,16 @@ const ALL_PLAYS: f64 = 5.5;
 const TRAFFIC: f64 = 12.0;
 
 /// Pairs of campaigns that have the same tracks, price and budget.
-pub(super) const PAIRS: usize = 20;
+const PAIRS: usize = 20;
 
-/// The length of the slate that a caller with offers builds.
+/// The length of a slate if the options give none.
 const SLATE: usize = 30;
+/// The most slates of a visit.
+const SLATES_MAX: usize = 5;
+/// Budgets are drawn from the reach in about this many requests.
+const SURVEYED_REQUESTS: u64 = 20_000;
+/// The mean delay of a late report.
+const LATE_MEAN_MS: f64 = 2.0 * DAY_MS as f64;
 
 /// The shares of placements that the caller does not use, and that it plays but may never report.
 const NOT_USED: f64 = 0.1;
@@ -69,6 +89,8 @@ const CANDIDATE: u64 = 5;
 const TASTES: u64 = 6;
 const MOODS: u64 = 7;
 const DISLIKE: u64 = 8;
+const SLATES: u64 = 9;
+const LATE: u64 = 10;
 const FATE: u64 = 0xfa7e;
 const DELAY: u64 = 0xde1a;
 
@@ -76,9 +98,17 @@ pub(super) struct World {
     pub(super) campaigns: Vec<Plan>,
     /// The campaigns of each track.
     pub(super) promoted: Vec<Vec<usize>>,
-    /// Popularity of the tracks up to each one, of 1.
+    /// The id of each track, and its key as cells know it.
+    pub(super) track_ids: Vec<String>,
+    pub(super) track_keys: Vec<u64>,
+    pub(super) surfaces: Vec<String>,
+    pub(super) listeners: usize,
+    pub(super) visits: u64,
+    /// The number of pairs of equal campaigns. They come first.
+    pub(super) pairs: usize,
+    /// Popularity of the generated tracks up to each one, of 1.
     popularity: Vec<f64>,
-    options: Options,
+    pub(super) options: Options,
     /// The flight of all campaigns, and the shape of its traffic.
     pub(super) start_ms: u64,
     pub(super) end_ms: u64,
@@ -107,26 +137,26 @@ pub(super) struct Fate {
 
 /// A campaign to create.
 pub(super) struct Plan {
-    pub(super) plays: u64,
-    pub(super) price_micros: u64,
-    tracks: Vec<usize>,
+    pub(super) spec: Spec,
+    /// The class of its most popular track.
+    pub(super) popularity: Popularity,
     /// Whether most of its candidates are of disliked tracks.
     pub(super) is_disliked: bool,
 }
 
-/// A request for placements.
-pub(super) struct Request {
-    pub(super) number: u64,
-    pub(super) now_ms: u64,
-    pub(super) listener: u64,
-    pub(super) surface: usize,
-    /// Tracks and their relevance, each track once.
-    pub(super) candidates: Vec<(usize, f64)>,
+impl Plan {
+    /// The plays that its budget pays for.
+    pub(super) fn plays(&self) -> u64 {
+        self.spec.budget_micros / self.spec.price_micros
+    }
 }
 
 impl World {
-    pub(super) fn new(options: &Options, start_ms: u64) -> Self {
-        let seed = options.seed;
+    /// A generated flight begins at `start_ms`.
+    ///
+    /// # Errors
+    /// The traffic is too thin for any campaign.
+    pub(super) fn new(options: &Options, start_ms: u64) -> anyhow::Result<Self> {
         let weights = (0..TRACKS).map(|rank| (rank as f64 + 10.0).powf(-POPULARITY_SLOPE));
         let sum: f64 = weights.clone().sum();
         let mut until = 0.0;
@@ -136,22 +166,79 @@ impl World {
                 until
             })
             .collect();
-        let candidates = (options.requests * CANDIDATES as u64) as f64;
+        let recording = options.recording.as_deref();
+        let [start_ms, end_ms] = recording.map_or([start_ms, start_ms + options.flight_ms], |of| of.span_ms());
+        let generated_week = || if options.flight_ms < DAY_MS { Shape::flat() } else { week::real() };
+        let week = recording.map_or_else(generated_week, |of| of.week());
+        let numbered = |prefix: &str, count: usize| (0..count).map(|at| format!("{prefix}{at}")).collect();
+        let track_ids: Vec<String> = recording.map_or_else(|| numbered("", TRACKS), |of| of.tracks.list.clone());
+        let generated_visits = (options.requests as f64 / mean_slates(options)).round() as u64;
+        let mut world = World {
+            campaigns: Vec::new(),
+            promoted: vec![Vec::new(); track_ids.len()],
+            track_keys: track_ids.iter().map(track_key).collect(),
+            track_ids,
+            surfaces: recording.map_or_else(|| numbered("market-", SCALES.len()), |of| of.surfaces.list.clone()),
+            listeners: recording.map_or(LISTENERS as usize, |of| of.listeners.list.len()),
+            visits: recording.map_or(generated_visits, |of| of.requests.len() as u64),
+            pairs: 0,
+            popularity,
+            options: options.clone(),
+            start_ms,
+            end_ms,
+            calendar: Calendar::new(week.clone(), start_ms, end_ms),
+            week,
+        };
+        let generated_classes = || (0..TRACKS).map(|rank| Popularity::of(rank, TRACKS)).collect();
+        let classes: Vec<Popularity> = recording.map_or_else(generated_classes, |of| of.classes());
+        if let Some(recording) = recording.filter(|recording| !recording.campaigns.is_empty()) {
+            for spec in &recording.campaigns {
+                let tracks: Vec<_> =
+                    spec.tracks.iter().filter_map(|id| recording.tracks.numbers.get(id)).copied().collect();
+                world.add(spec.clone(), &tracks, &classes);
+            }
+        } else if recording.is_some() || options.slate_length.is_some() {
+            world.draw_by_reach(&classes);
+        } else {
+            world.draw_all_sizes(&classes);
+        }
+        ensure!(
+            !world.campaigns.is_empty(),
+            "no track comes near a slate often enough for a campaign. Play more requests, or give a shorter slate length"
+        );
+        Ok(world)
+    }
+
+    /// Adds small campaigns with tracks of their own.
+    fn draw_by_reach(&mut self, classes: &[Popularity]) {
+        let stride = self.visits.div_ceil(SURVEYED_REQUESTS);
+        let requests = (0..self.visits).step_by(stride as usize).map(|number| self.request(number));
+        let weight = stride as f64 * mean_slates(&self.options);
+        for (at, (tracks, plays)) in
+            (0..).zip(survey::draw(&self.options, self.slate_length(), classes, (requests, weight)))
+        {
+            self.add(self.default_spec(&tracks, plays as u64, at), &tracks, classes);
+        }
+    }
+
+    /// Adds campaigns with budgets of all sizes. Each has as many tracks as its budget needs, and some share tracks.
+    fn draw_all_sizes(&mut self, classes: &[Popularity]) {
+        let Options { seed, campaigns, requests, .. } = self.options;
+        let candidates = (requests * CANDIDATES as u64) as f64;
         // The second of a pair is like the first.
+        self.pairs = PAIRS;
         let like = |at: usize| if at < 2 * PAIRS { at / 2 * 2 } else { at } as u64;
-        let requests = options.requests as f64;
+        let requests = requests as f64;
         let ratio = (requests * MOST_PLAYS / FEWEST_PLAYS).max(1.0);
         // Most are small.
         let mut plays: Vec<f64> =
-            (0..options.campaigns).map(|at| FEWEST_PLAYS * ratio.powf(uniform(seed, like(at), SIZE).powi(3))).collect();
+            (0..campaigns).map(|at| FEWEST_PLAYS * ratio.powf(uniform(seed, like(at), SIZE).powi(3))).collect();
         let too_many = (plays.iter().sum::<f64>() / (requests * ALL_PLAYS)).max(1.0);
         plays.iter_mut().for_each(|plays| *plays = (*plays / too_many).max(FEWEST_PLAYS));
-        if let Some([fewest, most]) = options.plays.map(|plays| plays.map(|plays| plays as f64)) {
+        if let Some([fewest, most]) = self.options.plays.map(|plays| plays.map(|plays| plays as f64)) {
             let size = |at| (fewest * (most / fewest).powf(uniform(seed, like(at), SIZE))).round();
-            plays = (0..options.campaigns).map(size).collect();
+            plays = (0..campaigns).map(size).collect();
         }
-        let mut campaigns: Vec<Plan> = Vec::new();
-        let mut promoted = vec![Vec::new(); TRACKS];
         for (at, plays) in plays.into_iter().enumerate() {
             let like = like(at);
             let mut tracks = Vec::new();
@@ -161,47 +248,104 @@ impl World {
                 if expected >= TRAFFIC * plays || tracks.len() >= TRACKS_MAX {
                     break;
                 }
-                let before = if track == 0 { 0.0 } else { popularity[track - 1] };
+                let before = if track == 0 { 0.0 } else { self.popularity[track - 1] };
                 if !tracks.contains(&track) {
-                    let more = candidates * (popularity[track] - before);
+                    let more = candidates * (self.popularity[track] - before);
                     expected += more;
-                    disliked += if is_disliked(options, track) { more } else { 0.0 };
+                    disliked += if is_disliked(&self.options, track) { more } else { 0.0 };
                     tracks.push(track);
                 }
             }
-            tracks.iter().for_each(|track: &usize| promoted[*track].push(at));
-            let price_micros = 1_000 + bits(seed, like, PRICE) % 4 * 1_000;
-            campaigns.push(Plan { plays: plays as u64, price_micros, tracks, is_disliked: disliked > expected / 2.0 });
+            self.add(self.default_spec(&tracks, plays as u64, like), &tracks, classes);
+            self.campaigns[at].is_disliked = disliked > expected / 2.0;
         }
-        let end_ms = start_ms + options.flight_ms;
-        let week = if options.flight_ms < DAY_MS { Shape::flat() } else { week::real() };
-        let calendar = Calendar::new(week.clone(), start_ms, end_ms);
-        World { campaigns, promoted, popularity, options: options.clone(), start_ms, end_ms, week, calendar }
     }
 
-    /// The settings of a campaign. Apart from a hold time that follows the market's speed, they are the defaults.
-    pub(super) fn spec(&self, campaign: usize) -> Spec {
-        let Plan { plays, price_micros, tracks, .. } = &self.campaigns[campaign];
+    /// The default settings for the next campaign. `like` decides its price.
+    fn default_spec(&self, tracks: &[usize], plays: u64, like: u64) -> Spec {
+        let price_micros = 1_000 + bits(self.options.seed, like, PRICE) % 4 * 1_000;
         Spec {
-            name: format!("c{campaign:04}"),
+            name: format!("c{:04}", self.campaigns.len()),
             owner: "market".into(),
-            tracks: tracks.iter().copied().map(track_id).collect(),
+            tracks: tracks.iter().map(|track| self.track_ids[*track].clone()).collect(),
             start_ms: self.start_ms,
             end_ms: self.end_ms,
             budget_micros: plays * price_micros,
-            price_micros: *price_micros,
+            price_micros,
             billable: Kind::Stream.into(),
             min_stream_ms: MIN_STREAM_DEFAULT_MS,
-            hold_ms: (HOLD_DEFAULT_MS / self.options.speed).max(HOLD_MIN_MS),
+            hold_ms: HOLD_DEFAULT_MS,
             boost_cap: BOOST_CAP_DEFAULT,
             expected_billable_share: BILLABLE_SHARE_DEFAULT,
             ..Spec::default()
         }
     }
 
+    /// Adds a campaign, with the changes that the options make to all campaigns.
+    fn add(&mut self, mut spec: Spec, tracks: &[usize], classes: &[Popularity]) {
+        let Options { speed, demand, daily_cap, late, .. } = self.options;
+        let price_micros = spec.price_micros;
+        let times =
+            |micros: u64, factor: f64| ((micros as f64 * factor).round() as u64).clamp(price_micros, MICROS_MAX);
+        spec.hold_ms = (spec.hold_ms / speed).max(HOLD_MIN_MS);
+        if demand != 1.0 {
+            spec.budget_micros = times(spec.budget_micros, demand) / price_micros * price_micros;
+        }
+        if let Some(factor) = daily_cap {
+            let days = (spec.end_ms - spec.start_ms).div_ceil(DAY_MS);
+            spec.daily_cap_micros = times(spec.budget_micros, factor / days as f64).min(spec.budget_micros);
+        } else if spec.daily_cap_micros > 0 {
+            spec.daily_cap_micros = times(spec.daily_cap_micros, demand).min(spec.budget_micros);
+        }
+        if late > 0.0 {
+            spec.late_window_ms = LATE_WINDOW_MAX_MS;
+        }
+        tracks.iter().for_each(|track| self.promoted[*track].push(self.campaigns.len()));
+        let popularity = tracks.iter().map(|track| classes[*track]).min().unwrap_or(Popularity::Tail);
+        let is_disliked = 2 * tracks.iter().filter(|track| is_disliked(&self.options, **track)).count() > tracks.len();
+        self.campaigns.push(Plan { spec, popularity, is_disliked });
+    }
+
+    /// The length of the callers' slates.
+    pub(super) fn slate_length(&self) -> usize {
+        self.options.slate_length.map_or(SLATE, |length| length as usize)
+    }
+
+    /// What callers tell the cluster about their slates.
+    pub(super) fn slate_rule(&self) -> SlateRule {
+        let Options { slate_length, withholds_length, organic_depth, .. } = self.options;
+        let rule =
+            |length: u32| SlateRule { length: length as usize, cutoff: 0.0, organic_depth: organic_depth as usize };
+        slate_length.filter(|_| !withholds_length).map(rule).unwrap_or_default()
+    }
+
+    /// The arguments of [`Request::to_claim`] for these callers.
+    pub(super) fn claiming(&self) -> (usize, bool) {
+        (self.slate_length(), self.options.slate_length.is_some())
+    }
+
+    /// The campaigns that contain a track, are in their flight and target the request.
+    pub(super) fn owners(&self, request: &Request, track: u32) -> impl Iterator<Item = usize> {
+        let (now_ms, surface, market) = (request.now_ms, &self.surfaces[request.surface], served_as(request.market));
+        self.promoted[track as usize].iter().copied().filter(move |campaign| {
+            let Spec { start_ms, end_ms, surfaces, markets, .. } = &self.campaigns[*campaign].spec;
+            let is_market = |code: &String| code.as_bytes().try_into().is_ok_and(|code| served_as(code) == market);
+            (*start_ms..*end_ms).contains(&now_ms)
+                && (surfaces.is_empty() || surfaces.contains(surface))
+                && (markets.is_empty() || markets.iter().any(is_market))
+        })
+    }
+
+    /// Whether the optimum uses this request.
+    pub(super) fn is_sampled(&self, request: &Request) -> bool {
+        let slates = (self.visits as f64 * mean_slates(&self.options)) as u64;
+        let most = self.options.optimum_slates;
+        most > 0 && request.number.is_multiple_of(slates.div_ceil(most))
+    }
+
     /// What happens at fixed times, in order.
     pub(super) fn milestones(&self) -> Vec<(u64, Milestone)> {
-        let at = |share: f64| self.start_ms + (share * self.options.flight_ms as f64) as u64;
+        let at = |share: f64| self.start_ms + (share * (self.end_ms - self.start_ms) as f64) as u64;
         let mut milestones = Vec::from(SAMPLED_AT.map(|share| (at(share), Milestone::Sample)));
         milestones.extend(self.options.edits.then(|| (at(0.5), Milestone::Edit)));
         milestones.sort_unstable();
@@ -212,76 +356,118 @@ impl World {
     pub(super) fn edits(&self) -> impl Iterator<Item = (usize, u64)> {
         // Both campaigns of a pair are edited or neither.
         let edited = self.campaigns.iter().enumerate().filter(|(campaign, _)| campaign / 2 % 2 == 0);
-        edited.map(|(campaign, plan)| (campaign, plan.price_micros / 2))
+        edited.map(|(campaign, plan)| (campaign, plan.spec.price_micros / 2))
     }
 
-    /// What the caller reports for a request's placement of this track. It is `None` if the caller reports nothing.
-    pub(super) fn fate(&self, request: u64, track: usize) -> Option<Fate> {
-        let Options { seed, reports, slots, speed, disliked, .. } = self.options;
-        let row = request ^ (track as u64) << 40;
+    /// What the caller reports if it places this candidate in a visit. It is `None` if the caller reports nothing.
+    pub(super) fn fate(&self, visit: u64, candidate: Candidate) -> Option<Fate> {
+        let Options { seed, reports, slots, speed, late, report_after_ms, .. } = self.options;
+        let row = visit ^ u64::from(candidate.track) << 40;
         let (fate, delay) = (uniform(seed, row, FATE), uniform(seed, row, DELAY));
-        let skipped = match is_disliked(&self.options, track) {
-            true => SKIPPED_IF_DISLIKED,
-            false if disliked > 0.0 => SKIPPED_IF_LIKED,
-            false => SKIPPED,
+        let is_recorded = self.options.recording.is_some();
+        // A recording's chances already allow for the tracks that listeners do not reach.
+        let (reports, unplayed, not_skipped) = match is_recorded {
+            true => (Reports::Complete, 0.0, f64::from(candidate.stream_chance)),
+            false => (reports, NOT_USED + FORGOTTEN, 1.0 - self.skipped(candidate.track as usize)),
         };
         let (kind, stream_ms, delay_ms) = match reports {
-            Reports::NeverReleased if fate < NOT_USED + FORGOTTEN => return None,
-            Reports::Mixed if (NOT_USED..NOT_USED + FORGOTTEN).contains(&fate) => return None,
-            _ if fate < NOT_USED + FORGOTTEN => (Kind::NotUsed, 0, 1_000),
-            _ if 1.0 - fate <= skipped * (1.0 - NOT_USED - FORGOTTEN) => (Kind::Skip, 10_000, 20_000),
+            Reports::NeverReleased if fate < unplayed => return None,
+            Reports::Mixed if (NOT_USED..unplayed).contains(&fate) => return None,
+            _ if fate < unplayed => (Kind::NotUsed, 0, 1_000),
+            _ if fate >= not_skipped => (Kind::Skip, 10_000, 20_000),
             Reports::Complete => (Kind::Stream, 60_000, 30_000 + (delay * 210_000.0) as u64),
             // Some clients wait for the end of the whole playlist.
             _ if delay < 0.2 => (Kind::Stream, 60_000, 1_800_000),
             _ => (Kind::Stream, 60_000, 60_000 + (delay * 240_000.0) as u64),
         };
+        let is_late = kind != Kind::NotUsed && uniform(seed, row, LATE) < late;
+        let delay_ms = match is_late {
+            true => (-LATE_MEAN_MS * (1.0 - delay).ln()) as u64 / speed,
+            false => report_after_ms.unwrap_or(delay_ms / speed),
+        };
         let last = reports == Reports::Complete || reports == Reports::Mixed && !slots;
-        Some(Fate { kind, stream_ms, last, delay_ms: delay_ms / speed })
+        Some(Fate { kind, stream_ms, last, delay_ms })
     }
 
-    /// The time of a request.
-    pub(super) fn request_ms(&self, number: u64) -> u64 {
-        self.calendar.at_ms((number as f64 + 0.5) / self.options.requests as f64)
+    /// Whether the listener streams this candidate if it comes in a visit, with or without a placement.
+    pub(super) fn is_streamed(&self, visit: u64, candidate: Candidate) -> bool {
+        self.fate(visit, candidate).is_some_and(|fate| fate.kind == Kind::Stream)
     }
 
-    pub(super) fn request(&self, number: u64) -> Request {
-        let Options { seed, rescale, flight_ms, odd_input, requests, .. } = self.options;
-        let (now_ms, listener) = (self.request_ms(number), bits(seed, number, LISTENER) % LISTENERS);
+    /// The share of a generated track's placements that end in a skip.
+    fn skipped(&self, track: usize) -> f64 {
+        let of_plays = match self.options.disliked > 0.0 {
+            true if is_disliked(&self.options, track) => SKIPPED_IF_DISLIKED,
+            true => SKIPPED_IF_LIKED,
+            false => SKIPPED,
+        };
+        of_plays * (1.0 - NOT_USED - FORGOTTEN)
+    }
+
+    /// The time of a visit.
+    pub(super) fn visit_ms(&self, number: u64) -> u64 {
+        match &self.options.recording {
+            Some(recording) => recording.requests[number as usize].now_ms,
+            None => self.calendar.at_ms((number as f64 + 0.5) / self.visits as f64),
+        }
+    }
+
+    pub(super) fn visit(&self, number: u64) -> Visit {
+        let goes_on =
+            |slate: &u64| uniform(self.options.seed, number << 8 | slate, SLATES) * self.options.slates >= 1.0;
+        let slates = 1 + (1..SLATES_MAX as u64).take_while(goes_on).count();
+        Visit::new(self.request(number), slates, self.slate_length())
+    }
+
+    /// The first request of a visit.
+    fn request(&self, number: u64) -> Request {
+        let recorded = self.options.recording.as_ref().map(|recording| recording.requests[number as usize].clone());
+        let mut request = recorded.unwrap_or_else(|| self.generate(number));
+        if is_scaled(request.listener) {
+            request.candidates.iter_mut().for_each(|candidate| candidate.relevance *= self.options.listener_scale);
+        }
+        request
+    }
+
+    fn generate(&self, number: u64) -> Request {
+        let Options { seed, rescale, flight_ms, odd_input, slate_length, .. } = self.options;
+        let (now_ms, listener) = (self.visit_ms(number), bits(seed, number, LISTENER) % LISTENERS);
         let surface = (listener % SCALES.len() as u64) as usize;
-        let odd = number.checked_sub(requests / 3).filter(|_| odd_input);
+        let odd = number.checked_sub(self.visits / 3).filter(|_| odd_input);
         let odd_factor = odd.and_then(|odd| ODD_FACTORS.get((2 * odd / ODD_REQUESTS) as usize)).unwrap_or(&1.0);
         let scale = SCALES[surface] * odd_factor * if now_ms >= self.start_ms + flight_ms / 2 { rescale } else { 1.0 };
         let mood = scale * (MOOD * normal(bits(seed, number, MOODS))).exp();
-        let mut candidates: Vec<(usize, f64)> = (0..CANDIDATES as u64)
+        let mut candidates: Vec<Candidate> = (0..CANDIDATES as u64)
             .map(|i| {
                 let place = uniform(seed, number << 8 | i, CANDIDATE);
                 let track = self.popularity.partition_point(|until| *until < place).min(TRACKS - 1);
                 let taste = normal(bits(seed, listener << 16 | track as u64, TASTES));
+                let exponent = match slate_length {
+                    Some(_) => TASTE_BESIDE_FAME * taste - FAME_SLOPE * (track as f64 / 10.0).ln_1p(),
+                    None => TASTE * taste,
+                };
                 let is_irrelevant = odd_input && number == 0 && !self.promoted[track].is_empty();
-                (track, if is_irrelevant { 0.0 } else { mood * (TASTE * taste).exp() })
+                Candidate {
+                    track: track as u32,
+                    stream_chance: (1.0 - NOT_USED - FORGOTTEN - self.skipped(track)) as f32,
+                    relevance: if is_irrelevant { 0.0 } else { mood * exponent.exp() },
+                }
             })
             .collect();
-        candidates.sort_unstable_by_key(|(track, _)| *track);
-        candidates.dedup_by_key(|(track, _)| *track);
-        Request { number, now_ms, listener, surface, candidates }
+        candidates.sort_unstable_by_key(|candidate| candidate.track);
+        candidates.dedup_by_key(|candidate| candidate.track);
+        Request { number, now_ms, listener: listener as usize, surface, market: *b"GB", candidates }
     }
 }
 
-impl Request {
-    /// The offers whose tracks are in the slate when the candidates are ranked by relevance × (1 + score). `lift` gives
-    /// the candidate and the score of an offer.
-    pub(super) fn in_slate<T>(&self, mut offers: Vec<T>, lift: impl Fn(&T) -> (u32, f64)) -> Vec<T> {
-        let mut lifted: Vec<f64> = self.candidates.iter().map(|(_, relevance)| *relevance).collect();
-        offers.iter().map(&lift).for_each(|(candidate, score)| lifted[candidate as usize] *= 1.0 + score);
-        let lowest = *lifted.clone().select_nth_unstable_by(SLATE.min(lifted.len()) - 1, |a, b| b.total_cmp(a)).1;
-        offers.retain(|offer| lifted[lift(offer).0 as usize] >= lowest);
-        offers
-    }
+/// Whether a listener is in the tenth whose relevances are on another scale.
+pub(super) fn is_scaled(listener: usize) -> bool {
+    listener % 10 == 9
 }
 
-/// The id of a track.
-pub(super) fn track_id(track: usize) -> String {
-    track.to_string()
+/// The mean number of slates in a visit.
+fn mean_slates(options: &Options) -> f64 {
+    (0..SLATES_MAX as i32).map(|slate| (1.0 - 1.0 / options.slates).powi(slate)).sum()
 }
 
 fn is_disliked(options: &Options, track: usize) -> bool {

@@ -7,7 +7,7 @@ use andante_tools::{
 
 /// A fraction of the default market: enough to tell, and done in seconds.
 fn market(options: Options) -> Report {
-    let report = run(&Options { campaigns: 100, requests: 20_000, ..options });
+    let report = run(&Options { campaigns: 100, requests: 20_000, optimum_slates: 0, ..options }).unwrap();
     assert_eq!(report.overspend_micros, 0);
     report
 }
@@ -55,7 +55,8 @@ const MINUTE_MS: u64 = 60_000;
 
 /// A market of 50 campaigns with these budgets and little traffic.
 fn small_market(plays: [u64; 2], options: Options) -> Report {
-    let report = run(&Options { campaigns: 50, requests: 4_000, plays: Some(plays), ..options });
+    let report =
+        run(&Options { campaigns: 50, requests: 4_000, plays: Some(plays), optimum_slates: 0, ..options }).unwrap();
     assert_eq!(report.overspend_micros, 0);
     report
 }

@@ -1,0 +1,108 @@
+//! A listener's visit, and how a caller builds its slates.
+
+use crate::slate::{self, Boost};
+
+/// A track that a caller could play.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Candidate {
+    pub(super) track: u32,
+    /// The probability that the listener streams the track if it is in the slate.
+    pub(super) stream_chance: f32,
+    pub(super) relevance: f64,
+}
+
+/// A request for one slate.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    /// The number of its visit.
+    pub(super) number: u64,
+    pub(super) now_ms: u64,
+    pub(super) listener: usize,
+    pub(super) surface: usize,
+    pub(super) market: [u8; 2],
+    /// Each track comes once.
+    pub(super) candidates: Vec<Candidate>,
+}
+
+impl Request {
+    pub(super) fn relevances(&self) -> impl Iterator<Item = f64> + Clone {
+        self.candidates.iter().map(|candidate| candidate.relevance)
+    }
+
+    /// The positions of the slate's candidates with these boosts.
+    pub(super) fn slate(&self, length: usize, boosts: impl IntoIterator<Item = Boost>) -> Vec<u32> {
+        slate::best(self.relevances(), length, boosts)
+    }
+
+    /// The lowest relevance in the slate without promotion.
+    pub(super) fn cutoff(&self, length: usize) -> f64 {
+        let relevances = self.slate(length, []).into_iter().map(|at| self.candidates[at as usize].relevance);
+        relevances.fold(f64::INFINITY, f64::min)
+    }
+
+    /// The offers that a caller claims if it has not sent its slate's length. If it `spares_organic` tracks, it ignores
+    /// the offers for those that are in the slate anyway.
+    pub(super) fn to_claim<T>(
+        &self,
+        (length, spares_organic): (usize, bool),
+        mut offers: Vec<T>,
+        boost: impl Fn(&T) -> Boost,
+    ) -> Vec<T> {
+        if spares_organic {
+            let organic = self.slate(length, []);
+            offers.retain(|offer| !organic.contains(&boost(offer).0));
+        }
+        let slate = self.slate(length, offers.iter().map(&boost));
+        offers.retain(|offer| slate.contains(&boost(offer).0));
+        offers
+    }
+}
+
+/// A slate as the listener gets it.
+#[derive(Default)]
+pub(super) struct Slate {
+    /// The positions of its candidates.
+    pub(super) tracks: Vec<u32>,
+    /// The position and the campaign of each placement.
+    pub(super) paid: Vec<(u32, usize)>,
+}
+
+impl Slate {
+    /// The campaign that has placed the candidate at this position.
+    pub(super) fn payer(&self, position: u32) -> Option<usize> {
+        self.paid.iter().find(|(paid, _)| *paid == position).map(|(_, campaign)| *campaign)
+    }
+}
+
+/// One or more slates in a row, in which no track comes twice.
+pub(super) struct Visit {
+    /// The request for the next slate.
+    pub(super) request: Request,
+    /// The slates so far, and those of the whole visit.
+    pub(super) slates_done: usize,
+    slates: usize,
+    /// What the listener would hear in the whole visit without promotion.
+    pub(super) organic: Vec<Candidate>,
+    /// What the listener has heard, each with the campaign that placed it.
+    pub(super) heard: Vec<(Candidate, Option<usize>)>,
+}
+
+impl Visit {
+    pub(super) fn new(request: Request, slates: usize, length: usize) -> Self {
+        let organic = request.slate(slates * length, []).iter().map(|at| request.candidates[*at as usize]).collect();
+        Self { request, slates_done: 0, slates, organic, heard: Vec::new() }
+    }
+
+    /// Plays a slate. Returns whether another one follows.
+    pub(super) fn hear(&mut self, slate: &Slate) -> bool {
+        let candidates = &mut self.request.candidates;
+        self.heard.extend(slate.tracks.iter().map(|at| (candidates[*at as usize], slate.payer(*at))));
+        self.slates_done += 1;
+        if self.slates_done == self.slates {
+            return false;
+        }
+        let unheard = (0..).zip(&*candidates).filter(|(at, _)| !slate.tracks.contains(at));
+        *candidates = unheard.map(|(_, candidate)| *candidate).collect();
+        !candidates.is_empty()
+    }
+}
