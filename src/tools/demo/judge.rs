@@ -46,6 +46,7 @@ pub(super) async fn judge(
     shares.sort_by(f64::total_cmp);
     let sum = |f: fn(&Tally) -> u64| played.tallies.iter().map(f).sum::<u64>();
     let Played { scores, claims, .. } = played;
+    let (billed, net_gain) = (sum(|t| t.billed.acked), played.plays_gained as i64 - played.plays_lost as i64);
     let verdict = Verdict {
         ok: false,
         requests: scores.sent(),
@@ -58,12 +59,17 @@ pub(super) async fn judge(
         incomplete: scores.incomplete,
         incomplete_by_reason: scores.incomplete_by_reason.clone(),
         offers: scores.offers,
+        protections: played.protections,
         claimed: claims.quotes(),
         claims_refused: claims.refused(),
         claims_refused_by_status: claims.refused_by_status.clone(),
         requests_placed: claims.placed,
         placements: claims.placements,
-        billed: sum(|t| t.billed.acked),
+        billed,
+        listener_cost: played.listener_cost / scores.answered.max(1) as f64,
+        listener_cost_limit: plan.listener_cost_limit,
+        net_gain,
+        net_gain_share: net_gain as f64 / billed.max(1) as f64,
         released: sum(|t| t.released.acked),
         events: played.events,
         event_retries: played.event_retries,

@@ -7,11 +7,11 @@ use std::{
 };
 
 use andante_api::v1::{Offer, OutcomeStatus, Placement};
-use andante_client::{BatcherConfig, OutcomeBatcher, Ranking, Reported};
+use andante_client::{BatcherConfig, OutcomeBatcher, Reported};
 use andante_cluster::env::{Clock as _, SystemClock};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use rand::{SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout_at},
@@ -22,7 +22,7 @@ use crate::{
     demo::{
         Flight, Progress,
         outcomes::{self, Step},
-        traffic::{Day, SLATE},
+        traffic::{Day, billable_share},
     },
     load::{Claims, Scores, claim_request, open_loop},
     verify::{Event, EventResult, Findings, MeteredClient, Tally},
@@ -71,6 +71,14 @@ pub(super) struct Played {
     pub(super) released_tokens: Vec<Vec<u8>>,
     /// The money billed for the placements of each of the [`SLICES`].
     pub(super) spend_micros: Vec<u64>,
+    /// The offers that only protect a track.
+    pub(super) protections: u64,
+    /// The summed listener cost of all slates.
+    pub(super) listener_cost: f64,
+    /// The billed plays of tracks that a boost has moved into their slate, and the plays that campaigns' tracks have lost
+    /// by being displaced.
+    pub(super) plays_gained: u64,
+    pub(super) plays_lost: u64,
     /// Acknowledged events.
     pub(super) events: u64,
     /// Retries of events that had no conclusive answer.
@@ -109,9 +117,11 @@ fn may_have_passed(time_ms: u64) -> bool {
     SystemClock::default().now_ms() + EXPIRY_MARGIN_MS >= time_ms
 }
 
-/// The offers that the ranker has chosen from one reply.
+/// The offers of one reply.
 struct Chosen {
+    /// The paid offers, each of which moves its track into the slate.
     offers: Vec<Offer>,
+    protections: Vec<Offer>,
     expire_ms: u64,
 }
 
@@ -160,11 +170,22 @@ impl Load {
         let placements = self.claim(number, &chosen).await;
         // The outcomes depend only on the seed and the request, so that a seed repeats them.
         let mut rng = StdRng::seed_from_u64(self.day.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let listen = |placement| self.listen(placement, self.flight.share_at(due), outcomes::of_placement(&mut rng));
+        let is_placed = |offer: &&Offer| placements.iter().any(|placement| placement.track_id == offer.track_id);
+        let boosts = chosen.offers.iter().filter(is_placed).chain(&chosen.protections);
+        let change = self.day.change(number, boosts.map(|offer| (offer.candidate, offer.score)));
+        {
+            let mut played = self.played.lock();
+            played.listener_cost += change.listener_cost;
+            played.plays_lost += (0..change.displaced).filter(|_| rng.random_bool(billable_share())).count() as u64;
+        }
+        let listen = |placement: Placement| {
+            let is_gain = change.entered.contains(&placement.track_id);
+            self.listen((placement, is_gain), self.flight.share_at(due), outcomes::of_placement(&mut rng))
+        };
         try_join_all(placements.into_iter().map(listen)).await.map(drop)
     }
 
-    /// Sends one score request, unless it is too late for it, and ranks its candidates.
+    /// Sends one score request, unless it is too late for it.
     async fn score(&self, number: u64, due: Instant) -> Option<Chosen> {
         // No campaign delivers after the end of its flight.
         let latest = (due + LATE_MAX).min(self.flight.at(1.0));
@@ -182,10 +203,9 @@ impl Load {
                 played.samples.push(Sample { at: self.flight.share_at(due), latency });
                 let spec_of = |name: &str| self.campaigns.get(name).map(|at| &self.day.campaigns[*at].spec);
                 played.findings.check_offers(&request, &reply, spec_of);
-                drop(played);
-                let candidates = request.track_ids.into_iter().zip(request.relevances);
-                let offers = Ranking::new(candidates, reply.offers).offers_in(SLATE);
-                Some(Chosen { offers, expire_ms: reply.offers_expire_ms })
+                let (protections, offers): (Vec<_>, _) = reply.offers.into_iter().partition(|offer| offer.protects);
+                played.protections += protections.len() as u64;
+                Some(Chosen { offers, protections, expire_ms: reply.offers_expire_ms })
             }
             Err(error) => {
                 played.scores.add_failure(&error);
@@ -216,8 +236,8 @@ impl Load {
     }
 
     /// Reports the events of a placement that was made at the share `at` of the day. Each event is sent only after the
-    /// previous one has a final result.
-    async fn listen(&self, placement: Placement, at: f64, steps: Vec<Step>) -> anyhow::Result<()> {
+    /// previous one has a final result. A placement is a gain if its track would not have been in the slate without it.
+    async fn listen(&self, (placement, is_gain): (Placement, bool), at: f64, steps: Vec<Step>) -> anyhow::Result<()> {
         // The checks of the offer and the claim have already counted an unknown campaign as a wrong answer.
         let Some(&campaign) = self.campaigns.get(&placement.campaign) else { return Ok(()) };
         self.played.lock().tallies[campaign].placed += 1;
@@ -229,6 +249,7 @@ impl Load {
                 if !played.add_answer(campaign, &placement, event, &answer) {
                     continue;
                 }
+                played.plays_gained += u64::from(is_gain);
                 let price_micros = played.tallies[campaign].price_micros;
                 played.spend_micros[((at * SLICES as f64) as usize).min(SLICES - 1)] += price_micros;
                 self.progress.billed_micros.fetch_add(price_micros, Ordering::Relaxed);

@@ -2,7 +2,7 @@
 //! crash during the day. A cluster of one node is restarted instead.
 //!
 //! `capacity` chooses the request rate, `traffic` makes the day from a seed, and `load` acts as the ranker. It asks for
-//! offers, claims those that reach its slate, and reports their outcomes. `faults` causes the crashes, and `judge`
+//! offers for its slate, claims the paid ones, and reports their outcomes. `faults` causes the crashes, and `judge`
 //! compares the ledgers with what was acknowledged.
 //!
 //! The flights last only as long as the day, so unused money must become free quickly. Each placement is settled or
@@ -52,11 +52,13 @@ use crate::{
     },
     verify::{MeteredClient, Timeouts},
 };
-use andante_api::v1::CampaignSpec;
+use andante_api::v1::{CampaignSpec, UpdateClusterSettingsRequest};
 use andante_client::ClientConfig;
 
 /// The highest request rate that the demo chooses by itself.
 pub const DEFAULT_REQUESTS_PER_S: u64 = 2_000;
+/// The cluster's limit on listener cost during the day.
+const LISTENER_COST_LIMIT: f64 = 0.01;
 /// The flights start at least this long after the import begins.
 const LEAD_MIN: Duration = Duration::from_millis(300);
 
@@ -129,6 +131,8 @@ struct Plan {
     day: Arc<Day>,
     requests_per_s: u64,
     flight: Flight,
+    /// The limit that the cluster has confirmed.
+    listener_cost_limit: f64,
 }
 
 /// Plays the day against nodes with their data in `dir`, each with its own environment.
@@ -175,6 +179,11 @@ async fn plan(options: &Options, client: &mut MeteredClient, progress: &Progress
     let rates_per_s = if options.requests_per_s.is_some() { &RATES_PER_S[..1] } else { &RATES_PER_S };
     let capacity = capacity::measure(client, seed, rates_per_s).await?;
     let requests_per_s = options.requests_per_s.unwrap_or(capacity.requests_per_s);
+    // The trial's unlimited budgets would have left the nodes with a low ceiling, so the limit is set after it.
+    let mut limit = UpdateClusterSettingsRequest::default();
+    limit.settings.get_or_insert_default().listener_cost_limit = LISTENER_COST_LIMIT;
+    limit.update_mask.get_or_insert_default().paths.push("listener_cost_limit".into());
+    let settings = client.inner().update_cluster_settings(limit).await?.settings.unwrap_or_default();
     progress.enter("generating the requests");
     let count = (seconds * requests_per_s) as usize;
     let mut day = tokio::task::spawn_blocking(move || Day::new("demo", seed, count)).await?;
@@ -184,7 +193,7 @@ async fn plan(options: &Options, client: &mut MeteredClient, progress: &Progress
     progress.enter(format!("importing {} campaigns", day.campaigns.len()));
     let lead = (capacity.import * 3).max(LEAD_MIN);
     let flight = Flight::import(client, &mut day, Duration::from_secs(seconds), lead).await?;
-    Ok(Plan { day: Arc::new(day), requests_per_s, flight })
+    Ok(Plan { day: Arc::new(day), requests_per_s, flight, listener_cost_limit: settings.listener_cost_limit })
 }
 
 /// The flight of all campaigns, which lasts exactly as long as the day.

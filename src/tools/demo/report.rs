@@ -18,7 +18,7 @@ struct Page<'a> {
     verdict: &'a Verdict,
     seconds: u64,
     /// The headline figures, each with its caption.
-    figures: [(String, &'static str); 4],
+    figures: [(String, &'static str); 6],
     spend: String,
     latency: String,
     deliveries: String,
@@ -43,6 +43,8 @@ pub(super) fn render(
         seconds,
         figures: [
             (percent::<1>(verdict.delivered_share), "of the budgets delivered"),
+            (percent::<2>(verdict.listener_cost), "listener cost"),
+            (percent::<1>(verdict.net_gain_share), "of the billed plays were a net gain"),
             (format!("{} of {}", verdict.answered(), verdict.planned_requests()), "planned requests sent and answered"),
             (verdict.incomplete.to_string(), "replies lacked shards"),
             (ms(verdict.score_p50_us), "median score latency"),

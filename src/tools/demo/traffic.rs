@@ -4,8 +4,9 @@ use std::collections::HashMap;
 
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
-use crate::{demo::profile, load::Lists, verify::Tally};
+use crate::{demo::profile, load::Lists, slate, verify::Tally};
 use andante_api::v1::{BillableKind, CampaignSpec, ScoreRequest};
+use andante_campaign::limits::BOOST_CAP_DEFAULT;
 
 /// Campaigns of a day with many requests.
 const CAMPAIGNS_MAX: usize = 240;
@@ -19,8 +20,8 @@ const TRACKS_PER_CAMPAIGN: usize = 67;
 const CAMPAIGN_TRACKS: (usize, usize) = (4, 12);
 /// Candidates per request: fewest and most.
 const CANDIDATES: (usize, usize) = (30, 50);
-/// The ranker keeps this many of a request's candidates, and claims the offers among them.
-pub(super) const SLATE: usize = 15;
+/// The ranker keeps this many of a request's candidates.
+const SLATE: usize = 15;
 /// Concurrent sessions.
 const SESSIONS: usize = 2_000;
 /// Prices of a delivery in micros: lowest and highest.
@@ -56,7 +57,7 @@ pub(super) struct Request {
 #[derive(Debug, Clone)]
 pub(super) struct Planned {
     pub(super) spec: CampaignSpec,
-    /// Candidates of the day that match the campaign.
+    /// The candidates of the day that match the campaign, and that its boost cap could move into their slate.
     pub(super) opportunities: u64,
 }
 
@@ -68,6 +69,29 @@ pub(super) struct Day {
     pub(super) seed: u64,
     pub(super) requests: Vec<Request>,
     pub(super) campaigns: Vec<Planned>,
+    /// For each track, the position of the campaign that promotes it.
+    campaign_of_track: Vec<Option<usize>>,
+}
+
+impl Request {
+    fn relevance(&self, position: u32) -> f64 {
+        self.candidates[position as usize].1.into()
+    }
+
+    /// The positions of the slate's candidates with these boosts.
+    fn slate(&self, boosts: impl IntoIterator<Item = slate::Boost>) -> Vec<u32> {
+        slate::best(self.candidates.iter().map(|(_, relevance)| f64::from(*relevance)), SLATE, boosts)
+    }
+}
+
+/// How a slate differs from the one without promotion.
+pub(super) struct Change {
+    /// The share of the slate's relevance that was given up.
+    pub(super) listener_cost: f64,
+    /// The ids of the tracks that have entered it.
+    pub(super) entered: Vec<String>,
+    /// The number of the campaigns' tracks that have left it.
+    pub(super) displaced: usize,
 }
 
 fn track_id(day: &str, rank: u32) -> String {
@@ -85,35 +109,62 @@ impl Day {
     pub(super) fn with_campaigns(name: &'static str, seed: u64, count: usize, campaigns: usize) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let catalogue = campaigns * TRACKS_PER_CAMPAIGN;
-        let (mut campaigns, campaign_of_track) = make_campaigns(name, &mut rng, campaigns, catalogue);
+        let (campaigns, campaign_of_track) = make_campaigns(name, &mut rng, campaigns, catalogue);
         let requests = make_requests(&mut rng, count, catalogue);
-        for request in &requests {
-            for (track, _) in &request.candidates {
-                if let Some(campaign) = campaign_of_track[*track as usize].map(|i| &mut campaigns[i])
-                    && (campaign.spec.markets.is_empty() || campaign.spec.markets.iter().any(|m| m == request.market))
-                {
-                    campaign.opportunities += 1;
+        let mut day = Day { name, seed, requests, campaigns, campaign_of_track };
+        for request in &day.requests {
+            let cutoff = request.slate([]).into_iter().map(|at| request.relevance(at)).fold(f64::INFINITY, f64::min);
+            let reach = cutoff / (1.0 + BOOST_CAP_DEFAULT)..cutoff;
+            for position in (0..request.candidates.len() as u32).filter(|at| reach.contains(&request.relevance(*at))) {
+                if let Some(campaign) = day.campaign_of(request, position) {
+                    day.campaigns[campaign].opportunities += 1;
                 }
             }
         }
-        for campaign in &mut campaigns {
+        for campaign in &mut day.campaigns {
             let share = rng.random_range(BUDGET_SHARE.0..BUDGET_SHARE.1);
             let deliveries = campaign.opportunities as f64 * share * billable_share();
             // A budget pays for one delivery at least.
             campaign.spec.budget_micros = (deliveries as u64).max(1) * campaign.spec.price_micros;
         }
-        Day { name, seed, requests, campaigns }
+        day
     }
 
-    /// The message for the request with this number. Numbers beyond the day begin again with its first request.
+    /// The campaign that promotes a request's candidate in its market.
+    fn campaign_of(&self, request: &Request, position: u32) -> Option<usize> {
+        self.campaign_of_track[request.candidates[position as usize].0 as usize].filter(|campaign| {
+            let markets = &self.campaigns[*campaign].spec.markets;
+            markets.is_empty() || markets.iter().any(|market| market == request.market)
+        })
+    }
+
+    /// Numbers beyond the day begin again with its first request.
+    fn request(&self, number: u64) -> &Request {
+        &self.requests[number as usize % self.requests.len()]
+    }
+
+    /// Builds the slate of a request with these boosts, and compares it with the slate without any.
+    pub(super) fn change(&self, number: u64, boosts: impl IntoIterator<Item = slate::Boost>) -> Change {
+        let request = self.request(number);
+        let (organic, promoted) = (request.slate([]), request.slate(boosts));
+        let id = |position: u32| track_id(self.name, request.candidates[position as usize].0);
+        Change {
+            listener_cost: slate::listener_cost(&organic, &promoted, |at| request.relevance(at)),
+            entered: slate::only_in(&promoted, &organic).map(id).collect(),
+            displaced: slate::only_in(&organic, &promoted).filter_map(|at| self.campaign_of(request, at)).count(),
+        }
+    }
+
+    /// The message for the request with this number.
     pub(super) fn score_request(&self, number: u64) -> ScoreRequest {
-        let request = &self.requests[number as usize % self.requests.len()];
+        let request = self.request(number);
         let candidate = |&(rank, relevance): &(u32, f32)| (track_id(self.name, rank), f64::from(relevance));
         ScoreRequest {
             listener_id: format!("listener-{}", request.listener),
             surface: request.surface.into(),
             market: request.market.into(),
             offers: true,
+            slate_length: SLATE as u32,
             ..Lists::Packed.request(request.candidates.iter().map(candidate))
         }
     }

@@ -53,6 +53,8 @@ pub struct Verdict {
     pub incomplete_by_reason: BTreeMap<&'static str, u64>,
     /// Offers in all replies.
     pub offers: u64,
+    /// Those of them that only protect a campaign's track from being displaced. Nobody claims them.
+    pub protections: u64,
     /// Offers that the ranker claimed.
     pub claimed: u64,
     /// Claimed offers that got no placement.
@@ -65,6 +67,15 @@ pub struct Verdict {
     pub placements: u64,
     /// Billed placements.
     pub billed: u64,
+    /// The share of a slate's summed relevance that promotion gave up, as the mean of the ranker's slates.
+    pub listener_cost: f64,
+    /// The cluster's limit on that cost.
+    pub listener_cost_limit: f64,
+    /// The billed plays that the campaigns' tracks would not have had without promotion, less the plays that they lost by
+    /// being displaced.
+    pub net_gain: i64,
+    /// The net gain divided by the billed placements.
+    pub net_gain_share: f64,
     /// Placements that were not used, or whose play was too short to bill.
     pub released: u64,
     /// Acknowledged events.
@@ -202,6 +213,8 @@ impl Verdict {
                 format!("A node that led {shards_left} shards crashed. It caught up {restart_ms} ms after its restart.")
             }
         };
+        let [cost, limit] = [self.listener_cost, self.listener_cost_limit].map(percent::<2>);
+        let (gain, gain_share) = (self.net_gain, percent::<1>(self.net_gain_share));
         vec![
             ("load", self.load()),
             ("requests", self.requests()),
@@ -210,6 +223,11 @@ impl Verdict {
             ("offers", self.offers()),
             ("claims", format!("The median claim took {claim_median}, and 99 % took at most {claim_p99}.")),
             ("placements", settled),
+            ("listeners", format!("The listener cost was {cost} of the slates' relevance, with a limit of {limit}.")),
+            (
+                "net gain",
+                format!("The campaigns gained {gain} plays, which is {gain_share} of those that were billed."),
+            ),
             ("budgets", budgets),
             ("campaigns", format!("Of {campaigns} campaigns, the median delivered {middle} and the lowest {lowest}.")),
             (
@@ -250,15 +268,14 @@ impl Verdict {
     }
 
     fn offers(&self) -> String {
-        let Self { offers, claimed, claims_refused: refused, .. } = self;
+        let Self { offers, protections, claimed, claims_refused: refused, .. } = self;
         let statuses: Vec<_> =
             self.claims_refused_by_status.iter().map(|(status, count)| format!("{status} for {count}")).collect();
+        let all =
+            format!("Of {offers} offers, {protections} only protected a track, and the ranker claimed {claimed}.");
         match refused {
-            0 => format!("Of {offers} offers, the ranker claimed {claimed}. None was refused."),
-            _ => format!(
-                "Of {offers} offers, the ranker claimed {claimed}. {refused} were refused ({}).",
-                statuses.join(", ")
-            ),
+            0 => format!("{all} None was refused."),
+            _ => format!("{all} {refused} were refused ({}).", statuses.join(", ")),
         }
     }
 

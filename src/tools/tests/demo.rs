@@ -29,6 +29,10 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
     assert!(verdict.billed > 0 && verdict.billed_after_crash > 0 && verdict.waited > 0, "{verdict}");
     assert_eq!(verdict.incomplete, 0, "{verdict}");
     assert!(verdict.offers > verdict.claimed, "the ranker leaves some offers out: {verdict}");
+    assert_eq!(verdict.offers, verdict.claimed + verdict.protections, "{verdict}");
+    assert_eq!((verdict.net_gain, verdict.listener_cost_limit), (verdict.billed as i64, 0.01), "{verdict}");
+    assert!(verdict.listener_cost > 0.0 && verdict.listener_cost <= 0.011, "{verdict}");
+    assert!(outcome.html.contains("The listener cost was") && outcome.html.contains("were a net gain"));
     assert!(verdict.released > 0 && verdict.placements >= verdict.billed + verdict.released, "{verdict}");
     assert!(outcome.html.contains("every promise kept"));
 }
