@@ -6,7 +6,6 @@ mod driver;
 mod feed;
 mod history;
 mod late;
-mod late_pacing;
 mod lift;
 mod limits;
 mod model;

@@ -25,7 +25,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn relevances(&self) -> impl Iterator<Item = f64> + Clone {
+    pub(super) fn relevances(&self) -> impl ExactSizeIterator<Item = f64> + Clone {
         self.candidates.iter().map(|candidate| candidate.relevance)
     }
 

@@ -1,9 +1,13 @@
 //! What must hold with many campaigns at once, on the cluster's own pacing code.
 
+use std::{fmt::Write as _, sync::Arc};
+
+use andante_api::v1::CampaignSpec;
 use andante_tools::{
     backtest::KnownWeek,
-    market::{Options, Report, Reports, run},
+    market::{Allocation, CampaignResult, DAY_MS, Options, Recording, Report, Reports, START_MS, run},
 };
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 /// A fraction of the default market: enough to tell, and done in seconds.
 fn market(options: Options) -> Report {
@@ -107,5 +111,205 @@ fn odd_input_leaves_the_spend_as_it_was() {
         [false, true].map(|odd_input| small_market([100, 300], Options { odd_input, ..Options::default() }));
     for (usual, odd) in usual.progress.iter().zip(&odd.progress) {
         assert!((usual.billed - odd.billed).abs() <= 0.02, "{usual:?} {odd:?}");
+    }
+}
+
+#[test]
+fn daily_caps_are_kept_and_the_budgets_are_still_delivered() {
+    let options = Options { flight_ms: 3 * DAY_MS, daily_cap: Some(1.1), requests: 2_000, ..Options::default() };
+    let report = run(&Options { campaigns: 20, plays: Some([60, 120]), optimum_slates: 0, ..options }).unwrap();
+    // The Tuesday has 39 % of the three days' traffic, and its cap allows 37 % of the budget.
+    assert!(report.daily_cap_used.is_some_and(|used| (0.95..=1.0).contains(&used)), "{:?}", report.daily_cap_used);
+    assert!(report.utilisation[2] >= 0.97 && report.overspend_micros == 0, "{:?}", report.utilisation);
+}
+
+/// Slates of ten tracks, with a recommender that prefers popular tracks.
+fn slates(options: Options) -> Allocation {
+    let options = Options { slate_length: Some(10), reports: Reports::Complete, ..options };
+    let report = run(&options).unwrap();
+    assert_eq!(report.overspend_micros, 0);
+    report.allocation
+}
+
+fn few_requests() -> Options {
+    Options { requests: 3_000, optimum_slates: 0, ..Options::default() }
+}
+
+/// The figures without the long list of campaigns.
+fn brief(allocation: &Allocation) -> String {
+    format!(
+        "{} campaigns: {:?}",
+        allocation.campaigns.len(),
+        Allocation { campaigns: Vec::new(), ..allocation.clone() }
+    )
+}
+
+#[test]
+fn a_billed_play_is_a_gained_play_at_little_cost_only_if_callers_send_the_length() {
+    let options = Options { requests: 5_000, nodes: 3, ..Options::default() };
+    let [without, with] = [true, false].map(|withholds_length| slates(Options { withholds_length, ..options.clone() }));
+    let losing = |of: &Allocation| of.losing_campaigns as f64 / of.campaigns.len() as f64;
+    println!("{}\n{}", brief(&without), brief(&with));
+    assert!(without.cost_ratio.unwrap() > 1.3, "{}", brief(&without));
+    assert!(without.net_gain_share < 0.9 && losing(&without) > 0.02, "{}", brief(&without));
+    assert!(with.net_gain_share >= 0.9 && losing(&with) <= 0.02, "{}", brief(&with));
+    assert!(with.popularity.iter().all(|class| class.delivered >= 0.97), "{}", brief(&with));
+    assert!((1.0..=1.3).contains(&with.cost_ratio.unwrap()), "{}", brief(&with));
+}
+
+#[test]
+fn slots_gain_every_billed_play_and_rivals_lose_plays_without_protection() {
+    let [protected, unprotected] =
+        [true, false].map(|protects_rivals| slates(Options { slots: true, protects_rivals, ..few_requests() }));
+    println!("{}\n{}", brief(&protected), brief(&unprotected));
+    assert_eq!((protected.net_gain_share, protected.losing_campaigns), (1.0, 0));
+    assert!(unprotected.net_gain_share < 0.9, "{}", brief(&unprotected));
+}
+
+#[test]
+fn the_limit_holds_at_tenfold_demand_and_a_higher_price_gets_more() {
+    const LIMIT: f64 = 0.005;
+    let found = slates(Options { requests: 5_000, demand: 10.0, cost_limit: Some(LIMIT), ..few_requests() });
+    assert!(found.surfaces.iter().all(|of| (of.listener_cost / LIMIT - 1.0).abs() <= 0.1), "{}", brief(&found));
+    let delivered = [1_000, 2_000, 4_000].map(|price_micros| {
+        let at_price = found.campaigns.iter().filter(|campaign| campaign.price_micros == price_micros);
+        sum(at_price.clone(), |campaign| campaign.billed) / sum(at_price, |campaign| campaign.plays)
+    });
+    println!("{} {delivered:?}", brief(&found));
+    assert!(delivered.is_sorted_by(|cheaper, dearer| 1.3 * cheaper < *dearer), "{delivered:?}");
+}
+
+fn sum<'a>(campaigns: impl IntoIterator<Item = &'a CampaignResult>, of: fn(&CampaignResult) -> u64) -> f64 {
+    campaigns.into_iter().map(of).sum::<u64>() as f64
+}
+
+#[test]
+fn the_scale_of_a_listeners_relevances_decides_their_placements_only_without_the_length() {
+    let [without, with] = [true, false].map(|withholds_length| {
+        let scaled = slates(Options { listener_scale: 10.0, withholds_length, ..few_requests() }).scaled;
+        scaled.placements / scaled.requests
+    });
+    println!("{without} {with}");
+    // These listeners get about 200 placements, so chance alone moves the ratio by about 0.07.
+    assert!(without >= 2.0 && (with - 1.0).abs() <= 0.15, "{without} {with}");
+}
+
+#[test]
+fn an_organic_depth_spares_the_tracks_that_a_visit_would_reach_anyway() {
+    let [shallow, deep] = [0, 30].map(|organic_depth| slates(Options { slates: 3.0, organic_depth, ..few_requests() }));
+    println!("{}\n{}", brief(&shallow), brief(&deep));
+    assert!(shallow.anyway_share >= 0.5 && shallow.net_gain_share <= 0.5, "{}", brief(&shallow));
+    assert!(deep.anyway_share <= 0.25 && deep.net_gain > shallow.net_gain, "{}", brief(&deep));
+}
+
+fn campaign(name: &str, track_ids: Vec<String>, plays: u64, [start_ms, end_ms]: [u64; 2]) -> CampaignSpec {
+    let (name, owner, budget_micros) = (name.into(), "label".into(), plays * 10);
+    CampaignSpec { name, owner, track_ids, budget_micros, price_micros: 10, start_ms, end_ms, ..Default::default() }
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
+fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
+    const WEEK_MS: u64 = 7 * DAY_MS;
+    /// A campaign has this many candidates in each request, which is five times what it needs.
+    const TRACKS: u64 = 8;
+    for (plays, campaigns) in [(1_000, 20), (10_000, 2)] {
+        let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
+        let (all, mut rng, mut text) = (tracks(0..campaigns * TRACKS), StdRng::seed_from_u64(plays), String::new());
+        for at_ms in (0..=2 * plays).map(|request| request * WEEK_MS / plays) {
+            let relevances: Vec<u8> = all.iter().map(|_| rng.random()).collect();
+            writeln!(
+                text,
+                r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {all:?}, "relevances": {relevances:?}}}"#
+            )
+            .unwrap();
+        }
+        // The shard has seen no late play before the first week.
+        let sheet = (0..2 * campaigns).map(|line| {
+            let (start_ms, first) = (START_MS + line / campaigns * WEEK_MS, line % campaigns * TRACKS);
+            (line, campaign(&format!("c{line}"), tracks(first..first + TRACKS), plays, [start_ms, start_ms + WEEK_MS]))
+        });
+        let mut recording = Recording::read(&text).unwrap();
+        assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
+        let options =
+            Options { recording: Some(Arc::new(recording)), late: 0.05, optimum_slates: 0, ..Options::default() };
+        let report = run(&options).unwrap();
+        assert_eq!(report.overspend_micros, 0);
+        for (week, results) in (1..).zip(report.allocation.campaigns.chunks(campaigns as usize)) {
+            let (billed, unfunded) = (sum(results, |of| of.billed), sum(results, |of| of.unfunded));
+            let (delivered, late) = (billed / (plays * campaigns) as f64, sum(results, |of| of.billed_late) / billed);
+            let unfunded = unfunded / (billed + unfunded);
+            println!(
+                "{plays} plays, week {week}: delivered {delivered:.4}, billed late {late:.4}, unfunded {unfunded:.4}"
+            );
+            assert!(delivered >= 0.99 && unfunded <= 0.003 && late > 0.04, "{plays} plays in week {week}");
+        }
+    }
+}
+
+/// An hour of equal requests, in the form of the decision log and out of order. Track `c` needs a boost of a quarter to
+/// displace `b`.
+fn decision_log() -> Recording {
+    let mut text =
+        String::from("{\"type\": \"claim\", \"at_ms\": 5}\n{\"type\": \"decision\", \"mode\": \"preview\"}\n");
+    for request in (0..600).rev() {
+        let (at_ms, surface) = (1_805_011_200_000u64 + request * 6_000, ["mix", "Radio"][request as usize % 2]);
+        let head =
+            format!(r#""type": "decision", "atMs": "{at_ms}", "listener": "u{request}", "surface": "{surface}""#);
+        let lists = r#""track_ids": ["a", "b", "c", "c", "d"], "relevances": [3, 1, 0.8, 9, null]"#;
+        writeln!(text, r#"{{{head}, {lists}, "stream_chances": [1, 1, 1, 1, 1], "bids": []}}"#).unwrap();
+    }
+    Recording::read(&text).unwrap()
+}
+
+#[test]
+fn a_replay_of_the_decision_log_gives_the_cost_and_the_gain_that_can_be_counted_by_hand() {
+    let (mut recording, month) = (decision_log(), [START_MS, START_MS + 30 * DAY_MS]);
+    let radio =
+        CampaignSpec { surfaces: vec!["radio".into()], frequency_cap: 1, ..campaign("c", vec!["c".into()], 60, month) };
+    let notes = recording.add_campaigns(vec![(2, radio), (3, campaign("b", vec!["b".into()], 5, month))], START_MS);
+    assert_eq!(notes.unwrap(), ["campaigns whose frequency caps are not simulated: 1"]);
+    let recording = Some(Arc::new(recording));
+    let options = Options { recording, slate_length: Some(2), report_after_ms: Some(2_000), ..Options::default() };
+
+    let protected = run(&options).unwrap();
+    assert_eq!((protected.requests, protected.placements, protected.allocation.cost_ratio), (600, 0, None));
+    let found = run(&Options { protects_rivals: false, ..options }).unwrap().allocation;
+    let gains: Vec<_> = found.campaigns.iter().map(|campaign| (campaign.billed, campaign.net_gain)).collect();
+    assert_eq!((&gains[..], found.net_gain, found.losing_campaigns), (&[(60, 60), (0, -60)][..], 0, 1));
+    // Each of the 60 placements costs 0.2 of a slate's 4.
+    let costs: Vec<_> =
+        found.surfaces.iter().map(|of| (&*of.surface, (of.listener_cost * 1e6).round() / 1e6)).collect();
+    assert_eq!(costs, [("radio", 0.01), ("mix", 0.0)]);
+    assert!((found.cost_ratio.unwrap() - 1.0).abs() < 1e-3, "{}", brief(&found));
+}
+
+#[test]
+fn a_wrong_recording_or_sheet_is_refused_with_line_and_field() {
+    let good = r#"{"at_ms": 0, "listener": "u", "market": "SE", "track_ids": ["a", "b"], "relevances": [1, 2]}"#;
+    for (from, to, expected) in [
+        ("\"at_ms\": 0, ", "", "line 2, at_ms: it is missing"),
+        ("0", "1805011200000000", "line 2, at_ms: expected a time in milliseconds"),
+        ("0", "9000", "at_ms: the requests must span"),
+        ("\"u\"", "[]", "line 2, listener: expected an id in quotes, got []"),
+        ("\"SE\"", "\"Sweden\"", "line 2, market: expected two letters"),
+        ("\"market\"", "\"Listener\"", "line 2, listener: it is given twice"),
+        ("\"b\"", "\"\"", "line 2, track_ids[1]: expected an id of 1 to 64 bytes"),
+        ("[1, 2]", "[1]", "line 2, relevances: it has 1 entries, but track_ids has 2"),
+        ("[1, 2]", "[1, -2]", "line 2, relevances[1]: expected a number from 0 to 1000000, got -2"),
+        ("2]", "2], \"stream_chances\": [70, 1]", "line 2, stream_chances[0]: expected a number from 0 to 1,"),
+        ("}", ",}", "line 2: there is an extra comma"),
+    ] {
+        let error = Recording::read(&format!("{good}\n{}", good.replacen(from, to, 1))).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+    }
+    assert_eq!(Recording::read("").unwrap_err(), "the file has no request with candidates");
+    let first = campaign("c", vec!["c".into()], 5, [START_MS, START_MS + DAY_MS]);
+    for (second, expected) in [
+        (first.clone(), "line 3, name: \"c\" is in the file more than once"),
+        (CampaignSpec { price_micros: 0, ..first.clone() }, "line 3, price_micros: "),
+    ] {
+        let error = decision_log().add_campaigns(vec![(2, first.clone()), (3, second)], START_MS).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
     }
 }

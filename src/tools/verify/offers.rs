@@ -2,7 +2,7 @@
 
 use andante_api::v1::{CampaignSpec, ClaimResult, ClaimStatus, Offer, Placement, ScoreRequest, ScoreResponse};
 
-use crate::verify::Findings;
+use crate::{slate, verify::Findings};
 
 /// The longest quote and the longest token that the contract allows.
 const QUOTE_BYTES_MAX: usize = 120;
@@ -31,8 +31,10 @@ impl Findings {
         if !reply.offers.is_sorted_by(|one, next| one.candidate < next.candidate) {
             self.wrong_answer("a reply repeated a candidate or did not keep the order of the request".into());
         }
+        let organic = slate::best(request.relevances.iter().copied(), request.slate_length as usize, []);
         for offer in &reply.offers {
-            if let Some(fault) = offer_fault(request, offer, spec_of(&offer.campaign)) {
+            let fault = offer_fault(request, offer, spec_of(&offer.campaign));
+            if let Some(fault) = fault.or_else(|| slate_fault(offer, organic.contains(&offer.candidate))) {
                 self.wrong_answer(format!("{}: the offer for {} {fault}", offer.campaign, offer.track_id));
             }
         }
@@ -67,16 +69,28 @@ fn first<const N: usize>(faults: [(bool, &'static str); N]) -> Option<&'static s
 fn offer_fault(request: &ScoreRequest, offer: &Offer, spec: Option<&CampaignSpec>) -> Option<&'static str> {
     let Some(spec) = spec else { return Some("names an unknown campaign") };
     let boost_cap = if spec.boost_cap > 0.0 { spec.boost_cap } else { BOOST_CAP_DEFAULT };
+    let is_paid = !offer.protects;
     let excludes = |targets: &[String], asked: &String| !targets.is_empty() && !targets.contains(asked);
     first([
         (request.track_ids.get(offer.candidate as usize) != Some(&offer.track_id), "has the wrong position"),
         (!spec.track_ids.contains(&offer.track_id), "names a track that the campaign does not promote"),
         (excludes(&spec.markets, &request.market), "was made in a market that the campaign does not target"),
         (excludes(&spec.surfaces, &request.surface), "was made on a surface that the campaign does not target"),
-        (!(offer.score > 0.0 && offer.score <= boost_cap), "has a score outside its range"),
         (offer.owner != spec.owner, "names the wrong owner"),
-        (offer.price_micros != spec.price_micros, "has the wrong price"),
-        (!(1..=QUOTE_BYTES_MAX).contains(&offer.quote.len()), "has a quote of the wrong length"),
+        (is_paid && !(offer.score > 0.0 && offer.score <= boost_cap), "has a score outside its range"),
+        (is_paid && offer.price_micros != spec.price_micros, "has the wrong price"),
+        (is_paid && !(1..=QUOTE_BYTES_MAX).contains(&offer.quote.len()), "has a quote of the wrong length"),
+    ])
+}
+
+/// A track `is_organic` if the request gives a slate length, and the track is in that slate without promotion.
+fn slate_fault(offer: &Offer, is_organic: bool) -> Option<&'static str> {
+    let Offer { protects, score, price_micros, ref quote, .. } = *offer;
+    first([
+        (!protects && is_organic, "asks for money although the track is in the slate anyway"),
+        (protects && !is_organic, "protects a track that is not in the slate"),
+        (protects && !(0.0..f64::INFINITY).contains(&score), "protects with a score outside its range"),
+        (protects && (price_micros > 0 || !quote.is_empty()), "protects but has a price or a quote"),
     ])
 }
 
@@ -95,9 +109,10 @@ fn claim_fault(offer: &Offer, result: &ClaimResult, may_have_expired: bool) -> O
         (_, Some(_)) => Some("but has a placement"),
         (S::Expired, None) => (!may_have_expired).then_some("before the offer expired"),
         (S::NotRunning | S::FrequencyCap | S::NoBudget | S::Unavailable, None) => None,
-        (S::Unspecified | S::InvalidQuote | S::OtherCluster | S::CampaignChanged | S::PromotedShare, None) => {
-            Some("although the quote was valid")
-        }
+        (
+            S::Unspecified | S::InvalidQuote | S::OtherCluster | S::CampaignChanged | S::PromotedShare | S::ListenerCap,
+            None,
+        ) => Some("although the quote was valid"),
     }
 }
 
@@ -107,7 +122,39 @@ mod tests {
 
     fn offer() -> Offer {
         let (track_id, campaign, owner) = ("t".into(), "c".into(), "o".into());
-        Offer { candidate: 1, track_id, score: 0.5, campaign, owner, price_micros: 10, quote: vec![1; 70] }
+        Offer {
+            candidate: 1,
+            track_id,
+            score: 0.5,
+            campaign,
+            owner,
+            price_micros: 10,
+            quote: vec![1; 70],
+            protects: false,
+        }
+    }
+
+    #[test]
+    fn only_a_track_in_the_slate_is_protected_and_only_one_outside_it_is_paid_for() {
+        let free = Offer { protects: true, score: 0.0, price_micros: 0, quote: Vec::new(), ..offer() };
+        let spec =
+            CampaignSpec { owner: "o".into(), track_ids: vec!["t".into()], price_micros: 10, ..Default::default() };
+        for (slate_length, offer, wrong_answers) in [
+            (1, offer(), 0),
+            (2, offer(), 1),
+            (2, free.clone(), 0),
+            (1, free.clone(), 1),
+            (2, Offer { score: -0.1, ..free.clone() }, 1),
+            (2, Offer { price_micros: 10, ..free.clone() }, 1),
+            (2, Offer { quote: vec![1], ..free }, 1),
+        ] {
+            let (track_ids, relevances) = (vec!["s".into(), "t".into()], vec![2.0, 1.0]);
+            let request = ScoreRequest { track_ids, relevances, slate_length, ..Default::default() };
+            let reply = ScoreResponse { offers: vec![offer], offers_expire_ms: 1, ..Default::default() };
+            let mut findings = Findings::default();
+            findings.check_offers(&request, &reply, |_| Some(&spec));
+            assert_eq!(findings.wrong_answers, wrong_answers, "{slate_length} {reply:?}");
+        }
     }
 
     fn wrong_offers(change: fn(&mut ScoreRequest, &mut ScoreResponse)) -> u64 {
