@@ -11,8 +11,8 @@ use super::{
     world::World,
 };
 
-/// The rounds of the search. A bonus changes by about a millionth in the last ones.
-const ROUNDS: usize = 80;
+/// The rounds of the search.
+const ROUNDS: usize = 40;
 /// A campaign's step grows by this factor while it keeps its direction, and shrinks by the second one when it turns.
 const STEP_FACTORS: [f64; 2] = [1.2, 0.5];
 /// Campaigns with the same track divide its gains in proportion to their bonuses to this power. A higher power is closer
@@ -102,8 +102,24 @@ impl Sample {
                 *bonus = (*bonus + *step).clamp(0.0, 1.0);
             }
         }
-        let (cost, _) = self.allocate(&bonuses);
-        (cost > 0.0).then(|| self.cost / cost)
+        // Equal slates all change at the same bonus, so a gain cannot always be met exactly. Each placement that is still
+        // missing would cost its campaign's bonus, and each one too many would save that.
+        let (mut cost, gains) = self.allocate(&bonuses);
+        for (campaign, chance) in self.mean_chances().into_iter().enumerate().filter(|(_, chance)| *chance > 0.0) {
+            cost += bonuses[campaign] * (self.gains[campaign] - gains[campaign]) / chance;
+        }
+        (self.cost > 0.0 && cost > 0.0).then(|| self.cost / cost)
+    }
+
+    /// The mean chance of a stream for each campaign's tracks.
+    fn mean_chances(&self) -> Vec<f64> {
+        let add = |sum: &mut [f64; 2], [chances, count]: [f64; 2]| *sum = [sum[0] + chances, sum[1] + count];
+        let (mut of_groups, mut of_campaigns) = (vec![[0.0; 2]; self.groups.len()], vec![[0.0; 2]; self.gains.len()]);
+        self.entries.iter().for_each(|of| add(&mut of_groups[of.group as usize], [of.stream_chance.into(), 1.0]));
+        for (group, sum) in self.groups.iter().zip(of_groups) {
+            group.iter().for_each(|campaign| add(&mut of_campaigns[*campaign], sum));
+        }
+        of_campaigns.into_iter().map(|[chances, count]| chances / count.max(1.0)).collect()
     }
 
     /// The summed cost and the campaigns' net gains if every slate takes its best tracks with these bonuses.

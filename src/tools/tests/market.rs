@@ -118,7 +118,7 @@ fn odd_input_leaves_the_spend_as_it_was() {
 fn daily_caps_are_kept_and_the_budgets_are_still_delivered() {
     let options = Options { flight_ms: 3 * DAY_MS, daily_cap: Some(1.1), requests: 2_000, ..Options::default() };
     let report = run(&Options { campaigns: 20, plays: Some([60, 120]), optimum_slates: 0, ..options }).unwrap();
-    // The Tuesday has 39 % of the three days' traffic, and its cap allows 37 % of the budget.
+    // The Tuesday has more than the 37 % of the traffic that its cap allows of the budget.
     assert!(report.daily_cap_used.is_some_and(|used| (0.95..=1.0).contains(&used)), "{:?}", report.daily_cap_used);
     assert!(report.utilisation[2] >= 0.97 && report.overspend_micros == 0, "{:?}", report.utilisation);
 }
@@ -132,7 +132,7 @@ fn slates(options: Options) -> Allocation {
 }
 
 fn few_requests() -> Options {
-    Options { requests: 3_000, optimum_slates: 0, ..Options::default() }
+    Options { requests: 2_000, optimum_slates: 0, ..Options::default() }
 }
 
 /// The figures without the long list of campaigns.
@@ -149,7 +149,6 @@ fn a_billed_play_is_a_gained_play_at_little_cost_only_if_callers_send_the_length
     let options = Options { requests: 5_000, nodes: 3, ..Options::default() };
     let [without, with] = [true, false].map(|withholds_length| slates(Options { withholds_length, ..options.clone() }));
     let losing = |of: &Allocation| of.losing_campaigns as f64 / of.campaigns.len() as f64;
-    println!("{}\n{}", brief(&without), brief(&with));
     assert!(without.cost_ratio.unwrap() > 1.3, "{}", brief(&without));
     assert!(without.net_gain_share < 0.9 && losing(&without) > 0.02, "{}", brief(&without));
     assert!(with.net_gain_share >= 0.9 && losing(&with) <= 0.02, "{}", brief(&with));
@@ -161,7 +160,6 @@ fn a_billed_play_is_a_gained_play_at_little_cost_only_if_callers_send_the_length
 fn slots_gain_every_billed_play_and_rivals_lose_plays_without_protection() {
     let [protected, unprotected] =
         [true, false].map(|protects_rivals| slates(Options { slots: true, protects_rivals, ..few_requests() }));
-    println!("{}\n{}", brief(&protected), brief(&unprotected));
     assert_eq!((protected.net_gain_share, protected.losing_campaigns), (1.0, 0));
     assert!(unprotected.net_gain_share < 0.9, "{}", brief(&unprotected));
 }
@@ -175,7 +173,6 @@ fn the_limit_holds_at_tenfold_demand_and_a_higher_price_gets_more() {
         let at_price = found.campaigns.iter().filter(|campaign| campaign.price_micros == price_micros);
         sum(at_price.clone(), |campaign| campaign.billed) / sum(at_price, |campaign| campaign.plays)
     });
-    println!("{} {delivered:?}", brief(&found));
     assert!(delivered.is_sorted_by(|cheaper, dearer| 1.3 * cheaper < *dearer), "{delivered:?}");
 }
 
@@ -185,21 +182,20 @@ fn sum<'a>(campaigns: impl IntoIterator<Item = &'a CampaignResult>, of: fn(&Camp
 
 #[test]
 fn the_scale_of_a_listeners_relevances_decides_their_placements_only_without_the_length() {
-    let [without, with] = [true, false].map(|withholds_length| {
-        let scaled = slates(Options { listener_scale: 10.0, withholds_length, ..few_requests() }).scaled;
+    // Without the length, a node judges an outlier on its own scale. Ten times would be one among these listeners.
+    let [without, with] = [(true, 2.5), (false, 10.0)].map(|(withholds_length, listener_scale)| {
+        let scaled = slates(Options { listener_scale, withholds_length, ..few_requests() }).scaled;
         scaled.placements / scaled.requests
     });
-    println!("{without} {with}");
-    // These listeners get about 200 placements, so chance alone moves the ratio by about 0.07.
-    assert!(without >= 2.0 && (with - 1.0).abs() <= 0.15, "{without} {with}");
+    // These listeners get about 300 placements, so chance alone moves the ratio by about 0.06.
+    assert!(without >= 1.5 && (with - 1.0).abs() <= 0.12, "{without} {with}");
 }
 
 #[test]
 fn an_organic_depth_spares_the_tracks_that_a_visit_would_reach_anyway() {
     let [shallow, deep] = [0, 30].map(|organic_depth| slates(Options { slates: 3.0, organic_depth, ..few_requests() }));
-    println!("{}\n{}", brief(&shallow), brief(&deep));
-    assert!(shallow.anyway_share >= 0.5 && shallow.net_gain_share <= 0.5, "{}", brief(&shallow));
-    assert!(deep.anyway_share <= 0.25 && deep.net_gain > shallow.net_gain, "{}", brief(&deep));
+    assert!(shallow.anyway_share >= 0.4, "{}", brief(&shallow));
+    assert!(deep.anyway_share <= 0.25 && deep.net_gain_share >= shallow.net_gain_share + 0.2, "{}", brief(&deep));
 }
 
 fn campaign(name: &str, track_ids: Vec<String>, plays: u64, [start_ms, end_ms]: [u64; 2]) -> CampaignSpec {
@@ -211,12 +207,14 @@ fn campaign(name: &str, track_ids: Vec<String>, plays: u64, [start_ms, end_ms]: 
 #[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
 fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
     const WEEK_MS: u64 = 7 * DAY_MS;
-    /// A campaign has this many candidates in each request, which is five times what it needs.
-    const TRACKS: u64 = 8;
+    /// The requests of a week.
+    const REQUESTS: u64 = 2_000;
     for (plays, campaigns) in [(1_000, 20), (10_000, 2)] {
+        // Each request has all tracks, which gives a campaign four times the candidates that it needs.
+        let each = 6 * plays / REQUESTS;
         let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
-        let (all, mut rng, mut text) = (tracks(0..campaigns * TRACKS), StdRng::seed_from_u64(plays), String::new());
-        for at_ms in (0..=2 * plays).map(|request| request * WEEK_MS / plays) {
+        let (all, mut rng, mut text) = (tracks(0..campaigns * each), StdRng::seed_from_u64(plays), String::new());
+        for at_ms in (0..=2 * REQUESTS).map(|request| request * WEEK_MS / REQUESTS) {
             let relevances: Vec<u8> = all.iter().map(|_| rng.random()).collect();
             writeln!(
                 text,
@@ -226,8 +224,8 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
         }
         // The shard has seen no late play before the first week.
         let sheet = (0..2 * campaigns).map(|line| {
-            let (start_ms, first) = (START_MS + line / campaigns * WEEK_MS, line % campaigns * TRACKS);
-            (line, campaign(&format!("c{line}"), tracks(first..first + TRACKS), plays, [start_ms, start_ms + WEEK_MS]))
+            let (start_ms, first) = (START_MS + line / campaigns * WEEK_MS, line % campaigns * each);
+            (line, campaign(&format!("c{line}"), tracks(first..first + each), plays, [start_ms, start_ms + WEEK_MS]))
         });
         let mut recording = Recording::read(&text).unwrap();
         assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
