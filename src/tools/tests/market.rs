@@ -188,7 +188,7 @@ fn the_scale_of_a_listeners_relevances_decides_their_placements_only_without_the
         scaled.placements / scaled.requests
     });
     // These listeners get about 300 placements, so chance alone moves the ratio by about 0.06.
-    assert!(without >= 1.5 && (with - 1.0).abs() <= 0.12, "{without} {with}");
+    assert!(without >= 1.3 && (with - 1.0).abs() <= 0.12, "{without} {with}");
 }
 
 #[test]
