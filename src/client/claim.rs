@@ -21,11 +21,14 @@ pub struct ClaimOptions {
     /// The number of tracks in the slate. The claim then places at most the cluster's promoted share of them. 0 sets no
     /// limit.
     pub slate_size: u32,
+    /// The listener's recent promoted tracks and hold-outs. They count toward the cluster's `listener_cap`.
+    pub promoted_recently: u32,
 }
 
 impl ClaimOptions {
     /// A claim for a hold-out group.
-    pub const HOLD_OUT: Self = Self { hold_out: true, measures_lift: true, hold: None, slate_size: 0 };
+    pub const HOLD_OUT: Self =
+        Self { hold_out: true, measures_lift: true, hold: None, slate_size: 0, promoted_recently: 0 };
 }
 
 impl Client {
@@ -63,8 +66,16 @@ impl Client {
         // A hold below one millisecond must not become 0, which means the campaign's own hold time.
         let hold_ms = options.hold.map_or(0, |hold| u64::try_from(hold.as_millis()).unwrap_or(u64::MAX).max(1));
         let quotes = offers.iter().map(|offer| offer.quote.clone()).collect();
-        let ClaimOptions { hold_out, measures_lift, slate_size, .. } = options;
-        let request = v1::ClaimRequest { quotes, hold_out, measures_lift, hold_ms, slate_size, ..Default::default() };
+        let ClaimOptions { hold_out, measures_lift, slate_size, promoted_recently, .. } = options;
+        let request = v1::ClaimRequest {
+            quotes,
+            hold_out,
+            measures_lift,
+            hold_ms,
+            slate_size,
+            promoted_recently,
+            ..Default::default()
+        };
         Ok(self.claim(request).await?.results)
     }
 }

@@ -3,19 +3,17 @@
 //! ```no_run
 //! use std::time::Duration;
 //!
-//! use andante_client::{BatcherConfig, ClaimOptions, Client, ClientConfig, OutcomeBatcher, RankRequest, event};
+//! use andante_client::{BatcherConfig, Client, ClientConfig, HoldOut, OutcomeBatcher, RankRequest, event};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::production(ClientConfig::new(["10.0.0.1:7400", "10.0.0.2:7400", "10.0.0.3:7400"]))?;
 //! let outcomes = OutcomeBatcher::new(client.clone(), BatcherConfig::default());
 //!
-//! // Rank the candidates with their offers, and claim the offers that moved a track into a slate of two.
+//! // Build a slate of two tracks. If the cluster does not answer, it has no promotion, and `slate.error` says why.
 //! let request = RankRequest::new("anna", "radio", "SE", [("other-7", 1.4), ("other-8", 1.0), ("nl-01", 0.9)]);
-//! let mut ranking = client.rank(&request).await.unwrap_or_else(|_| request.without_offers());
-//! let claims = client.claim_offers(&ranking.moved_into(2), ClaimOptions::default()).await;
-//! ranking.apply_claims(claims.unwrap_or_default());
+//! let slate = client.slate(&request, 2, &HoldOut::default()).await;
 //!
-//! for track in ranking.top(2) {
+//! for track in &slate.tracks {
 //!     // Play the track. If it has a placement, report how the play ended.
 //!     if let Some(placement) = &track.placement {
 //!         let receipt = outcomes.send(event::played(&placement.token, Duration::from_secs(187))).await?;
@@ -27,7 +25,7 @@
 //! # }
 //! ```
 //!
-//! [`Client::promote`] ranks and claims in one step, and can hold out a share of the listeners to measure lift.
+//! [`Client::rank`] and [`Client::claim_offers`] take the two steps of [`Client::slate`] separately.
 //! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
 //!
 //! # Load balancing
@@ -67,6 +65,7 @@ mod authority;
 mod backup;
 mod batch;
 mod campaign;
+mod candidates;
 mod channel;
 mod claim;
 mod config;
@@ -74,9 +73,11 @@ mod error;
 pub mod event;
 mod feed;
 mod health;
+mod history;
 mod hold_out;
 mod home;
 mod itemized;
+mod outage;
 mod outcome;
 mod pool;
 mod rank;
@@ -84,6 +85,7 @@ mod ranking;
 mod retry;
 mod reversal;
 mod score;
+mod slate;
 mod unsupported;
 
 use std::{fmt, sync::Arc};
@@ -99,15 +101,18 @@ pub use claim::ClaimOptions;
 pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, ScoreRetries};
 pub use error::{CallError, Unreached};
 pub use feed::{DecisionStream, FeedStream};
+pub use history::ListenerHistory;
 pub use hold_out::{HoldOut, InvalidShare};
 pub use outcome::Reported;
 pub use rank::RankRequest;
 pub use ranking::{RankedTrack, Ranking};
 pub use reversal::Reversed;
+pub use slate::Slate;
 
 use self::{
     channel::{Head, Service},
     home::Home,
+    outage::Outage,
     pool::{Endpoint, Pool},
     retry::Budget,
 };
@@ -130,6 +135,7 @@ struct Shared {
     first_answers: watch::Receiver<usize>,
     score_retries: ScoreRetries,
     budget: Budget,
+    outage: Outage,
     releases: Arc<Semaphore>,
     /// One task per node; they end with the client.
     _health: Vec<AbortOnDropHandle<()>>,
@@ -184,6 +190,7 @@ impl Client {
                 first_answers,
                 score_retries: config.score_retries,
                 budget: Budget::default(),
+                outage: Outage::default(),
                 releases: Arc::new(Semaphore::new(RELEASES_MAX)),
                 _health: health,
             }),

@@ -1,9 +1,11 @@
 //! Score with offers, for callers that want a ranking in return.
 
+use std::collections::HashSet;
+
 use async_recursion::async_recursion as boxed;
 
-use super::{ClaimOptions, Client, HoldOut, Ranking, error::CallError};
-use andante_api::v1;
+use super::{ClaimOptions, Client, HoldOut, ListenerHistory, Ranking, Slate, candidates, error::CallError};
+use andante_api::{CANDIDATES_MAX, v1};
 
 /// A listener and the tracks that the caller is considering. [`v1::ScoreRequest`] gives the limits of each field.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -14,7 +16,8 @@ pub struct RankRequest {
     pub surface: String,
     /// The listener's country, such as `SE`.
     pub market: String,
-    /// Up to 500 pairs of a track id and its relevance.
+    /// Pairs of a track id and its relevance. Of more than 500, only the most relevant 500 can be promoted. A candidate
+    /// with an invalid id or relevance is ranked but never promoted.
     pub candidates: Vec<(String, f64)>,
     /// The optional name of the model that computed the relevances.
     pub model: String,
@@ -22,6 +25,17 @@ pub struct RankRequest {
     pub arm: u16,
     /// An optional id for tracing.
     pub request_id: String,
+    /// The number of tracks that you will play or show. [`Client::slate`] and [`Client::promote`] send their `size`
+    /// instead.
+    pub slate_length: u32,
+    /// If you have rules of your own, the lowest relevance in the slate that they build without promotion.
+    pub cutoff: f64,
+    /// This number of the most relevant candidates is not promoted, because the listener would soon hear them anyway.
+    pub organic_depth: u32,
+    /// The listener's recent promoted tracks and hold-outs. They count toward the cluster's `listener_cap`.
+    pub promoted_recently: u32,
+    /// The tracks that the listener has skipped. They are not promoted.
+    pub skipped_track_ids: Vec<String>,
 }
 
 impl RankRequest {
@@ -41,13 +55,55 @@ impl RankRequest {
         }
     }
 
+    /// Takes `promoted_recently` and `skipped_track_ids` from the listener's history.
+    #[must_use]
+    pub fn with_history(self, history: &ListenerHistory) -> Self {
+        Self { promoted_recently: history.promoted_recently(), skipped_track_ids: history.skipped_track_ids(), ..self }
+    }
+
     /// The ranking by relevance alone. Serve it if [`Client::rank`] or [`Client::promote`] fails.
     pub fn without_offers(&self) -> Ranking {
         self.ranking(Vec::new())
     }
 
-    fn ranking(&self, offers: Vec<v1::Offer>) -> Ranking {
-        Ranking::new(self.candidates.iter().map(|(track_id, relevance)| (track_id, *relevance)), offers)
+    /// A node before feature level 5 also makes offers for skipped tracks and within the organic depth.
+    fn ranking(&self, mut offers: Vec<v1::Offer>) -> Ranking {
+        offers.retain(|offer| offer.protects || !self.skipped_track_ids.contains(&offer.track_id));
+        let candidates = self.candidates.iter().map(|(track_id, relevance)| (track_id, *relevance));
+        let mut ranking = Ranking::new(candidates, offers);
+        ranking.drop_lifts_within(self.organic_depth as usize);
+        ranking
+    }
+
+    /// The same request as [`v1::ScoreRequest::from`], changed where a node would refuse its lists.
+    fn sendable(&self) -> v1::ScoreRequest {
+        let (track_ids, relevances) = candidates::sendable(&self.candidates);
+        let mut skipped: HashSet<&String> = self.skipped_track_ids.iter().collect();
+        v1::ScoreRequest {
+            skipped_track_ids: track_ids.iter().filter(|track_id| skipped.remove(track_id)).cloned().collect(),
+            slate_length: self.slate_length.min(CANDIDATES_MAX as u32),
+            organic_depth: self.organic_depth.min(CANDIDATES_MAX as u32),
+            track_ids,
+            relevances,
+            ..self.without_lists()
+        }
+    }
+
+    fn without_lists(&self) -> v1::ScoreRequest {
+        v1::ScoreRequest {
+            request_id: self.request_id.clone(),
+            listener_id: self.listener_id.clone(),
+            surface: self.surface.clone(),
+            market: self.market.clone(),
+            model: self.model.clone(),
+            arm: self.arm.into(),
+            offers: true,
+            slate_length: self.slate_length,
+            cutoff: self.cutoff,
+            organic_depth: self.organic_depth,
+            promoted_recently: self.promoted_recently,
+            ..v1::ScoreRequest::default()
+        }
     }
 }
 
@@ -55,18 +111,7 @@ impl RankRequest {
 impl From<&RankRequest> for v1::ScoreRequest {
     fn from(request: &RankRequest) -> Self {
         let (track_ids, relevances) = request.candidates.iter().cloned().unzip();
-        Self {
-            request_id: request.request_id.clone(),
-            listener_id: request.listener_id.clone(),
-            surface: request.surface.clone(),
-            market: request.market.clone(),
-            model: request.model.clone(),
-            arm: request.arm.into(),
-            offers: true,
-            track_ids,
-            relevances,
-            ..Self::default()
-        }
+        Self { track_ids, relevances, skipped_track_ids: request.skipped_track_ids.clone(), ..request.without_lists() }
     }
 }
 
@@ -81,22 +126,41 @@ impl Client {
         if request.candidates.is_empty() {
             return Ok(Ranking::default());
         }
-        Ok(request.ranking(self.score(request.into()).await?.offers))
+        Ok(request.ranking(self.score(request.sendable()).await?.offers))
     }
 
-    /// Requests offers, and claims those that move a track into a slate of this size. Serve [`Ranking::top`] of the
-    /// result, in which every lift is paid for. At most the cluster's promoted share of the slate is promoted.
+    /// Requests offers, claims those that move a track into a slate of this size, and returns that slate. It cannot
+    /// fail. If a call fails or is refused, the slate has no promotion, and [`Slate::error`] says why. After a request for
+    /// offers has got no answer, further calls return at once until the cluster is back.
     ///
     /// If `hold_out` selects the listener, no track is lifted. The offers that would have been placed are claimed as
-    /// hold-outs instead, and their tokens are in [`Ranking::held_out`]. Pass `&HoldOut::default()` to hold out nobody.
+    /// hold-outs instead. Pass `&HoldOut::default()` to hold out nobody.
+    #[boxed]
+    pub async fn slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
+        match self.promote(request, size, hold_out).await {
+            Ok(ranking) => Slate::new(&ranking, size),
+            Err(error) => Slate { error: Some(error), ..Slate::new(&request.without_offers(), size) },
+        }
+    }
+
+    /// Does the same as [`Client::slate`], but returns the whole ranking or the error. Serve [`Ranking::top`] of the
+    /// result, in which every lift is paid for. At most the cluster's promoted share of the slate is promoted.
     ///
     /// # Errors
     /// See [`Client::rank`] and [`Client::claim`]. You can still serve [`RankRequest::without_offers`].
     #[boxed]
     pub async fn promote(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Result<Ranking, CallError> {
-        let mut ranking = self.rank(request).await?;
-        let slate_size = u32::try_from(ranking.top(size).len()).unwrap_or(u32::MAX);
-        let options = ClaimOptions { slate_size, ..hold_out.claim_options(&request.listener_id) };
+        if size == 0 || request.candidates.is_empty() {
+            return Ok(request.without_offers());
+        }
+        let slate_length = size.min(request.candidates.len()).min(CANDIDATES_MAX) as u32;
+        let reply = self.score_unless_down(v1::ScoreRequest { slate_length, ..request.sendable() }).await?;
+        let mut ranking = request.ranking(reply.offers);
+        let options = ClaimOptions {
+            slate_size: u32::try_from(ranking.top(size).len()).unwrap_or(u32::MAX),
+            promoted_recently: request.promoted_recently,
+            ..hold_out.claim_options(&request.listener_id)
+        };
         let results = self.claim_offers(&ranking.moved_into(size), options).await?;
         ranking.apply_claims(results);
         Ok(ranking)

@@ -1,8 +1,15 @@
 //! Applies offers and claims to a ranking. Nothing here calls a node.
 
-use std::{cmp::Ordering, collections::HashMap};
+use std::{
+    cmp::Ordering,
+    collections::{HashMap, HashSet},
+    sync::OnceLock,
+};
 
 use andante_api::v1::{ClaimResult, Offer, Placement};
+
+/// The highest relevance that a node accepts.
+pub(super) const RELEVANCE_MAX: f64 = 1_000_000.0;
 
 /// One track of a [`Ranking`].
 #[derive(Debug, Clone, PartialEq)]
@@ -13,7 +20,7 @@ pub struct RankedTrack {
     pub track_id: String,
     /// The track's relevance without promotion.
     pub relevance: f64,
-    /// The offer that lifts the track. It is `None` if there was no offer or its lift has been dropped.
+    /// The offer that lifts the track. It is `None` if there was no paid offer or its lift has been dropped.
     pub offer: Option<Offer>,
     /// The placement, once the offer has been claimed. Report the track's outcomes with its token.
     pub placement: Option<Placement>,
@@ -26,7 +33,10 @@ impl RankedTrack {
     }
 }
 
-/// Candidates in the order of relevance × (1 + score), best first. The slate is the first few of them.
+/// Candidates in the order of relevance × (1 + score), best first. [`Ranking::top`] gives the slate.
+///
+/// A track whose offer has `protects` set stays in the slate, is never claimed, and is ordered by its own relevance.
+/// Promoted tracks displace the least relevant other tracks.
 ///
 /// Equal tracks keep the order of the candidates, and a relevance of NaN comes last. A track that is listed more than
 /// once appears once, with its highest relevance.
@@ -42,9 +52,18 @@ impl RankedTrack {
 /// ranking.drop_lift("c");
 /// assert_eq!(ranking.top(2)[0].track_id, "a");
 /// ```
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default)]
 pub struct Ranking {
     tracks: Vec<RankedTrack>,
+    protected: HashSet<String>,
+    /// With protected tracks, a slate is not a prefix of `tracks`. This holds the slices that `top` lends, by size.
+    slates: Vec<OnceLock<Vec<RankedTrack>>>,
+}
+
+impl PartialEq for Ranking {
+    fn eq(&self, other: &Self) -> bool {
+        self.tracks == other.tracks && self.protected == other.protected
+    }
 }
 
 impl Ranking {
@@ -60,24 +79,54 @@ impl Ranking {
                 None => tracks.push(RankedTrack { candidate, track_id, relevance, offer: None, placement: None }),
             }
         }
+        let mut protected = HashSet::new();
         for offer in offers {
-            if let Some(&position) = positions.get(&offer.track_id) {
+            let Some(&position) = positions.get(&offer.track_id) else { continue };
+            if offer.protects {
+                protected.insert(offer.track_id);
+            } else {
                 tracks[position].offer = Some(offer);
             }
         }
-        let mut ranking = Self { tracks };
+        let mut ranking = Self { tracks, protected, slates: Vec::new() };
         ranking.sort();
         ranking
     }
 
-    /// All tracks, best first. Walk through them to build a slate under rules of your own.
+    /// All tracks, best first. Walk through them to build a slate under rules of your own, and keep those that
+    /// [`Ranking::protects`] if your rules would choose them without promotion.
     pub fn tracks(&self) -> &[RankedTrack] {
         &self.tracks
     }
 
-    /// The slate of the best `size` tracks, or all tracks if there are fewer.
+    /// Whether no promoted track may displace this one.
+    pub fn protects(&self, track_id: &str) -> bool {
+        self.protected.contains(track_id)
+    }
+
+    /// The slate of `size` tracks, or all tracks if there are fewer. It has the protected tracks that would be in it
+    /// without promotion, and the best of the others.
     pub fn top(&self, size: usize) -> &[RankedTrack] {
-        &self.tracks[..size.min(self.tracks.len())]
+        let Some(slate) = self.slates.get(size) else { return &self.tracks[..size.min(self.tracks.len())] };
+        slate.get_or_init(|| {
+            let organic = positions(self.organic(size));
+            let stays = |track: &RankedTrack| organic.contains(&track.candidate) && self.protects(&track.track_id);
+            self.best_with(size, stays).cloned().collect()
+        })
+    }
+
+    /// The tracks that lifts push out of a slate of this size, most relevant first.
+    pub fn displaced(&self, size: usize) -> Vec<&RankedTrack> {
+        let slate = positions(self.top(size));
+        self.organic(size).into_iter().filter(|track| !slate.contains(&track.candidate)).collect()
+    }
+
+    /// The share of the summed relevance that lifts take from a slate of this size, such as 0.02 for 2 %.
+    pub fn listener_cost(&self, size: usize) -> f64 {
+        let total: f64 = self.organic(size).iter().map(|track| clamped(track.relevance)).sum();
+        let lost: f64 = self.displaced(size).iter().map(|track| clamped(track.relevance)).sum();
+        let gained: f64 = self.entered(size).map(|track| clamped(track.relevance)).sum();
+        if lost > gained { (lost - gained) / total } else { 0.0 }
     }
 
     /// The unclaimed offers of all tracks in a slate of this size, best first.
@@ -88,11 +137,7 @@ impl Ranking {
     /// The unclaimed offers of the tracks that are in a slate of this size, but would not be in it by relevance alone.
     /// If you claim only these, no campaign pays for a play that its track would have had anyway.
     pub fn moved_into(&self, size: usize) -> Vec<Offer> {
-        let was_outside = |track: &RankedTrack| {
-            let is_ahead = |other: &&RankedTrack| best_first(other, track, |track| track.relevance).is_lt();
-            self.tracks.iter().filter(is_ahead).count() >= size
-        };
-        self.top(size).iter().filter_map(|track| unclaimed(track).filter(|_| was_outside(track))).cloned().collect()
+        self.entered(size).filter_map(unclaimed).cloned().collect()
     }
 
     /// The placements that were claimed as hold-outs, including those of tracks outside the slate. Report their
@@ -105,6 +150,18 @@ impl Ranking {
     /// move into the slate.
     pub fn drop_lift(&mut self, track_id: &str) {
         if let Some(track) = self.tracks.iter_mut().find(|track| track.track_id == track_id) {
+            track.offer = None;
+        }
+        self.sort();
+    }
+
+    /// Ranks this number of the most relevant tracks by their relevance alone, so that none of them is claimed.
+    pub fn drop_lifts_within(&mut self, organic_depth: usize) {
+        if organic_depth == 0 {
+            return;
+        }
+        let organic = positions(self.organic(organic_depth));
+        for track in self.tracks.iter_mut().filter(|track| organic.contains(&track.candidate)) {
             track.offer = None;
         }
         self.sort();
@@ -126,9 +183,47 @@ impl Ranking {
         self.sort();
     }
 
+    /// The tracks that must stay and the best of the others, up to `size` in all, best first.
+    pub(super) fn best_with(
+        &self,
+        size: usize,
+        stays: impl Fn(&RankedTrack) -> bool,
+    ) -> impl Iterator<Item = &RankedTrack> {
+        let mut room = size.saturating_sub(self.tracks.iter().filter(|track| stays(track)).count());
+        self.tracks.iter().filter(move |track| {
+            let takes_room = room > 0 && !stays(track);
+            room -= usize::from(takes_room);
+            takes_room || stays(track)
+        })
+    }
+
+    /// The slate of this size without promotion.
+    fn organic(&self, size: usize) -> Vec<&RankedTrack> {
+        let mut tracks: Vec<&RankedTrack> = self.tracks.iter().collect();
+        tracks.sort_by(|one, other| best_first(one, other, |track| track.relevance));
+        tracks.truncate(size);
+        tracks
+    }
+
+    /// The tracks that are in a slate of this size only because of a lift.
+    fn entered(&self, size: usize) -> impl Iterator<Item = &RankedTrack> {
+        let organic = positions(self.organic(size));
+        self.top(size).iter().filter(move |track| !organic.contains(&track.candidate))
+    }
+
     fn sort(&mut self) {
+        self.slates = vec![OnceLock::new(); if self.protected.is_empty() { 0 } else { self.tracks.len() }];
         self.tracks.sort_unstable_by(|one, other| best_first(one, other, RankedTrack::lifted));
     }
+}
+
+/// The nearest valid relevance. NaN counts as 0.
+pub(super) fn clamped(relevance: f64) -> f64 {
+    if relevance > 0.0 { relevance.min(RELEVANCE_MAX) } else { 0.0 }
+}
+
+fn positions<'a>(tracks: impl IntoIterator<Item = &'a RankedTrack>) -> HashSet<usize> {
+    tracks.into_iter().map(|track| track.candidate).collect()
 }
 
 fn unclaimed(track: &RankedTrack) -> Option<&Offer> {

@@ -11,7 +11,7 @@ use super::{
     error::CallError,
     event,
     retry::{Kind, wait_for_missing},
-    unsupported,
+    slate, unsupported,
 };
 use andante_api::v1::{self, Placement, score_service_client::ScoreServiceClient};
 
@@ -19,13 +19,22 @@ use andante_api::v1::{self, Placement, score_service_client::ScoreServiceClient}
 const LEADER_RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(40));
 
 impl Client {
-    /// Requests promotion scores. See [Retries](super#retries).
+    /// Requests promotion scores. See [Retries](super#retries). With `slots` and `slate_length`, the reply always has
+    /// a `slate`, even if the node is too old to build one.
     ///
     /// # Errors
     /// See [`CallError`]. With `slots`, [`CallError::Unknown`] means that a node may have handed out tokens; they expire.
     /// If the node is too old for offers or packed lists, the call is refused with the reason UNSUPPORTED.
     #[boxed]
     pub async fn score(&self, request: v1::ScoreRequest) -> Result<v1::ScoreResponse, CallError> {
+        let mut reply = self.best_reply(&request).await?;
+        if request.slots > 0 && request.slate_length > 0 && reply.slate.is_empty() {
+            reply.slate = slate::with_slots(&request, &reply.placements);
+        }
+        Ok(reply)
+    }
+
+    async fn best_reply(&self, request: &v1::ScoreRequest) -> Result<v1::ScoreResponse, CallError> {
         let kind = if request.slots > 0 { Kind::Placing } else { Kind::Scoring };
         self.shared.budget.earn();
         let mut attempts = Attempts::new(self, kind, self.deadlines.score);
@@ -34,7 +43,7 @@ impl Client {
             let send = |service, request| async move { ScoreServiceClient::new(service).score(request).await };
             match attempts.attempt(request.clone(), send).await {
                 Ok(reply) => {
-                    if let Err(error) = unsupported::reject_preview(&request, &reply) {
+                    if let Err(error) = unsupported::reject_preview(request, &reply) {
                         return best.ok_or(error);
                     }
                     let reply = match best.take() {
@@ -48,7 +57,7 @@ impl Client {
                 }
                 Err((failure, status)) => {
                     if let Err(error) = attempts.wait_to_retry(failure, status).await {
-                        return best.ok_or_else(|| unsupported::explain_score(&request, error));
+                        return best.ok_or_else(|| unsupported::explain_score(request, error));
                     }
                 }
             }

@@ -210,11 +210,11 @@ final class Offers {
     }
 
     /** An offer whose quote is its track's id. */
-    private static Offer offer(String track, double score) {
+    static Offer offer(String track, double score) {
         return Offer.newBuilder().setTrackId(track).setScore(score).setQuote(ByteString.copyFromUtf8(track)).build();
     }
 
-    private static ClaimResult placed(String track, boolean holdOut) {
+    static ClaimResult placed(String track, boolean holdOut) {
         Placement.Builder placement = Placement.newBuilder().setTrackId(track).setHoldOut(holdOut);
         return ClaimResult.newBuilder().setStatus(ClaimStatus.CLAIM_STATUS_PLACED).setPlacement(placement).build();
     }

@@ -34,6 +34,8 @@ final class Prepared implements AutoCloseable {
     final List<ReverseRequest> reversals = new CopyOnWriteArrayList<>();
     final Client client;
     final String address;
+    /** While this is set, every call fails and uses up no answer. */
+    volatile boolean isDown;
     private final List<Object> answers;
     private final Server server;
 
@@ -107,7 +109,7 @@ final class Prepared implements AutoCloseable {
     }
 
     private <T> void answer(Class<T> kind, StreamObserver<T> caller) {
-        Object answer = answers.remove(0);
+        Object answer = isDown ? Status.UNAVAILABLE : answers.remove(0);
         if (answer instanceof Status) {
             caller.onError(((Status) answer).asRuntimeException());
         } else if (answer instanceof StatusRuntimeException error) {

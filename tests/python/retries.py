@@ -95,7 +95,7 @@ class Retries(Blocking):
             lambda: client.score(score_pb2.ScoreRequest(), DEADLINE_S),
             lambda: client.report([outcome_pb2.OutcomeEvent()], DEADLINE_S),
             lambda: client.claim([b"quote"], deadline_s=DEADLINE_S),
-            lambda: client.promote({"a": 1}, 1, score_deadline_s=DEADLINE_S, **WHO),
+            lambda: client.offers({"a": 1}, deadline_s=DEADLINE_S, **WHO),
         ]
         for number, call in enumerate(calls, start=1):
             with self.assertRaises(grpc.RpcError) as refused:

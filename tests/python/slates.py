@@ -2,7 +2,9 @@
 
 import math
 import random
+import re
 import unittest
+from datetime import timedelta
 from pathlib import Path
 
 from mocks import DEADLINE_S, LOST, Asyncio, Blocking, results
@@ -18,10 +20,15 @@ OPTIONS |= {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S}
 REFUSED = ClaimResult(status="CLAIM_STATUS_NO_BUDGET")
 # The Rust and Java tests read the same file. A listener is held out by every share above their point.
 POINTS = Path(__file__).resolve().parents[2] / "src/client/tests/hold_outs.tsv"
+RANKINGS = POINTS.with_name("rankings.tsv")
 
 
 def offers(**scores):
     return [Offer(track_id=track, score=score, quote=track.encode()) for track, score in scores.items()]
+
+
+def protecting(**scores):
+    return [Offer(track_id=track, score=score, protects=True) for track, score in scores.items()]
 
 
 def placed(track, hold_out=False):
@@ -97,6 +104,72 @@ class Rankings(unittest.TestCase):
             self.assertEqual((list(slate.placements), slate.unused), (tracks(paid), []))
             claimed += len(paid)
         self.assertGreater(claimed, 100)
+
+    def test_a_ranking_is_the_same_in_every_language(self):
+        lines = RANKINGS.read_text(encoding="utf-8").splitlines()[1:]
+        self.assertEqual(len(lines), 37)
+        for line in lines:
+            case, length, depth, candidates, made, *lists, cost = line.split("\t")
+            claimed, refused, held_out, expected, displaced = (re.findall(r"\w+", cell) for cell in lists)
+            # A mapping has no repeats, so they are merged as in the other clients.
+            relevances = {}
+            for track, text in re.findall(r"(\w+):(\S+)", candidates):
+                if math.isnan(relevances.get(track, math.nan)) or float(text) > relevances[track]:
+                    relevances[track] = float(text)
+            given = [
+                Offer(track_id=track, score=float(score), protects=mark == "!")
+                for track, mark, score in re.findall(r"(\w+)([:!])(\S+)", made)
+            ]
+            for choose in [int(length), one_of_each_artist({track: track for track in relevances}, int(length))]:
+                with self.subTest(case=case, choose=choose):
+                    ranking = Ranking(relevances, given, choose, organic_depth=int(depth))
+                    wanted = ranking.to_claim()
+                    self.assertEqual(tracks(wanted), claimed)
+                    ranking.record(wanted, [REFUSED if t in refused else placed(t, t in held_out) for t in claimed])
+                    slate = ranking.slate()
+                    self.assertEqual((slate.tracks, slate.displaced, slate.offers), (expected, displaced, given))
+                    self.assertEqual((list(slate.held_out), f"{slate.listener_cost:.4f}"), (held_out, cost))
+                    self.assertEqual(set(slate.placements), set(claimed) - {*refused, *held_out})
+
+    def test_an_offer_is_not_claimed_if_it_would_replace_a_protected_track_of_its_artist(self):
+        choose = one_of_each_artist({"a": 1, "b": 2, "c": 2, "d": 3, "e": 4}, 2)
+        ranking = Ranking(RELEVANCES, protecting(b=0) + offers(c=1, d=1), choose)
+        self.assertEqual(tracks(ranking.to_claim()), ["d"])
+        ranking.record(ranking.to_claim(), [placed("d")])
+        self.assertEqual((ranking.slate().tracks, ranking.slate().displaced), (["d", "b"], ["a"]))
+
+    def test_a_rule_that_cannot_make_room_loses_only_the_offers_that_displace_a_protected_track(self):
+        def never_b_after_d(ranked):
+            return [track for track in ranked if track != "b" or ranked["d"] == RELEVANCES["d"]][:3]
+
+        ranking = Ranking(RELEVANCES, protecting(b=0) + offers(d=1, e=20), never_b_after_d)
+        self.assertEqual(tracks(ranking.to_claim()), ["e"])
+
+    def test_with_a_diversity_rule_protected_tracks_stay_whichever_claims_succeed(self):
+        chance, passed_over = random.Random(3), 0
+        for _ in range(300):
+            relevances, runs = {f"t{number}": chance.random() for number in range(20)}, []
+            rule = one_of_each_artist({track: chance.randrange(8) for track in relevances}, 5)
+            organic = rule(apply_offers(relevances, []))
+            kept = {track: chance.random() for track in organic if chance.random() < 0.5}
+            paid = offers(**{t: chance.random() for t in chance.sample(list(relevances), 10) if t not in organic})
+            ranking = Ranking(
+                relevances, protecting(**kept) + paid, lambda r, runs=runs, rule=rule: runs.append(r) or rule(r)
+            )
+            wanted = ranking.to_claim()
+            self.assertLessEqual(len(runs), 4)
+            self.assertTrue(all(list(r.values()) == sorted(r.values(), reverse=True) for r in runs))
+            paid = [offer for offer in wanted if chance.random() < 0.7]
+            ranking.record(wanted, [placed(offer.track_id) if offer in paid else REFUSED for offer in wanted])
+            slate, ranked = ranking.slate(), apply_offers(relevances, paid)
+            self.assertLessEqual(set(kept), set(slate.tracks))
+            self.assertEqual(slate.tracks, rule({track: ranked[track] for track in ranked if track in slate.tracks}))
+            self.assertEqual((list(slate.placements), slate.unused), (tracks(paid), []))
+            passed_over += slate.tracks != rule(ranked)
+        self.assertGreater(passed_over, 30)
+
+    def test_the_length_of_a_play_may_be_a_timedelta(self):
+        self.assertEqual(andante.last_report(b"token", timedelta(seconds=29.9999)).stream_ms, 29_999)
 
     def test_a_listener_has_the_same_point_in_every_language(self):
         lines = POINTS.read_text(encoding="utf-8").splitlines()[1:]

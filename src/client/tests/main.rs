@@ -4,6 +4,7 @@ mod hold_outs;
 mod offers;
 mod reversals;
 mod scripted;
+mod slates;
 
 use std::{
     collections::HashMap,

@@ -119,6 +119,11 @@ impl Scripted {
         *self.silent.lock().unwrap() = true;
     }
 
+    /// Scores that arrive from now on are answered again.
+    pub(crate) fn answer_scores(&self) {
+        *self.silent.lock().unwrap() = false;
+    }
+
     pub(crate) fn seen<T>(&self, look: impl FnOnce(&Seen) -> T) -> T {
         look(&self.state.lock().unwrap().seen)
     }

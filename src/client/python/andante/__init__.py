@@ -20,6 +20,7 @@ from andante.errors import (
     UnknownFateError,
     UnsupportedError,
 )
+from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, saved, status_name
 from andante.ranking import Ranking, Slate, apply_offers
@@ -38,6 +39,7 @@ __all__ = [
     "Client",
     "InvalidRequestError",
     "Ledger",
+    "ListenerHistory",
     "NotFoundError",
     "OutcomeBatcher",
     "Pacing",

@@ -6,7 +6,7 @@ import asyncio
 import json
 import threading
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any
 
@@ -14,7 +14,7 @@ import grpc
 
 from andante.errors import UnknownFateError, classify
 from andante.nodes import Headers, Metadata, Nodes
-from andante.waiting import LoopMonitor, ThreadMonitor
+from andante.waiting import LoopMonitor, ThreadMonitor, finish
 
 # How long `close` waits for gRPC to stop watching the channels.
 LAST_LOOK_S = 0.02
@@ -63,6 +63,13 @@ class BlockingNodes(Nodes):
     async def sleep(self, pause_s: float) -> None:
         time.sleep(pause_s)
 
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> bool:
+        try:
+            threading.Thread(target=lambda: finish(work()), name="andante-probe", daemon=True).start()
+        except RuntimeError:
+            return False
+        return True
+
     def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
         return _open(grpc, address, ca_pem, tls_name)
 
@@ -96,18 +103,23 @@ class AsyncNodes(Nodes):
 
     def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: str | None, tls_name: str | None) -> None:
         super().__init__(LoopMonitor(), addresses, ca_pem, token, tls_name)
-        self._watches = [asyncio.create_task(self._watch(channel)) for channel in self.channels]
+        self._tasks = [asyncio.create_task(self._watch(channel)) for channel in self.channels]
 
     async def close(self) -> None:
         self._stop_calls()
-        for watch in self._watches:
-            watch.cancel()
-        await asyncio.wait(self._watches)
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.wait(self._tasks)
         for channel in self.channels:
             await channel.close()
 
     async def sleep(self, pause_s: float) -> None:
         await asyncio.sleep(pause_s)
+
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> bool:
+        if not self._closed:
+            self._tasks = [*(task for task in self._tasks if not task.done()), asyncio.create_task(work())]
+        return not self._closed
 
     def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:
         return _open(grpc.aio, address, ca_pem, tls_name)

@@ -81,6 +81,7 @@ class Client:
 
     promote = _blocking(ScoreCalls.promote)
     offers = _blocking(ScoreCalls.offers)
+    slots = _blocking(ScoreCalls.slots)
     claim = _blocking(ScoreCalls.claim)
     score = _blocking(ScoreCalls.score)
     report = _blocking(ScoreCalls.report)

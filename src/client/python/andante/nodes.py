@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from itertools import cycle, islice
 from typing import Any
 
@@ -75,6 +75,10 @@ class Nodes(ABC):
     @abstractmethod
     async def sleep(self, pause_s: float) -> None:
         """Waits between two attempts."""
+
+    @abstractmethod
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> bool:
+        """Starts work in the background. Returns False if that is not possible."""
 
     @abstractmethod
     def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None) -> Any:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Any
 
+from andante.units import MILLISECOND
 from andante.v1 import outcome_pb2
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReversalResult
 from andante.v1.score_pb2 import ClaimResult, Placement
@@ -14,8 +16,11 @@ EVENTS_MAX = 1_000
 OPEN_STATUSES = (outcome_pb2.OUTCOME_STATUS_UNAVAILABLE, outcome_pb2.OUTCOME_STATUS_UNKNOWN)
 
 
-def last_report(placement: Placement | bytes, stream_ms: int, *, skipped: bool = False) -> OutcomeEvent:
+def last_report(placement: Placement | bytes, stream_ms: int | timedelta, *, skipped: bool = False) -> OutcomeEvent:
     """The play is over and lasted `stream_ms` in total. It either bills, or its money is freed at once."""
+    if isinstance(stream_ms, timedelta):
+        # Rounding up could bill a play that was just too short.
+        stream_ms = stream_ms // MILLISECOND
     if stream_ms < 0:
         raise ValueError(f"stream_ms must be at least 0, but is {stream_ms}")
     kind = outcome_pb2.OUTCOME_KIND_SKIP if skipped else outcome_pb2.OUTCOME_KIND_STREAM

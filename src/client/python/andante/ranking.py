@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import islice
 
-from andante.errors import TransientError
-from andante.v1.score_pb2 import CLAIM_STATUS_PLACED, ClaimResult, Offer, Placement
+from andante.candidates import best_first, clamped
+from andante.errors import AndanteError
+from andante.v1.score_pb2 import CLAIM_STATUS_PLACED, ClaimResult, Offer, Placement, ScoreRequest
 
 # The length of a slate, or a function that builds the slate. The function gets the value of every candidate, ordered
 # from best to worst, and returns the tracks to play. It runs several times and must give equal slates for equal input.
@@ -25,7 +27,19 @@ def apply_offers(relevances: Mapping[str, float], offers: Iterable[Offer]) -> di
         if offer.track_id not in relevances:
             raise ValueError(f"there is an offer for the track {offer.track_id!r}, which has no relevance")
         values[offer.track_id] = relevances[offer.track_id] * (1 + offer.score)
-    return dict(sorted(values.items(), key=lambda item: math.inf if math.isnan(item[1]) else -item[1]))
+    return best_first(values)
+
+
+def slate_with_slots(request: ScoreRequest, placements: Sequence[Placement]) -> list[str]:
+    """Finishes the slate of a request with slots. It has all placements, and then the most relevant other tracks."""
+    listed = [(candidate.track_id, candidate.relevance) for candidate in request.candidates]
+    relevances: dict[str, float] = {}
+    for track, relevance in [*listed, *zip(request.track_ids, request.relevances, strict=False)]:
+        relevances[track] = max(clamped(relevance), relevances.get(track, 0.0))
+    placed = {placement.track_id: placement.score for placement in placements}
+    ranked = best_first({track: relevance * (1 + placed.get(track, 0)) for track, relevance in relevances.items()})
+    members = set(islice(_moved_to_front(ranked, placed), max(request.slate_length, len(placed))))
+    return [track for track in ranked if track in members]
 
 
 @dataclass(frozen=True)
@@ -40,6 +54,9 @@ class Slate:
         unused: The placements of tracks that dropped out of the slate after they were claimed, and the hold-outs that
             would have dropped out. Report them with `not_used`. `promote` has done that already.
         error: Why `promote` had to build the slate without promotion, or None.
+        displaced: The tracks that promotion pushed out of the slate, in the order that they would have had.
+        listener_cost: The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %.
+        offers: All offers that the ranking was given, including those that were not claimed.
     """
 
     tracks: list[str]
@@ -47,11 +64,18 @@ class Slate:
     held_out: dict[str, Placement] = field(default_factory=dict)
     refused: dict[str, ClaimResult] = field(default_factory=dict)
     unused: list[Placement] = field(default_factory=list)
-    error: TransientError | None = None
+    error: AndanteError | None = None
+    displaced: list[str] = field(default_factory=list, compare=False)
+    listener_cost: float = field(default=0.0, compare=False)
+    offers: list[Offer] = field(default_factory=list, compare=False)
 
 
 class Ranking:
     """Decides which offers to claim, and builds a slate in which every lift is paid for.
+
+    A track whose offer has `protects` set stays in the slate, is never claimed, and is ordered by its own relevance.
+    Promoted tracks displace the least relevant other tracks. An offer is not claimed if your rule allows its track only
+    in place of a protected one, for example because both have the same artist.
 
     Example:
         ranking = Ranking(relevances, reply.offers, choose=10)
@@ -61,7 +85,13 @@ class Ranking:
     """
 
     def __init__(
-        self, relevances: Mapping[str, float], offers: Iterable[Offer], choose: Choose, *, only_moved: bool = True
+        self,
+        relevances: Mapping[str, float],
+        offers: Iterable[Offer],
+        choose: Choose,
+        *,
+        only_moved: bool = True,
+        organic_depth: int = 0,
     ) -> None:
         """Prepares the ranking of one request.
 
@@ -71,15 +101,22 @@ class Ranking:
             choose: The length of the slate, or a function that builds the slate from the ranked candidates.
             only_moved: Ignores the offers for tracks that are in the slate without any promotion. A campaign then pays
                 only if its lift moved the track into the slate. If False, it also pays for a better position.
+            organic_depth: Ignores the paid offers for this number of the most relevant candidates.
         """
         if not callable(choose) and choose < 0:
             raise ValueError(f"choose must be a function or a length of at least 0, but is {choose}")
-        self._relevances, self._choose = dict(relevances), choose
-        self._offers = {offer.track_id: offer for offer in offers}
+        if organic_depth < 0:
+            raise ValueError(f"organic_depth must be at least 0, but is {organic_depth}")
+        self._relevances, self._choose, self._given = dict(relevances), choose, list(offers)
+        self._offers = {offer.track_id: offer for offer in self._given if not offer.protects}
         self._placed: dict[str, Placement] = {}
         self._refused: dict[str, ClaimResult] = {}
-        if only_moved and self._offers:
-            for track in self._tracks([]):
+        # A node that knows only the cutoff also protects tracks that your rule leaves out.
+        self._protected = {offer.track_id for offer in self._given if offer.protects}
+        if self._protected:
+            self._protected.intersection_update(self._organic)
+        if self._offers:
+            for track in [*(self._organic if only_moved else []), *islice(self._by_relevance, organic_depth)]:
                 self._offers.pop(track, None)
 
     def to_claim(self) -> list[Offer]:
@@ -96,6 +133,8 @@ class Ranking:
         if len(offers) != len(results):
             raise ValueError(f"there are {len(offers)} offers but {len(results)} results")
         for offer, result in zip(offers, results, strict=True):
+            if offer.protects:
+                continue
             self._offers[offer.track_id] = offer
             if result.status == CLAIM_STATUS_PLACED:
                 self._placed[offer.track_id] = result.placement
@@ -117,15 +156,62 @@ class Ranking:
         if held_out:
             tracks = self._tracks(self._offers[track] for track in lifted)
         placements = {track: self._placed[track] for track in tracks if track in lifted}
-        used = {*placements, *held_out}
+        used, played = {*placements, *held_out}, set(tracks)
+        total = self._sum(self._organic)
         return Slate(
             tracks=tracks,
             placements=placements,
             held_out=held_out,
             refused=dict(self._refused),
             unused=[placement for track, placement in self._placed.items() if track not in used],
+            displaced=[track for track in self._organic if track not in played],
+            listener_cost=1 - self._sum(tracks) / total if total else 0.0,
+            offers=list(self._given),
         )
 
+    @cached_property
+    def _by_relevance(self) -> dict[str, float]:
+        return best_first(self._relevances)
+
+    @cached_property
+    def _organic(self) -> list[str]:
+        """The slate without promotion."""
+        return self._chosen(dict(self._by_relevance))
+
     def _tracks(self, offers: Iterable[Offer]) -> list[str]:
-        ranked = apply_offers(self._relevances, offers)
+        """Builds the slate with these lifts and all protected tracks. That usually runs the rule one to three times."""
+        lifts = {offer.track_id: offer for offer in offers}
+        while lifts:
+            ranked = apply_offers(self._relevances, lifts.values())
+            plain = self._chosen(dict(ranked))
+            if self._protected.issubset(plain):
+                return plain
+            # The rule first chooses the tracks with the protected ones in front, and then orders what it has chosen.
+            members = set(self._chosen(_moved_to_front(ranked, self._protected)))
+            tracks = self._chosen(_others_moved_back(ranked, members))
+            if self._protected.issubset(tracks):
+                return tracks
+            # The rule still drops a protected track, so try again without the weakest lift that it used.
+            used = [track for track in ranked if track in lifts and track in plain]
+            lifts = {track: lifts[track] for track in used[:-1]}
+        return list(self._organic)
+
+    def _chosen(self, ranked: dict[str, float]) -> list[str]:
         return list(self._choose(ranked) if callable(self._choose) else islice(ranked, self._choose))
+
+    def _sum(self, tracks: Iterable[str]) -> float:
+        return math.fsum(clamped(self._relevances.get(track, 0.0)) for track in tracks)
+
+
+def _moved_to_front(ranked: dict[str, float], tracks: Collection[str]) -> dict[str, float]:
+    """Puts these tracks first, and gives them the highest value."""
+    highest = next(iter(ranked.values()), 0.0)
+    front = {track: highest for track in ranked if track in tracks}
+    return front | {track: value for track, value in ranked.items() if track not in tracks}
+
+
+def _others_moved_back(ranked: dict[str, float], tracks: Collection[str]) -> dict[str, float]:
+    """Puts all other tracks behind these, and lowers their values accordingly."""
+    front = {track: value for track, value in ranked.items() if track in tracks}
+    lowest = next(reversed(front.values()), math.inf)
+    return front | {track: min(value, lowest) for track, value in ranked.items() if track not in tracks}

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
+from typing import Any
 
-from andante.errors import RefusedError, TransientError, UnknownFateError
+import grpc
+
+from andante.candidates import CANDIDATES_MAX, as_numbers, clamped, sendable
+from andante.errors import AndanteError, InvalidRequestError, RefusedError, TransientError, UnknownFateError
+from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
 from andante.itemized import REPORT, REVERSE
 from andante.nodes import Nodes
+from andante.outage import Outage
 from andante.outcomes import not_used, token_of
-from andante.ranking import Choose, Ranking, Slate
+from andante.ranking import Choose, Ranking, Slate, slate_with_slots
 from andante.retry import Deadline, Effect, final, repeat
 from andante.units import duration_to_ms
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReportRequest, ReversalResult, ReverseRequest
@@ -24,6 +31,7 @@ SCORE_DEADLINE_S = 0.25
 CLAIM_DEADLINE_S = 1.0
 OUTCOME_DEADLINE_S = 5.0
 ARM_MAX = 65_535
+COUNT_MAX = 2**32 - 1
 
 
 class ScoreCalls:
@@ -31,6 +39,8 @@ class ScoreCalls:
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
+        self._outage = Outage(nodes)
+        self._logged_refusals: set[grpc.StatusCode] = set()
 
     async def promote(
         self,
@@ -42,6 +52,10 @@ class ScoreCalls:
         market: str,
         model: str = "",
         arm: int = 0,
+        organic_depth: int = 0,
+        history: ListenerHistory | None = None,
+        promoted_recently: int = 0,
+        skipped_track_ids: Iterable[str] = (),
         hold_out_share: float = 0.0,
         hold_out_salt: str = "",
         hold_out: bool = False,
@@ -53,55 +67,96 @@ class ScoreCalls:
     ) -> Slate:
         """Requests offers, builds the slate and claims the offers that it uses.
 
-        At most the cluster's promoted share of the slate is promoted.
+        A failed or refused call raises nothing. The result is then the slate without promotion, and its `error` says
+        why. After a request for offers has got no answer, further calls return at once until the cluster is back.
+
+        Of more than 500 candidates, only the most relevant 500 can be promoted. A candidate with an invalid id or
+        relevance is ranked but never promoted. At most the cluster's promoted share of the slate is promoted.
+
+        Pass the listener's `history`, or else `promoted_recently` and `skipped_track_ids`. With `only_moved=False`, the
+        request does not name its slate, so the node protects no track.
 
         With a `hold_out_share` above 0, `is_held_out` decides whether the listener is held out, and the claims of both
         groups count for `lift`. A held-out listener gets the slate without promotion, and the offers that it would have
         used are claimed as hold-outs. If you assign the groups yourself, pass `hold_out` and `measures_lift` instead.
 
-        If no node answers in time, the result is the slate without promotion, and its `error` says why. The other
-        arguments mean the same as in `offers`, `claim` and `Ranking`.
+        The other arguments mean the same as in `offers`, `claim` and `Ranking`.
 
         Raises:
-            RefusedError: The request is invalid, or the access token lacks a role.
+            ValueError: An option is out of range or contradicts another one, or the client is closed.
         """
-        if hold_out_share:
-            if hold_out:
-                raise ValueError("give either hold_out_share or hold_out, because the share decides who is held out")
-            hold_out, measures_lift = is_held_out(listener_id, hold_out_share, hold_out_salt), True
-        ranking = Ranking(relevances, [], choose)
-        if not relevances:
-            return ranking.slate()
+        if hold_out_share and hold_out:
+            raise ValueError("give either hold_out_share or hold_out, because the share decides who is held out")
+        if history is not None:
+            if promoted_recently or skipped_track_ids:
+                raise ValueError("give either history or promoted_recently and skipped_track_ids")
+            promoted_recently, skipped_track_ids = history.promoted_recently, history.skipped_track_ids
+        relevances, skipped = as_numbers(relevances), set(_listed(skipped_track_ids))
+        plain = Ranking(relevances, [], choose).slate()
         try:
-            reply = await self.offers(
-                relevances,
+            _check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
+            if hold_out_share:
+                hold_out, measures_lift = is_held_out(listener_id, hold_out_share, hold_out_salt), True
+            if not relevances or not plain.tracks:
+                return plain
+            self._outage.check()
+            sent = sendable(relevances)
+            request = _request(
+                sent,
+                offers=True,
                 listener_id=listener_id,
                 surface=surface,
                 market=market,
                 model=model,
                 arm=arm,
+                slate_length=min(len(plain.tracks), len(sent)) if only_moved else 0,
+                cutoff=_cutoff(relevances, plain.tracks) if only_moved and callable(choose) else 0.0,
+                organic_depth=min(organic_depth, CANDIDATES_MAX),
+                promoted_recently=promoted_recently,
+                skipped_track_ids=[track for track in sent if track in skipped],
                 request_id=request_id,
-                deadline_s=score_deadline_s,
             )
-            ranking = Ranking(relevances, reply.offers, choose, only_moved=only_moved)
+            reply = await self._score_or_begin_outage(request, score_deadline_s)
+            # A node before feature level 5 also makes offers for skipped tracks.
+            offers = [o for o in reply.offers if o.track_id in relevances and (o.protects or o.track_id not in skipped)]
+            if not offers:
+                return plain
+            ranking = Ranking(relevances, offers, choose, only_moved=only_moved, organic_depth=organic_depth)
             wanted = ranking.to_claim()
-            slate_size = len(ranking.slate().tracks) if wanted else 0
             results = await self.claim(
                 wanted,
-                slate_size=slate_size,
+                slate_size=len(plain.tracks),
+                promoted_recently=promoted_recently,
                 hold_out=hold_out,
                 measures_lift=measures_lift,
                 request_id=request_id,
                 deadline_s=claim_deadline_s,
             )
-        except TransientError as error:
-            return replace(ranking.slate(), error=error)
+        except AndanteError as error:
+            self._log_first_refusal(error)
+            return replace(plain, error=error)
         ranking.record(wanted, results)
         slate = ranking.slate()
         # The access token may lack the role for reports. The money of these placements then returns when they expire.
         with suppress(RefusedError):
             await self.report([not_used(placement) for placement in slate.unused], score_deadline_s)
         return slate
+
+    async def _score_or_begin_outage(self, request: ScoreRequest, deadline_s: float) -> ScoreResponse:
+        try:
+            return await self.score(request, deadline_s)
+        except TransientError as error:
+            # A dry run takes the same path through a node, but does not count as traffic.
+            probe = _without_slots(request)
+            probe.offers, probe.dry_run = False, True
+            self._outage.begin(error, lambda: self.score(probe, max(deadline_s, SCORE_DEADLINE_S)))
+            raise
+
+    def _log_first_refusal(self, error: AndanteError) -> None:
+        """Keeps a wrong setting from going unnoticed in a ranker that ignores `Slate.error`."""
+        if isinstance(error, RefusedError) and error.code() not in self._logged_refusals:
+            self._logged_refusals.add(error.code())
+            logging.getLogger("andante").warning("a slate has no promotion, because its request was refused: %s", error)
 
     async def offers(
         self,
@@ -110,6 +165,11 @@ class ScoreCalls:
         listener_id: str,
         surface: str,
         market: str,
+        slate_length: int = 0,
+        cutoff: float = 0.0,
+        organic_depth: int = 0,
+        promoted_recently: int = 0,
+        skipped_track_ids: Iterable[str] = (),
         model: str = "",
         arm: int = 0,
         explain: bool = False,
@@ -123,6 +183,12 @@ class ScoreCalls:
             listener_id: A stable, pseudonymous id of the listener.
             surface: Where the tracks will appear, such as `radio`.
             market: The listener's country, such as `SE`.
+            slate_length: The number of tracks that you will play or show. Paid offers are then made only for tracks
+                that they move into the slate, and the slate's tracks of running campaigns get protecting offers.
+            cutoff: If you have rules of your own, the lowest relevance in the slate that they build without promotion.
+            organic_depth: This number of the most relevant candidates gets no paid offer.
+            promoted_recently: The listener's recent promoted tracks and hold-outs, for the cluster's `listener_cap`.
+            skipped_track_ids: Up to 500 tracks that the listener has skipped. They are not promoted.
             model: The name of the model that computed the relevances.
             arm: The listener's group in your experiment, from 0 to 65,535.
             explain: Fills the reply's `decisions`, which say why each campaign made an offer or did not.
@@ -133,19 +199,69 @@ class ScoreCalls:
             UnavailableError: No node replied within the deadline.
             RefusedError: The request was refused.
         """
-        if not 0 <= arm <= ARM_MAX:
-            raise ValueError(f"arm must be from 0 to {ARM_MAX}, but is {arm}")
-        request = ScoreRequest(
-            request_id=request_id,
+        request = _request(
+            relevances,
+            offers=True,
             listener_id=listener_id,
             surface=surface,
             market=market,
+            slate_length=slate_length,
+            cutoff=cutoff,
+            organic_depth=organic_depth,
+            promoted_recently=promoted_recently,
+            skipped_track_ids=skipped_track_ids,
             model=model,
             arm=arm,
             explain=explain,
-            offers=True,
-            track_ids=list(relevances),
-            relevances=list(relevances.values()),
+            request_id=request_id,
+        )
+        return await self.score(request, deadline_s)
+
+    async def slots(
+        self,
+        relevances: Mapping[str, float],
+        slots: int,
+        *,
+        listener_id: str,
+        surface: str,
+        market: str,
+        slate_length: int,
+        cutoff: float = 0.0,
+        organic_depth: int = 0,
+        promoted_recently: int = 0,
+        skipped_track_ids: Iterable[str] = (),
+        model: str = "",
+        arm: int = 0,
+        explain: bool = False,
+        request_id: str = "",
+        deadline_s: float = SCORE_DEADLINE_S,
+    ) -> ScoreResponse:
+        """Lets the node promote up to `slots` tracks. Play the reply's `slate`, and report each of its `placements`.
+
+        The other arguments mean the same as in `offers`. After a lost reply, the slate has no promotion.
+
+        Raises:
+            TransientError: No node replied within the deadline.
+            RefusedError: The request was refused.
+        """
+        for name, count in [("slots", slots), ("slate_length", slate_length)]:
+            if count < 1:
+                raise ValueError(f"{name} must be at least 1, but is {count}")
+        request = _request(
+            relevances,
+            slots=slots,
+            listener_id=listener_id,
+            surface=surface,
+            market=market,
+            slate_length=slate_length,
+            cutoff=cutoff,
+            organic_depth=organic_depth,
+            promoted_recently=promoted_recently,
+            skipped_track_ids=skipped_track_ids,
+            model=model,
+            arm=arm,
+            explain=explain,
+            request_id=request_id,
         )
         return await self.score(request, deadline_s)
 
@@ -154,6 +270,7 @@ class ScoreCalls:
         offers: Iterable[Offer | bytes],
         *,
         slate_size: int = 0,
+        promoted_recently: int = 0,
         hold_out: bool = False,
         measures_lift: bool = False,
         hold: timedelta = timedelta(0),
@@ -168,6 +285,7 @@ class ScoreCalls:
             offers: The offers to claim. If there are none, no call is made.
             slate_size: The number of tracks in the slate. The call then places at most the cluster's promoted share of
                 them, and earlier offers go first. Zero sets no limit.
+            promoted_recently: The listener's recent promoted tracks and hold-outs, for the cluster's `listener_cap`.
             hold_out: Claims for a hold-out group. The placements never bill, and you must not lift their tracks.
             measures_lift: Says that this listener could have been held out, so that the placements count for `lift`.
             hold: An earlier expiry for the tokens. Zero means each campaign's own hold time.
@@ -185,6 +303,7 @@ class ScoreCalls:
         request = ClaimRequest(
             quotes=quotes,
             slate_size=slate_size,
+            promoted_recently=promoted_recently,
             hold_out=hold_out,
             measures_lift=measures_lift,
             hold_ms=hold_ms,
@@ -198,13 +317,14 @@ class ScoreCalls:
 
         If the reply to a request with slots is lost, the node may already have handed out tokens. The client then
         retries without slots. The result has no placements and all its scores are 0, because nobody pays for a lift.
+        With `slots` and `slate_length`, the result always has a `slate`, even if the node is too old to build one.
 
         Raises:
             TransientError: No node replied within the deadline.
             RefusedError: The request was refused.
         """
         deadline = Deadline(self._nodes, deadline_s)
-        placements_lost = False
+        placements_lost, wants_slate = False, request.slots > 0 and request.slate_length > 0
         while True:
             timeout_s = deadline.share_s() if request.offers else deadline.left_s()
             try:
@@ -217,7 +337,11 @@ class ScoreCalls:
                 if not await deadline.pause(error.retry_after_s):
                     raise final(error, placements_lost) from None
             else:
-                return _without_lifts(request, reply) if placements_lost else reply
+                if placements_lost:
+                    reply = _without_lifts(request, reply)
+                if wants_slate and not reply.slate:
+                    reply.slate.extend(slate_with_slots(request, reply.placements))
+                return reply
 
     async def report(
         self, events: Sequence[OutcomeEvent], deadline_s: float = OUTCOME_DEADLINE_S
@@ -256,6 +380,46 @@ class ScoreCalls:
         return await REVERSE.call(
             self._nodes, tokens, lambda batch: ReverseRequest(tokens=batch, reason=reason), deadline_s
         )
+
+
+def _request(relevances: Mapping[str, float], **fields: Any) -> ScoreRequest:
+    """Builds a request with packed lists. It names a wrong value, which Protobuf's own errors do not."""
+    limits = {
+        "arm": ARM_MAX,
+        "slate_length": CANDIDATES_MAX,
+        "organic_depth": COUNT_MAX,
+        "promoted_recently": COUNT_MAX,
+    }
+    for name, limit in limits.items():
+        if not 0 <= fields[name] <= limit:
+            raise ValueError(f"{name} must be from 0 to {limit}, but is {fields[name]}")
+    fields["skipped_track_ids"] = _listed(fields["skipped_track_ids"])
+    for track in relevances:
+        if not isinstance(track, str | bytes):
+            raise TypeError(f"a track id must be a string, but one is {track!r}")
+    return ScoreRequest(track_ids=list(relevances), relevances=list(relevances.values()), **fields)
+
+
+def _listed(skipped_track_ids: Iterable[str]) -> list[str]:
+    if isinstance(skipped_track_ids, str):
+        raise TypeError("skipped_track_ids must be a collection of track ids, but is a single string")
+    return list(skipped_track_ids)
+
+
+def _check_texts(**fields: Any) -> None:
+    """Refuses a value that cannot be sent as text, in the same way as a node refuses an invalid text."""
+    for name, value in fields.items():
+        try:
+            ScoreRequest(**{name: value})
+        except (TypeError, ValueError):
+            error = InvalidRequestError(grpc.StatusCode.INVALID_ARGUMENT, f"{name} must be a string, but is {value!r}")
+            error.violations[name] = "must be a string"
+            raise error from None
+
+
+def _cutoff(relevances: Mapping[str, float], tracks: Iterable[str]) -> float:
+    """Returns the lowest relevance of these tracks that is above 0, or else 0. A rule may add tracks of its own."""
+    return min(filter(None, (clamped(relevances.get(track, 0.0)) for track in tracks)), default=0.0)
 
 
 def _without_slots(request: ScoreRequest) -> ScoreRequest:

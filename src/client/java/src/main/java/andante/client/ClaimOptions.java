@@ -15,8 +15,9 @@ import java.util.List;
  *     them. Zero sets no limit.
  * @param measuresLift whether this listener could have been held out, so that the placements count for lift. A hold-out
  *     always counts.
+ * @param promotedRecently the listener's recent promoted tracks and hold-outs, for the cluster's {@code listener_cap}
  */
-public record ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolean measuresLift) {
+public record ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolean measuresLift, int promotedRecently) {
     /** An ordinary claim. */
     public static final ClaimOptions DEFAULT = new ClaimOptions(false, Duration.ZERO);
     /** A claim for a hold-out group. */
@@ -32,14 +33,24 @@ public record ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolea
         this(holdOut, hold, slateSize, false);
     }
 
+    /** Options for a listener without recent promoted tracks. */
+    public ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolean measuresLift) {
+        this(holdOut, hold, slateSize, measuresLift, 0);
+    }
+
+    /** Returns these options for a listener who has recently had this many promoted tracks and hold-outs. */
+    public ClaimOptions withPromotedRecently(int count) {
+        return new ClaimOptions(holdOut, hold, slateSize, measuresLift, count);
+    }
+
     /** Returns these options for a slate of this many tracks. */
     public ClaimOptions withSlateSize(int size) {
-        return new ClaimOptions(holdOut, hold, size, measuresLift);
+        return new ClaimOptions(holdOut, hold, size, measuresLift, promotedRecently);
     }
 
     ClaimRequest request(List<Offer> offers) {
         ClaimRequest.Builder request = ClaimRequest.newBuilder().setHoldOut(holdOut).setHoldMs(hold.toMillis());
-        request.setSlateSize(slateSize).setMeasuresLift(measuresLift);
+        request.setSlateSize(slateSize).setMeasuresLift(measuresLift).setPromotedRecently(promotedRecently);
         offers.forEach(offer -> request.addQuotes(offer.getQuote()));
         return request.build();
     }

@@ -113,6 +113,7 @@ public final class Client implements AutoCloseable {
     private final ManagedChannel channel;
     private final Health health;
     private final ScheduledExecutorService reconnects;
+    private final Outage outage = new Outage();
 
     private Client(List<String> addresses, Function<String, ManagedChannelBuilder<?>> builder) {
         health = new Health(node -> builder.apply(Nodes.target(node)).userAgent(USER_AGENT).build());
@@ -192,25 +193,77 @@ public final class Client implements AutoCloseable {
         return new Client(addresses, target -> Grpc.newChannelBuilder(target, InsecureChannelCredentials.create()));
     }
 
+    /** Calls {@link #slate(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
+    public Slate slate(RankRequest request, int size, HoldOut holdOut) {
+        return slate(request, size, holdOut, SCORE_DEADLINE, CLAIM_DEADLINE);
+    }
+
+    /**
+     * Requests offers, claims those that move a track into a slate of this size, and returns that slate. If a call fails
+     * or is refused, the slate has no promotion, and {@link Slate#error()} says why. After a request for offers has got
+     * no answer, further calls return at once until the cluster is back.
+     *
+     * <p>For a listener in {@code holdOut}, the same offers are claimed as hold-outs, and the slate has no lifts. Pass
+     * {@link HoldOut#NONE} to hold out nobody.
+     */
+    public Slate slate(RankRequest request, int size, HoldOut holdOut, Duration scoreDeadline, Duration claimDeadline) {
+        try {
+            return Slate.of(promote(request, size, holdOut, scoreDeadline, claimDeadline), size);
+        } catch (StatusRuntimeException e) {
+            return Slate.of(request.withoutOffers(), size).withError(e);
+        }
+    }
+
     /** Calls {@link #promote(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
     public Ranking promote(RankRequest request, int size, HoldOut holdOut) {
         return promote(request, size, holdOut, SCORE_DEADLINE, CLAIM_DEADLINE);
     }
 
     /**
-     * Requests offers, and claims those that move a track into a slate of this size. Serve {@link Ranking#top(int)} of
-     * the result, in which every lift is paid for. At most the cluster's promoted share of the slate is promoted.
-     *
-     * <p>For a listener in {@code holdOut}, the same offers are claimed as hold-outs, and the ranking has no lifts.
-     * Their tokens are in {@link Ranking#heldOut()}. Pass {@link HoldOut#NONE} to hold out nobody.
+     * Does the same as {@link #slate(RankRequest, int, HoldOut, Duration, Duration)}, but returns the whole ranking or
+     * throws the error. Serve {@link Ranking#top(int)} of the result, in which every lift is paid for. At most the
+     * cluster's promoted share of the slate is promoted.
      *
      * @throws StatusRuntimeException if either call fails. You can still serve {@link RankRequest#withoutOffers()}.
      */
     public Ranking promote(
             RankRequest request, int size, HoldOut holdOut, Duration scoreDeadline, Duration claimDeadline) {
-        Ranking ranking = rank(request, scoreDeadline);
-        ClaimOptions options = holdOut.claimOptions(request.listenerId()).withSlateSize(ranking.top(size).size());
+        ScoreRequest sent = Candidates.sendable(request.toScoreRequest());
+        int length = Math.min(size, sent.getTrackIdsCount());
+        if (length <= 0) {
+            return request.withoutOffers();
+        }
+        ScoreResponse reply = scoreUnlessDown(sent.toBuilder().setSlateLength(length).build(), scoreDeadline);
+        Ranking ranking = request.ranking(reply.getOffersList());
+        ClaimOptions options = holdOut.claimOptions(sent.getListenerId())
+            .withSlateSize(ranking.top(size).size())
+            .withPromotedRecently(sent.getPromotedRecently());
         return ranking.withClaims(claimOffers(ranking.movedInto(size), options, claimDeadline));
+    }
+
+    private ScoreResponse scoreUnlessDown(ScoreRequest request, Duration deadline) {
+        outage.check();
+        try {
+            return score(request, deadline);
+        } catch (StatusRuntimeException e) {
+            // A call that its own caller has cancelled says nothing about the cluster.
+            if (REPEATED.contains(e.getStatus().getCode()) && e.getStatus().getCode() != Status.Code.CANCELLED) {
+                // A dry run takes the same path through a node, but does not count as traffic.
+                ScoreRequest probe = request.toBuilder().setOffers(false).setDryRun(true).build();
+                Duration patience = Collections.max(List.of(deadline, SCORE_DEADLINE));
+                outage.begin(e, () -> channel.isShutdown() || isAnswered(probe, patience));
+            }
+            throw e;
+        }
+    }
+
+    private boolean isAnswered(ScoreRequest request, Duration deadline) {
+        try {
+            score(request, deadline);
+            return true;
+        } catch (StatusRuntimeException e) {
+            return !REPEATED.contains(e.getStatus().getCode());
+        }
     }
 
     /** Calls {@link #rank(RankRequest, Duration)} with {@link #SCORE_DEADLINE}. */
@@ -226,9 +279,8 @@ public final class Client implements AutoCloseable {
      *     {@link RankRequest#withoutOffers()}.
      */
     public Ranking rank(RankRequest request, Duration deadline) {
-        ScoreRequest packed = request.toScoreRequest();
-        List<Offer> offers = packed.getTrackIdsCount() == 0 ? List.of() : score(packed, deadline).getOffersList();
-        return Ranking.of(packed.getTrackIdsList(), packed.getRelevancesList(), offers);
+        ScoreRequest sent = Candidates.sendable(request.toScoreRequest());
+        return request.ranking(sent.getTrackIdsCount() == 0 ? List.of() : score(sent, deadline).getOffersList());
     }
 
     /** Calls {@link #claimOffers(List, ClaimOptions)} for an ordinary claim. */
@@ -263,6 +315,8 @@ public final class Client implements AutoCloseable {
      * therefore retries without slots. The result then has no placements, and every score is 0, because nobody would
      * pay for a lift. Any other request is retried as it is.
      *
+     * <p>With slots and a slate length, the result always has a slate, even if the node is too old to build one.
+     *
      * @throws StatusRuntimeException if no node answers in time, or the request is refused. The code is
      *     FAILED_PRECONDITION if the node is too old for offers or packed lists.
      */
@@ -273,7 +327,7 @@ public final class Client implements AutoCloseable {
             try {
                 ScoreResponse reply = scoreStub(left).score(asked);
                 Refusals.rejectPreview(asked, reply);
-                return asked.getSlots() == request.getSlots() ? reply : withoutLifts(request, reply);
+                return withSlate(request, asked.getSlots() == request.getSlots() ? reply : withoutLifts(request, reply));
             } catch (StatusRuntimeException e) {
                 if (!REPEATED.contains(e.getStatus().getCode()) || !left.pause()) {
                     throw explained(Refusals.explainScore(request, e));
@@ -376,6 +430,13 @@ public final class Client implements AutoCloseable {
     /** The stub waits for a ready node instead of failing, so a request that was never sent does not count as lost. */
     private ScoreServiceGrpc.ScoreServiceBlockingStub scoreStub(Time left) {
         return ScoreServiceGrpc.newBlockingStub(channel).withWaitForReady().withDeadline(left.until);
+    }
+
+    private static ScoreResponse withSlate(ScoreRequest request, ScoreResponse reply) {
+        if (request.getSlots() == 0 || request.getSlateLength() == 0 || reply.getSlateCount() > 0) {
+            return reply;
+        }
+        return reply.toBuilder().addAllSlate(Slate.withSlots(request, reply.getPlacementsList())).build();
     }
 
     /** Turns a preview into the reply that a request gets if no campaign promotes its candidates. */

@@ -1,7 +1,12 @@
 package andante.client;
 
+import andante.v1.Offer;
 import andante.v1.ScoreRequest;
+import java.util.Collection;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Objects;
+import java.util.Set;
 
 /** A listener and the tracks that the caller is considering. It is not thread-safe. */
 public final class RankRequest {
@@ -15,13 +20,51 @@ public final class RankRequest {
      * @param market the listener's country, such as {@code SE}
      */
     public RankRequest(String listenerId, String surface, String market) {
-        request.setListenerId(listenerId).setSurface(surface).setMarket(market);
+        request.setListenerId(text(listenerId)).setSurface(text(surface)).setMarket(text(market));
     }
 
-    /** Adds a candidate with its relevance for this listener. A request can have up to 500 candidates. */
+    /**
+     * Adds a candidate with its relevance for this listener. Of more than 500 candidates, only the most relevant 500 can
+     * be promoted. A candidate with an invalid id or relevance is ranked but never promoted. Null counts as an empty id.
+     */
     public RankRequest add(String trackId, double relevance) {
-        request.addTrackIds(trackId).addRelevances(relevance);
+        request.addTrackIds(text(trackId)).addRelevances(relevance);
         return this;
+    }
+
+    /** Sets the number of tracks that you will play or show. {@code slate} and {@code promote} send their own size. */
+    public RankRequest slateLength(int length) {
+        request.setSlateLength(count("slateLength", length));
+        return this;
+    }
+
+    /** If you have rules of your own, sets the lowest relevance in the slate that they build without promotion. */
+    public RankRequest cutoff(double relevance) {
+        request.setCutoff(relevance);
+        return this;
+    }
+
+    /** Promotes none of this number of the most relevant candidates, because the listener would soon hear them anyway. */
+    public RankRequest organicDepth(int depth) {
+        request.setOrganicDepth(count("organicDepth", depth));
+        return this;
+    }
+
+    /** Sets the listener's recent promoted tracks and hold-outs. They count toward the cluster's listener cap. */
+    public RankRequest promotedRecently(int promoted) {
+        request.setPromotedRecently(count("promotedRecently", promoted));
+        return this;
+    }
+
+    /** Sets the tracks that the listener has skipped. They are not promoted. */
+    public RankRequest skippedTrackIds(Collection<String> trackIds) {
+        request.clearSkippedTrackIds().addAllSkippedTrackIds(trackIds.stream().filter(Candidates::isTrackId).toList());
+        return this;
+    }
+
+    /** Takes the recent promotions and the skipped tracks from the listener's history. */
+    public RankRequest history(ListenerHistory history) {
+        return promotedRecently(history.promotedRecently()).skippedTrackIds(history.skippedTrackIds());
     }
 
     /** Names the model that computed the relevances. */
@@ -44,15 +87,31 @@ public final class RankRequest {
 
     /** Returns the ranking by relevance alone. Serve it if {@link Client#rank(RankRequest)} fails. */
     public Ranking withoutOffers() {
-        return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of());
+        return ranking(List.of());
     }
 
-    String listenerId() {
-        return request.getListenerId();
+    /** A node before feature level 5 also makes offers for skipped tracks and within the organic depth. */
+    Ranking ranking(List<Offer> offers) {
+        Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
+        List<Offer> allowed = offers.stream().filter(o -> o.getProtects() || !skipped.contains(o.getTrackId())).toList();
+        return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), allowed)
+            .withoutLiftsWithin(request.getOrganicDepth());
     }
 
     /** Returns the request for offers with packed lists. Pass it to {@code score} to get the whole reply. */
     public ScoreRequest toScoreRequest() {
         return request.build();
+    }
+
+    /** A node names a missing text in its refusal, while Protobuf would throw an exception into the ranker. */
+    private static String text(String value) {
+        return Objects.requireNonNullElse(value, "");
+    }
+
+    private static int count(String name, int value) {
+        if (value < 0) {
+            throw new IllegalArgumentException(name + " must be at least 0, but is " + value);
+        }
+        return value;
     }
 }

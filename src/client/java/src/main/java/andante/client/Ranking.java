@@ -3,18 +3,24 @@ package andante.client;
 import andante.v1.ClaimResult;
 import andante.v1.Offer;
 import andante.v1.Placement;
+import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Predicate;
 import java.util.function.ToDoubleFunction;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /**
- * Candidates in the order of relevance × (1 + score), best first. The slate is the first few of them.
+ * Candidates in the order of relevance × (1 + score), best first. {@link #top(int)} gives the slate.
+ *
+ * <p>A track whose offer has {@code protects} set stays in the slate, is never claimed, and is ordered by its own
+ * relevance. Promoted tracks displace the least relevant other tracks.
  *
  * <p>Equal tracks keep the order of the candidates, and a relevance of NaN comes last. A track that is listed more than
  * once appears once, with its highest relevance. A ranking is immutable and never calls a node.
@@ -26,7 +32,7 @@ public final class Ranking {
      * @param candidate the track's first position among the candidates, starting at 0
      * @param trackId the track's id
      * @param relevance the track's relevance without promotion
-     * @param offer the offer that lifts the track, unless there was none or its lift has been dropped
+     * @param offer the offer that lifts the track, unless there was no paid offer or its lift has been dropped
      * @param placement the placement, once the offer has been claimed. Report the track's outcomes with its token.
      */
     public record Track(
@@ -41,10 +47,15 @@ public final class Ranking {
         }
     }
 
-    private final List<Track> tracks;
+    /** The highest relevance that a node accepts. */
+    static final double RELEVANCE_MAX = 1_000_000;
 
-    private Ranking(Stream<Track> tracks) {
+    private final List<Track> tracks;
+    private final Set<String> protectedIds;
+
+    private Ranking(Stream<Track> tracks, Set<String> protectedIds) {
         this.tracks = tracks.sorted(bestFirst(Track::lifted)).toList();
+        this.protectedIds = protectedIds;
     }
 
     /**
@@ -62,29 +73,58 @@ public final class Ranking {
             Track track = new Track(i, trackIds.get(i), relevances.get(i), Optional.empty(), Optional.empty());
             tracks.merge(track.trackId(), track, Ranking::merged);
         }
+        Set<String> protectedIds = new HashSet<>();
         for (Offer offer : offers) {
-            tracks.computeIfPresent(
-                offer.getTrackId(), (id, track) -> track.with(Optional.of(offer), Optional.empty()));
+            if (offer.getProtects()) {
+                protectedIds.add(offer.getTrackId());
+            } else {
+                tracks.computeIfPresent(
+                    offer.getTrackId(), (id, track) -> track.with(Optional.of(offer), Optional.empty()));
+            }
         }
-        return new Ranking(tracks.values().stream());
+        return new Ranking(tracks.values().stream(), protectedIds);
     }
 
-    /** Returns all tracks, best first. Walk through them to build a slate under rules of your own. */
+    /**
+     * Returns all tracks, best first. Walk through them to build a slate under rules of your own, and keep those that
+     * the ranking {@link #protects(String)} if your rules would choose them without promotion.
+     */
     public List<Track> tracks() {
         return tracks;
     }
 
-    /** Returns the slate of the best {@code size} tracks, or all tracks if there are fewer. */
+    /** Returns whether no promoted track may displace this one. */
+    public boolean protects(String trackId) {
+        return protectedIds.contains(trackId);
+    }
+
+    /**
+     * Returns the slate of {@code size} tracks, or all tracks if there are fewer. It has the protected tracks that would
+     * be in it without promotion, and the best of the others.
+     */
     public List<Track> top(int size) {
-        return tracks.subList(0, Math.min(size, tracks.size()));
+        if (protectedIds.isEmpty()) {
+            return tracks.subList(0, Math.min(size, tracks.size()));
+        }
+        Set<String> organic = ids(organic(size));
+        return bestWith(size, track -> protects(track.trackId()) && organic.contains(track.trackId()));
+    }
+
+    /** Returns the tracks that lifts push out of a slate of this size, most relevant first. */
+    public List<Track> displaced(int size) {
+        Set<String> slate = ids(top(size));
+        return organic(size).stream().filter(track -> !slate.contains(track.trackId())).toList();
+    }
+
+    /** Returns the share of the summed relevance that lifts take from a slate of this size, such as 0.02 for 2 %. */
+    public double listenerCost(int size) {
+        double lost = sum(displaced(size)) - sum(entered(size));
+        return lost > 0 ? lost / sum(organic(size)) : 0;
     }
 
     /** Returns the unclaimed offers of all tracks in a slate of this size, best first. */
     public List<Offer> offersIn(int size) {
-        return top(size).stream()
-            .filter(track -> track.placement().isEmpty())
-            .flatMap(track -> track.offer().stream())
-            .toList();
+        return unclaimed(top(size));
     }
 
     /**
@@ -92,12 +132,7 @@ public final class Ranking {
      * alone. If you claim only these, no campaign pays for a play that its track would have had anyway.
      */
     public List<Offer> movedInto(int size) {
-        Set<String> byRelevance = tracks.stream()
-            .sorted(bestFirst(Track::relevance))
-            .limit(size)
-            .map(Track::trackId)
-            .collect(Collectors.toSet());
-        return offersIn(size).stream().filter(offer -> !byRelevance.contains(offer.getTrackId())).toList();
+        return unclaimed(entered(size));
     }
 
     /**
@@ -113,8 +148,12 @@ public final class Ranking {
      * then move into the slate.
      */
     public Ranking withoutLift(String trackId) {
-        return new Ranking(tracks.stream()
-            .map(track -> track.trackId().equals(trackId) ? track.with(Optional.empty(), track.placement()) : track));
+        return withoutLifts(Set.of(trackId));
+    }
+
+    /** Returns the ranking without the lifts of this number of the most relevant tracks, so that none is claimed. */
+    public Ranking withoutLiftsWithin(int organicDepth) {
+        return organicDepth == 0 ? this : withoutLifts(ids(organic(organicDepth)));
     }
 
     /**
@@ -132,23 +171,63 @@ public final class Ranking {
             Optional<Placement> placement = Optional.ofNullable(placed.get(track.trackId())).or(track::placement);
             boolean isPaid = placement.isPresent() && !placement.get().getHoldOut();
             return track.with(isPaid ? track.offer() : Optional.empty(), placement);
-        }));
+        }), protectedIds);
+    }
+
+    /** Returns the tracks that must stay and the best of the others, up to {@code size} in all, best first. */
+    List<Track> bestWith(int size, Predicate<Track> stays) {
+        long room = size - tracks.stream().filter(stays).count();
+        List<Track> best = new ArrayList<>();
+        for (Track track : tracks) {
+            if (stays.test(track) || room-- > 0) {
+                best.add(track);
+            }
+        }
+        return List.copyOf(best);
+    }
+
+    /** Returns the nearest valid relevance. NaN counts as 0. */
+    static double clamped(double relevance) {
+        return relevance > 0 ? Math.min(relevance, RELEVANCE_MAX) : 0;
+    }
+
+    private Ranking withoutLifts(Set<String> trackIds) {
+        Stream<Track> changed = tracks.stream()
+            .map(track -> trackIds.contains(track.trackId()) ? track.with(Optional.empty(), track.placement()) : track);
+        return new Ranking(changed, protectedIds);
+    }
+
+    /** Returns the slate of this size without promotion. */
+    private List<Track> organic(int size) {
+        return tracks.stream().sorted(bestFirst(Track::relevance)).limit(size).toList();
+    }
+
+    /** Returns the tracks that are in a slate of this size only because of a lift. */
+    private List<Track> entered(int size) {
+        Set<String> organic = ids(organic(size));
+        return top(size).stream().filter(track -> !organic.contains(track.trackId())).toList();
+    }
+
+    private static List<Offer> unclaimed(List<Track> tracks) {
+        return tracks.stream().filter(t -> t.placement().isEmpty()).flatMap(t -> t.offer().stream()).toList();
+    }
+
+    private static Set<String> ids(List<Track> tracks) {
+        return tracks.stream().map(Track::trackId).collect(Collectors.toSet());
+    }
+
+    private static double sum(List<Track> tracks) {
+        return tracks.stream().mapToDouble(track -> clamped(track.relevance())).sum();
     }
 
     private static Track merged(Track first, Track repeated) {
-        double relevance = sortable(repeated.relevance()) > sortable(first.relevance())
-            ? repeated.relevance()
-            : first.relevance();
-        return new Track(first.candidate(), first.trackId(), relevance, Optional.empty(), Optional.empty());
+        Track best = bestFirst(Track::relevance).compare(repeated, first) < 0 ? repeated : first;
+        return new Track(first.candidate(), first.trackId(), best.relevance(), Optional.empty(), Optional.empty());
     }
 
+    /** Java sorts NaN after every number, and -0.0 before 0.0. Subtracting either zero from 0.0 gives 0.0. */
     private static Comparator<Track> bestFirst(ToDoubleFunction<Track> value) {
-        return Comparator.<Track>comparingDouble(track -> -sortable(value.applyAsDouble(track)))
+        return Comparator.<Track>comparingDouble(track -> 0.0 - value.applyAsDouble(track))
             .thenComparingInt(Track::candidate);
-    }
-
-    /** Java sorts NaN above every number and -0.0 below 0.0. Adding 0.0 turns -0.0 into 0.0. */
-    private static double sortable(double value) {
-        return Double.isNaN(value) ? Double.NEGATIVE_INFINITY : value + 0.0;
     }
 }

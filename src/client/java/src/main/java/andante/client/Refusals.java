@@ -23,7 +23,6 @@ final class Refusals {
         Metadata.Key.of("grpc-status-details-bin", Metadata.BINARY_BYTE_MARSHALLER);
     /** A node gives these reasons only before it has done any work. */
     private static final Set<String> NOT_STARTED = Set.of("DRAINING", "OVERLOADED", "UNAVAILABLE");
-    private static final int CANDIDATES_MAX = 500;
 
     private Refusals() {}
 
@@ -48,7 +47,7 @@ final class Refusals {
         boolean missesCandidates = details(error, "google.rpc.BadRequest")
             .flatMap(bad -> field(bad, 1).stream())
             .anyMatch(violation -> text(violation, 1).equals("candidates"));
-        if (packed > 0 && packed <= CANDIDATES_MAX && missesCandidates) {
+        if (packed > 0 && packed <= Candidates.MAX && missesCandidates) {
             return tooOld(request.getOffers() ? "offers" : "packed lists", error);
         }
         return error;

@@ -1,0 +1,78 @@
+//! What a ranker remembers about one listener. Nothing here calls a node or reads a clock.
+
+use std::{
+    collections::BTreeMap,
+    iter,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use super::{Slate, candidates::is_track_id};
+
+/// A history keeps the latest promotions and the latest skips, up to this many of each. A request takes no more skips.
+const ENTRIES_MAX: usize = 500;
+
+/// One listener's recent promoted tracks and skips, up to the latest 500 of each. Store its two fields with the
+/// listener, and pass it to [`RankRequest::with_history`](super::RankRequest::with_history).
+///
+/// ```
+/// use std::time::{Duration, SystemTime};
+///
+/// use andante_client::{ListenerHistory, RankRequest};
+///
+/// let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
+/// let mut history = ListenerHistory::default();
+/// history.record_skip("nl-01", now);
+/// history.forget(now - day, now - 30 * day);
+/// let request = RankRequest::new("anna", "radio", "SE", [("nl-01", 0.9)]).with_history(&history);
+/// assert_eq!(request.skipped_track_ids, ["nl-01"]);
+/// ```
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ListenerHistory {
+    /// The time of each promoted track or hold-out, in UTC milliseconds.
+    pub promoted_ms: Vec<u64>,
+    /// The time of the latest skip of each track, in UTC milliseconds.
+    pub skipped_ms: BTreeMap<String, u64>,
+}
+
+impl ListenerHistory {
+    /// The number of promoted tracks and hold-outs that have not been forgotten.
+    pub fn promoted_recently(&self) -> u32 {
+        u32::try_from(self.promoted_ms.len()).unwrap_or(u32::MAX)
+    }
+
+    /// The skipped tracks that have not been forgotten.
+    pub fn skipped_track_ids(&self) -> Vec<String> {
+        self.skipped_ms.keys().cloned().collect()
+    }
+
+    /// Counts the promoted tracks of a slate. Hold-outs count too, so that both groups reach the cap alike.
+    pub fn record(&mut self, slate: &Slate, now: SystemTime) {
+        self.promoted_ms.extend(iter::repeat_n(millis(now), slate.placements().count() + slate.held_out.len()));
+        self.promoted_ms.sort_unstable();
+        self.promoted_ms.drain(..self.promoted_ms.len().saturating_sub(ENTRIES_MAX));
+    }
+
+    /// Notes that the listener skipped a track, whether or not it was promoted. An invalid id is ignored.
+    pub fn record_skip(&mut self, track_id: &str, now: SystemTime) {
+        if is_track_id(track_id) {
+            let latest_ms = self.skipped_ms.entry(track_id.to_owned()).or_default();
+            *latest_ms = millis(now).max(*latest_ms);
+        }
+        while self.skipped_ms.len() > ENTRIES_MAX
+            && let Some((oldest, _)) = self.skipped_ms.iter().min_by_key(|(_, time_ms)| **time_ms)
+        {
+            let oldest = oldest.clone();
+            self.skipped_ms.remove(&oldest);
+        }
+    }
+
+    /// Forgets the promotions and the skips that happened before these times.
+    pub fn forget(&mut self, promotions_before: SystemTime, skips_before: SystemTime) {
+        self.promoted_ms.retain(|time_ms| *time_ms >= millis(promotions_before));
+        self.skipped_ms.retain(|_, time_ms| *time_ms >= millis(skips_before));
+    }
+}
+
+fn millis(time: SystemTime) -> u64 {
+    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}

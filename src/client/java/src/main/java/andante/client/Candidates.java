@@ -1,0 +1,46 @@
+package andante.client;
+
+import andante.v1.ScoreRequest;
+import java.nio.charset.StandardCharsets;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+
+/** Turns any candidates into a list that a node accepts. */
+final class Candidates {
+    /** The most candidates that a node accepts. */
+    static final int MAX = 500;
+    private static final int TRACK_ID_BYTES_MAX = 64;
+
+    private Candidates() {}
+
+    /** Returns whether a node accepts this text as the id of a track. */
+    static boolean isTrackId(String text) {
+        return text != null && !text.isEmpty() && text.getBytes(StandardCharsets.UTF_8).length <= TRACK_ID_BYTES_MAX;
+    }
+
+    /**
+     * Keeps the 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace. The
+     * placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
+     */
+    static ScoreRequest sendable(ScoreRequest request) {
+        ScoreRequest.Builder sent = request.toBuilder().clearSkippedTrackIds();
+        if (request.getTrackIdsCount() > MAX) {
+            sent.clearTrackIds().clearRelevances();
+            Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of())
+                .top(MAX)
+                .forEach(track -> sent.addTrackIds(track.trackId()).addRelevances(track.relevance()));
+        }
+        Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
+        for (int i = 0; i < sent.getTrackIdsCount(); i++) {
+            if (sent.getRelevances(i) > Ranking.RELEVANCE_MAX || !isTrackId(sent.getTrackIds(i))) {
+                sent.setTrackIds(i, "(faulty candidate " + i + ")");
+                sent.setRelevances(i, Math.min(sent.getRelevances(i), Ranking.RELEVANCE_MAX));
+            } else if (skipped.remove(sent.getTrackIds(i))) {
+                sent.addSkippedTrackIds(sent.getTrackIds(i));
+            }
+        }
+        sent.setSlateLength(Math.min(request.getSlateLength(), MAX));
+        return sent.setOrganicDepth(Math.min(request.getOrganicDepth(), MAX)).build();
+    }
+}
