@@ -14,12 +14,13 @@ from pathlib import Path
 from mocks import DEADLINE_S, Asyncio, Blocking
 
 import andante
-from andante import Client, impression, last_report, not_used, saved, status_name
+from andante import Client, ListenerHistory, impression, last_report, not_used, saved, status_name
 from andante.v1.campaign_pb2 import DELIVERY_CONDITION_IN_FLIGHT, WatchPacingRequest
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
 from andante.v1.cluster_pb2_grpc import ClusterServiceStub
 from andante.v1.feed_pb2 import FEED_ROW_KIND_BILLING, FEED_ROW_KIND_REVERSAL
+from andante.v1.score_pb2 import DECISION_REASON_SKIPPED
 
 PACKAGE = Path(__file__).resolve().parents[2] / "src/client/python"
 ADDRESSES = os.environ["ANDANTE_ADDR"]
@@ -37,6 +38,15 @@ def run(*arguments):
     return ran.stdout
 
 
+def until(call, is_done):
+    """Repeats a call until its result is done. A node may learn about a new campaign a moment after its creation."""
+    deadline = time.monotonic() + DEADLINE_S
+    while not is_done(result := call()):
+        if time.monotonic() > deadline:
+            raise AssertionError(f"the last result was {result}")
+    return result
+
+
 class Live(Blocking):
     def setUp(self):
         self.andante = self.client(ADDRESSES, **ACCESS)
@@ -44,13 +54,10 @@ class Live(Blocking):
         self.settings = {"owner": self.name, "track_ids": [self.name], "end": timedelta(hours=2), **MONEY}
 
     def promote(self, **options):
-        """Returns the first slate with a claim. A node may learn about a new campaign a moment after its creation."""
+        """Returns the first slate with a claim."""
         options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO, **options}
-        for _ in range(10_000):
-            slate = self.andante.promote({"organic": 1.0, self.name: 0.99}, 1, **options)
-            if slate.placements or slate.held_out:
-                return slate
-        raise AssertionError(f"no offer was claimed: {slate}")
+        relevances = {"organic": 1.0, self.name: 0.99}
+        return until(lambda: self.andante.promote(relevances, 1, **options), lambda s: s.placements or s.held_out)
 
     def test_last_reports_bill_or_free_their_money_and_hold_outs_never_bill(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
@@ -75,6 +82,42 @@ class Live(Blocking):
         self.assertEqual(counts, (Decimal("0.02"), 1, 1, 1, 1))
         [result] = self.andante.claim([streamed.token], **PATIENT)
         self.assertEqual(status_name(result), "INVALID_QUOTE")
+
+    def test_a_promoted_track_displaces_no_track_of_a_running_campaign(self):
+        rival, near = f"{self.name}-rival", f"{self.name}-near"
+        self.andante.create_campaign(self.name, **self.settings | {"track_ids": [self.name, rival, near]}, **PATIENT)
+        relevances = {"first": 1.0, "second": 0.99, rival: 0.98, near: 0.97, self.name: 0.96}
+        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
+        slate = until(lambda: self.andante.promote(relevances, 3, organic_depth=4, **options), lambda s: s.placements)
+        self.assertEqual((slate.tracks, slate.displaced), ([self.name, "first", rival], ["second"]))
+        self.assertEqual({(o.track_id, o.protects) for o in slate.offers}, {(self.name, False), (rival, True)})
+        self.assertAlmostEqual(slate.listener_cost, 0.03 / 2.97)
+
+        limits = {"slate_length": 3, "skipped_track_ids": [near], **WHO, **PATIENT}
+        reply = until(lambda: self.andante.slots(relevances, 2, **limits), lambda reply: reply.placements)
+        self.assertEqual([placement.track_id for placement in reply.placements], [self.name])
+        self.assertEqual(set(reply.slate), {self.name, "first", rival})
+
+    def test_a_history_counts_both_groups_and_keeps_a_skipped_track_from_promotion(self):
+        self.andante.create_campaign(self.name, **self.settings, **PATIENT)
+        history, now = ListenerHistory(), datetime.now(timezone.utc)
+        for hold_out in [False, True]:
+            history.record(self.promote(history=history, hold_out=hold_out), now)
+        self.assertEqual(history.promoted_recently, 2)
+        history.record_skip(self.name, now)
+        limits = {"slate_length": 1, "skipped_track_ids": history.skipped_track_ids, "explain": True, **WHO, **PATIENT}
+        reply = until(lambda: self.andante.offers({"organic": 1.0, self.name: 0.99}, **limits), lambda r: r.decisions)
+        self.assertEqual((list(reply.offers), reply.decisions[0].reason), ([], DECISION_REASON_SKIPPED))
+
+    def test_faulty_input_never_breaks_promote(self):
+        self.andante.create_campaign(self.name, **self.settings, **PATIENT)
+        relevances = {f"t{number}": 0.5 for number in range(600)} | {7: 1.0, "x" * 65: 1.0, "": None, self.name: 0.99}
+        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
+        slate = until(lambda: self.andante.promote(relevances, 2, **options), lambda s: s.placements or s.error)
+        self.assertEqual((slate.tracks, slate.displaced, slate.error), ([self.name, 7], ["x" * 65], None))
+        for field in ["market", "listener_id"]:
+            slate = self.andante.promote(relevances, 2, **options | {field: ""})
+            self.assertEqual((slate.tracks, list(slate.error.violations)), ([7, "x" * 65], [field]))
 
     def test_a_reversal_is_a_credit_in_the_ledger_the_report_and_the_feed(self):
         self.andante.create_feed_reader(self.name, **PATIENT)
@@ -108,12 +151,12 @@ class Live(Blocking):
         promoted = [slate.placements[self.name] for slate in slates if slate.placements]
         held_out = [slate.held_out[self.name] for slate in slates if slate.held_out]
         self.andante.report([last_report(played, 187_000) for played in [*promoted[:3], held_out[0]]], DEADLINE_S)
-        expected, until = [(len(promoted), 3), (len(held_out), 1)], time.monotonic() + DEADLINE_S
+        expected, deadline = [(len(promoted), 3), (len(held_out), 1)], time.monotonic() + DEADLINE_S
         # Nodes pass on their counts of placements in the background.
         while True:
             lift = self.andante.lift(self.name)
             counts = [(group.placements, group.streams) for group in (lift.promoted, lift.held_out)]
-            if counts == expected or time.monotonic() > until:
+            if counts == expected or time.monotonic() > deadline:
                 break
         self.assertEqual((counts, lift.HasField("estimate")), (expected, False))
         self.assertGreater(lift.held_out_needed, 0)
@@ -213,5 +256,5 @@ class Documents(unittest.TestCase):
         text = "\n".join(programs).replace('"127.0.0.1:7400"', f"{ADDRESSES!r}, **{ACCESS!r}")
         # A busy machine may need more than the default deadlines.
         text = re.sub(r"(\.promote\(.*)\)", r"\1, score_deadline_s=60, claim_deadline_s=60)", text)
-        text = re.sub(r"(\.(?:offers|claim)\([^)]*)\)", r"\1, deadline_s=60)", text)
+        text = re.sub(r"(\.(?:offers|slots|claim)\([^)]*)\)", r"\1, deadline_s=60)", text)
         self.assertRegex(run("-c", text), r"autumn-ep running \d")

@@ -9,17 +9,18 @@ import logging
 import os
 import random
 import uuid
-from collections import Counter
+from collections import Counter, defaultdict
 from concurrent.futures import Future
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 
-from andante import Client, OutcomeBatcher, Slate, from_micros, last_report, not_used, status_name
+from andante import Client, ListenerHistory, OutcomeBatcher, Slate, from_micros, last_report, not_used, status_name
 from andante.v1.outcome_pb2 import OutcomeResult
 from andante.v1.score_pb2 import Placement
 
 SLATE_LENGTH = 10
+VISITS = 2
 ARTIST_OF = {f"artist-{artist}-track-{track}": artist for artist in range(25) for track in range(4)}
 PROMOTED_ARTISTS = {"northlight": range(3), "lowtide": range(3, 6)}
 
@@ -38,18 +39,22 @@ def diverse(ranked: dict[str, float]) -> list[str]:
     return list(best_of_artist.values())[:SLATE_LENGTH]
 
 
-def play(listener: str, slate: Slate, outcomes: OutcomeBatcher) -> list[tuple[Placement, Future[OutcomeResult]]]:
-    """Stands in for your player. It sends one event for each placement and returns the receipts."""
-    mood = random.Random(f"mood of {listener}")
+def play(
+    mood: random.Random, slate: Slate, history: ListenerHistory, outcomes: OutcomeBatcher
+) -> list[tuple[Placement, Future[OutcomeResult]]]:
+    """Stands in for your player. It notes the skips, sends one event for each placement and returns the receipts."""
     reached = slate.tracks[: mood.randint(5, SLATE_LENGTH)]
+    skipped = [track for track in reached if mood.random() < 0.3]
+    for track in skipped:
+        history.record_skip(track, datetime.now(timezone.utc))
     receipts = []
     for track, placement in slate.placements.items():
         if track not in reached:
             event = not_used(placement)
-        elif mood.random() < 0.3:
-            event = last_report(placement, stream_ms=4_000, skipped=True)
+        elif track in skipped:
+            event = last_report(placement, timedelta(seconds=4), skipped=True)
         else:
-            event = last_report(placement, stream_ms=187_000)
+            event = last_report(placement, timedelta(seconds=187))
         receipts.append((placement, outcomes.send(event)))
     return receipts
 
@@ -68,14 +73,19 @@ def create_campaign(client: Client, owner: str) -> str:
 
 
 def serve(client: Client, listeners: int, deadline_s: float) -> Counter[str]:
-    """Plays one slate to each listener. Returns the micros that were billed to each campaign."""
-    receipts = []
+    """Plays one slate in each visit of each listener. Returns the micros that were billed to each campaign."""
+    receipts, mood = [], random.Random(1)
+    # Stands in for your store of listeners.
+    histories: defaultdict[str, ListenerHistory] = defaultdict(ListenerHistory)
     with OutcomeBatcher(client) as outcomes:
-        for listener in (f"listener-{number}" for number in range(listeners)):
-            # This requests offers, applies the diversity rule, and claims the tracks that a lift moved into the slate.
+        for listener in [f"listener-{number}" for number in range(listeners)] * VISITS:
+            history, now = histories[listener], datetime.now(timezone.utc)
+            history.forget(promotions_before=now - timedelta(days=1), skips_before=now - timedelta(days=30))
+            # This requests offers, applies the diversity rule, and claims the tracks that a boost moved into the slate.
             slate = client.promote(
                 predict(listener),
                 choose=diverse,
+                history=history,
                 listener_id=listener,
                 surface="radio",
                 market="SE",
@@ -84,7 +94,8 @@ def serve(client: Client, listeners: int, deadline_s: float) -> Counter[str]:
             )
             if slate.error:
                 logging.warning("%s gets a slate without promotion: %s", listener, slate.error)
-            receipts += play(listener, slate, outcomes)
+            history.record(slate, now)
+            receipts += play(mood, slate, history, outcomes)
 
     billed: Counter[str] = Counter()
     for placement, receipt in receipts:
@@ -97,7 +108,7 @@ def serve(client: Client, listeners: int, deadline_s: float) -> Counter[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--listeners", type=int, default=50, help="the number of slates to build (default: 50)")
+    parser.add_argument("--listeners", type=int, default=50, help="the number of listeners (default: 50)")
     parser.add_argument("--deadline-s", type=float, default=0.25, help="the deadline for offers (default: 0.25)")
     args = parser.parse_args()
 
