@@ -1,10 +1,6 @@
 //! What a ranker remembers about one listener. Nothing here calls a node or reads a clock.
 
-use std::{
-    collections::BTreeMap,
-    iter,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, iter};
 
 use super::{Slate, candidates::is_track_id};
 
@@ -12,25 +8,23 @@ use super::{Slate, candidates::is_track_id};
 const ENTRIES_MAX: usize = 500;
 
 /// One listener's recent promoted tracks and skips, up to the latest 500 of each. Store its two fields with the
-/// listener, and pass it to [`RankRequest::with_history`](super::RankRequest::with_history).
+/// listener, and pass it to [`RankRequest::with_history`](super::RankRequest::with_history). All times are UTC milliseconds.
 ///
 /// ```
-/// use std::time::{Duration, SystemTime};
-///
 /// use andante_client::{ListenerHistory, RankRequest};
 ///
-/// let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
+/// let (now_ms, day_ms) = (1_800_000_000_000, 86_400_000);
 /// let mut history = ListenerHistory::default();
-/// history.record_skip("nl-01", now);
-/// history.forget(now - day, now - 30 * day);
+/// history.record_skip("nl-01", now_ms);
+/// history.forget(now_ms - day_ms, now_ms - 30 * day_ms);
 /// let request = RankRequest::new("anna", "radio", "SE", [("nl-01", 0.9)]).with_history(&history);
 /// assert_eq!(request.skipped_track_ids, ["nl-01"]);
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListenerHistory {
-    /// The time of each promoted track or hold-out, in UTC milliseconds.
+    /// The time of each promoted track or hold-out.
     pub promoted_ms: Vec<u64>,
-    /// The time of the latest skip of each track, in UTC milliseconds.
+    /// The time of the latest skip of each track.
     pub skipped_ms: BTreeMap<String, u64>,
 }
 
@@ -46,17 +40,17 @@ impl ListenerHistory {
     }
 
     /// Counts the promoted tracks of a slate. Hold-outs count too, so that both groups reach the cap alike.
-    pub fn record(&mut self, slate: &Slate, now: SystemTime) {
-        self.promoted_ms.extend(iter::repeat_n(millis(now), slate.placements().count() + slate.held_out.len()));
+    pub fn record(&mut self, slate: &Slate, now_ms: u64) {
+        self.promoted_ms.extend(iter::repeat_n(now_ms, slate.placements().count() + slate.held_out.len()));
         self.promoted_ms.sort_unstable();
         self.promoted_ms.drain(..self.promoted_ms.len().saturating_sub(ENTRIES_MAX));
     }
 
     /// Notes that the listener skipped a track, whether or not it was promoted. An invalid id is ignored.
-    pub fn record_skip(&mut self, track_id: &str, now: SystemTime) {
+    pub fn record_skip(&mut self, track_id: &str, now_ms: u64) {
         if is_track_id(track_id) {
             let latest_ms = self.skipped_ms.entry(track_id.to_owned()).or_default();
-            *latest_ms = millis(now).max(*latest_ms);
+            *latest_ms = now_ms.max(*latest_ms);
         }
         while self.skipped_ms.len() > ENTRIES_MAX
             && let Some((oldest, _)) = self.skipped_ms.iter().min_by_key(|(_, time_ms)| **time_ms)
@@ -67,12 +61,8 @@ impl ListenerHistory {
     }
 
     /// Forgets the promotions and the skips that happened before these times.
-    pub fn forget(&mut self, promotions_before: SystemTime, skips_before: SystemTime) {
-        self.promoted_ms.retain(|time_ms| *time_ms >= millis(promotions_before));
-        self.skipped_ms.retain(|_, time_ms| *time_ms >= millis(skips_before));
+    pub fn forget(&mut self, promotions_before_ms: u64, skips_before_ms: u64) {
+        self.promoted_ms.retain(|time_ms| *time_ms >= promotions_before_ms);
+        self.skipped_ms.retain(|_, time_ms| *time_ms >= skips_before_ms);
     }
-}
-
-fn millis(time: SystemTime) -> u64 {
-    u64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

@@ -24,8 +24,8 @@ import java.util.stream.IntStream;
 import java.util.stream.Stream;
 
 /**
- * Checks slates, a listener's history, faulty candidates and outages. The argument is the file with the test vectors for
- * ranking, which the Rust and Python tests also read.
+ * Checks slates, a listener's history, faulty candidates and outages. The argument is the file with the test vectors
+ * for ranking, which the Rust and Python tests also read.
  */
 final class Slates {
     private static final Duration DEADLINE = Retries.DEADLINE;
@@ -93,7 +93,8 @@ final class Slates {
         try (Prepared node = new Prepared(offered, claimed)) {
             Slate slate = slate(node, request().organicDepth(3).history(history), 2);
             ScoreRequest.Builder sent = request().toScoreRequest().toBuilder().setSlateLength(2).setOrganicDepth(3);
-            Retries.check(node.scores, List.of(sent.setPromotedRecently(2).addAllSkippedTrackIds(words("b d")).build()));
+            sent.setPromotedRecently(2).addAllSkippedTrackIds(words("b d"));
+            Retries.check(node.scores, List.of(sent.build()));
             Retries.check(node.claims.get(0).getQuotesList(), List.of(ByteString.copyFromUtf8("e")));
             Retries.check(node.claims.get(0).getPromotedRecently(), 2);
             Retries.check(List.of(ids(slate.tracks()), ids(slate.displaced())), List.of(words("e b"), words("a")));

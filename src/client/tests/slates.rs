@@ -1,6 +1,6 @@
 //! Slates: the shared test vectors, a listener's history, faulty candidates and outages.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use andante_api::v1::{ClaimResult, ClaimStatus, Offer, Placement, ScoreRequest, ScoreResponse};
 use andante_client::{CallError, Deadlines, HoldOut, ListenerHistory, RankRequest, RankedTrack, Ranking, Slate};
@@ -65,25 +65,24 @@ fn a_ranking_is_the_same_in_every_language() {
 
 #[test]
 fn a_history_counts_hold_outs_alike_forgets_and_is_bounded() {
-    let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
     let slate = |hold_out| {
         let mut ranking = Ranking::new(candidates().candidates, vec![offer("c"), offer("d")]);
         ranking.apply_claims([placed("c", hold_out), placed("d", hold_out)]);
         Slate::new(&ranking, 3)
     };
     let mut history = ListenerHistory::default();
-    history.record(&slate(true), at(20));
-    history.record(&slate(false), at(10));
+    history.record(&slate(true), 20);
+    history.record(&slate(false), 10);
     for (track, ms) in [("a", 30), ("b", 29), ("a", 5), ("", 40)] {
-        history.record_skip(track, at(ms));
+        history.record_skip(track, ms);
     }
     assert_eq!((history.promoted_recently(), history.skipped_track_ids().concat()), (4, "ab".into()));
-    history.forget(at(20), at(30));
+    history.forget(20, 30);
     assert_eq!(history, ListenerHistory { promoted_ms: vec![20, 20], skipped_ms: [("a".into(), 30)].into() });
 
     for ms in 100..700 {
-        history.record(&slate(false), at(ms));
-        history.record_skip(&format!("t{ms}"), at(ms));
+        history.record(&slate(false), ms);
+        history.record_skip(&format!("t{ms}"), ms);
     }
     assert_eq!((history.promoted_recently(), history.promoted_ms[0]), (500, 450));
     assert_eq!((history.skipped_ms.len(), history.skipped_ms.values().min()), (500, Some(&200)));

@@ -199,9 +199,9 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Requests offers, claims those that move a track into a slate of this size, and returns that slate. If a call fails
-     * or is refused, the slate has no promotion, and {@link Slate#error()} says why. After a request for offers has got
-     * no answer, further calls return at once until the cluster is back.
+     * Requests offers, claims those that move a track into a slate of this size, and returns that slate. If a call
+     * fails or is refused, the slate has no promotion, and {@link Slate#error()} says why. After a request for offers
+     * has got no answer, further calls return at once until the cluster is back.
      *
      * <p>For a listener in {@code holdOut}, the same offers are claimed as hold-outs, and the slate has no lifts. Pass
      * {@link HoldOut#NONE} to hold out nobody.
@@ -327,7 +327,8 @@ public final class Client implements AutoCloseable {
             try {
                 ScoreResponse reply = scoreStub(left).score(asked);
                 Refusals.rejectPreview(asked, reply);
-                return withSlate(request, asked.getSlots() == request.getSlots() ? reply : withoutLifts(request, reply));
+                boolean keptSlots = asked.getSlots() == request.getSlots();
+                return withSlate(request, keptSlots ? reply : withoutLifts(request, reply));
             } catch (StatusRuntimeException e) {
                 if (!REPEATED.contains(e.getStatus().getCode()) || !left.pause()) {
                     throw explained(Refusals.explainScore(request, e));

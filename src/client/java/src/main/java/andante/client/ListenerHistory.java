@@ -8,8 +8,9 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * One listener's recent promoted tracks and skips, up to the latest 500 of each. Store it with the listener, for example
- * as JSON, and pass it to {@link RankRequest#history(ListenerHistory)}. It is immutable and never reads a clock.
+ * One listener's recent promoted tracks and skips, up to the latest 500 of each. Store it with the listener, for
+ * example as JSON, and pass it to {@link RankRequest#history(ListenerHistory)}. It is immutable and never reads a
+ * clock.
  *
  * @param promotedMs the time of each promoted track or hold-out, in UTC milliseconds
  * @param skippedMs the time of the latest skip of each track, in UTC milliseconds

@@ -24,8 +24,9 @@ public final class RankRequest {
     }
 
     /**
-     * Adds a candidate with its relevance for this listener. Of more than 500 candidates, only the most relevant 500 can
-     * be promoted. A candidate with an invalid id or relevance is ranked but never promoted. Null counts as an empty id.
+     * Adds a candidate with its relevance for this listener. Of more than 500 candidates, only the most relevant 500
+     * can be promoted. A candidate with an invalid id or relevance is ranked but never promoted. Null counts as an
+     * empty id.
      */
     public RankRequest add(String trackId, double relevance) {
         request.addTrackIds(text(trackId)).addRelevances(relevance);
@@ -44,7 +45,7 @@ public final class RankRequest {
         return this;
     }
 
-    /** Promotes none of this number of the most relevant candidates, because the listener would soon hear them anyway. */
+    /** Keeps this number of the most relevant candidates from promotion, because they would soon play anyway. */
     public RankRequest organicDepth(int depth) {
         request.setOrganicDepth(count("organicDepth", depth));
         return this;
@@ -93,7 +94,8 @@ public final class RankRequest {
     /** A node before feature level 5 also makes offers for skipped tracks and within the organic depth. */
     Ranking ranking(List<Offer> offers) {
         Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
-        List<Offer> allowed = offers.stream().filter(o -> o.getProtects() || !skipped.contains(o.getTrackId())).toList();
+        List<Offer> allowed =
+            offers.stream().filter(o -> o.getProtects() || !skipped.contains(o.getTrackId())).toList();
         return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), allowed)
             .withoutLiftsWithin(request.getOrganicDepth());
     }

@@ -99,8 +99,8 @@ public final class Ranking {
     }
 
     /**
-     * Returns the slate of {@code size} tracks, or all tracks if there are fewer. It has the protected tracks that would
-     * be in it without promotion, and the best of the others.
+     * Returns the slate of {@code size} tracks, or all tracks if there are fewer. It has the protected tracks that
+     * would be in it without promotion, and the best of the others.
      */
     public List<Track> top(int size) {
         if (protectedIds.isEmpty()) {
