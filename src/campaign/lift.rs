@@ -1,16 +1,25 @@
 //! Estimates the streams that promotion adds, from promoted and held-out listeners.
 //!
-//! Both groups are selected alike, so the held-out listeners show how many of the promoted placements would have been
-//! streamed anyway. The plays of one listener are not independent. A campaign therefore counts its listeners in
-//! 20 buckets, and the variance comes from the differences between the buckets (the delta method for a ratio).
-//! Each campaign is compared with its own hold-outs. A listener has the same bucket in all campaigns, so their
-//! deviations can be added up.
+//! The held-out listeners show how many streams the promoted ones would have played anyway. Their streams are scaled up
+//! in one of two ways, and a campaign with both kinds of claims adds up the results:
+//!
+//! - If a claim states the hold-out share, its stream is weighted by that share (Horvitz and Thompson). This holds
+//!   however many placements a listener gets, and when the share changes.
+//! - Otherwise the streams are scaled by the ratio of the groups' placements. This needs one constant share, and as many
+//!   placements for a held-out listener as for a promoted one.
+//!
+//! The plays of one listener are not independent. A campaign therefore counts its listeners in 20 buckets, and the
+//! variance comes from the differences between the buckets (by the delta method for a ratio). Each campaign is compared
+//! with its own hold-outs. A listener has the same bucket in all campaigns, so their deviations can be added up.
+
+mod method;
 
 use std::ops::AddAssign;
 
+pub use self::method::Method;
 use crate::history::{
     History,
-    buckets::{BUCKETS, COUNTS, Count},
+    buckets::{BUCKETS, Count, MILLION, PLAIN_COUNTS, WEIGHTED_COUNTS},
 };
 
 /// The 97.5 % quantile of Student's t-distribution with `BUCKETS - 1` degrees of freedom.
@@ -74,35 +83,69 @@ pub struct Needed {
 impl History {
     /// The sums from which its lift follows.
     pub fn lift(&self) -> Lift {
-        Lift::of(self.buckets(), self.campaign.spec.as_ref().is_some_and(|spec| !spec.counts_plays))
+        let mut lift = columns(&self.buckets().plain, PLAIN_COUNTS).map(Lift::by_placements).unwrap_or_default();
+        if let Some(column) = columns(&self.buckets().weighted, WEIGHTED_COUNTS) {
+            lift += Lift::by_share(column);
+            (lift.campaigns, lift.left_out, lift.waiting) = (1.0, 0.0, Default::default());
+        }
+        let is_money = self.campaign.spec.as_ref().is_some_and(|spec| !spec.counts_plays);
+        Lift { micros: if is_money { lift.micros } else { 0.0 }, ..lift }
+    }
+}
+
+/// Reads one count of all buckets, each of which has `width` counts. It is `None` if nothing has been counted.
+fn columns(counts: &[u64], width: usize) -> Option<impl Fn(Count) -> [f64; BUCKETS]> {
+    let column = move |count: Count| std::array::from_fn(|bucket| counts[bucket * width + count as usize] as f64);
+    (counts.len() == BUCKETS * width).then_some(column)
+}
+
+impl Group {
+    /// The share of streams, after two streams and two other plays are added. A group without streams then still has a
+    /// variance (Agresti and Coull).
+    fn adjusted_rate(self) -> f64 {
+        (self.streams + 2.0) / (self.placements + 4.0)
     }
 }
 
 impl Lift {
-    /// The sums of one campaign, from the counts of its buckets. Without counts they are empty.
-    fn of(counts: &[u64], is_money: bool) -> Self {
-        let (buckets, _) = counts.as_chunks::<COUNTS>();
-        if buckets.len() != BUCKETS {
-            return Self::default();
-        }
-        let column = |count: Count| std::array::from_fn(|bucket| buckets[bucket][count as usize] as f64);
+    /// The sums of one campaign's claims that stated no hold-out share.
+    fn by_placements(column: impl Fn(Count) -> [f64; BUCKETS]) -> Self {
         let (promoted, own) = deviations(column(Count::Placements), column(Count::Streams));
         let (held_out, others) = deviations(column(Count::HeldOut), column(Count::HeldOutStreams));
         let Some((own, others)) = own.zip(others) else {
             return Self { left_out: 1.0, waiting: [promoted, held_out], ..Self::default() };
         };
-        let scale = promoted.placements / held_out.placements;
-        // Two streams and two other plays are added, so that a group without streams has a variance (Agresti and
-        // Coull).
-        let rate = (held_out.streams + 2.0) / (held_out.placements + 4.0);
+        let (scale, rate) = (promoted.placements / held_out.placements, held_out.adjusted_rate());
         Self {
             campaigns: 1.0,
             promoted,
             held_out,
-            micros: if is_money { column(Count::Micros).iter().sum() } else { 0.0 },
+            micros: column(Count::Micros).iter().sum(),
             additional: promoted.streams - scale * held_out.streams,
             independent_variance: scale * scale * held_out.placements * rate * (1.0 - rate),
             deviations: std::array::from_fn(|bucket| own[bucket] - scale * others[bucket]),
+            ..Self::default()
+        }
+    }
+
+    /// The sums of one campaign's claims that stated their hold-out share. They count even without a hold-out. An
+    /// owner's sum would be too low if it had only the campaigns that happened to meet held-out listeners.
+    fn by_share(column: impl Fn(Count) -> [f64; BUCKETS]) -> Self {
+        let sum = |count: Count| column(count).iter().sum::<f64>();
+        let held_out = Group { placements: sum(Count::HeldOut), streams: sum(Count::HeldOutStreams) };
+        let (streams, anyway) = (column(Count::Streams), column(Count::HeldOutStreamsWeight));
+        let added: [f64; BUCKETS] = std::array::from_fn(|bucket| streams[bucket] - anyway[bucket] / f64::from(MILLION));
+        let (additional, buckets) = (added.iter().sum::<f64>(), BUCKETS as f64);
+        let weight = sum(Count::HeldOutWeight) / f64::from(MILLION) / held_out.placements.max(1.0);
+        Self {
+            campaigns: 1.0,
+            promoted: Group { placements: sum(Count::Placements), streams: sum(Count::Streams) },
+            held_out,
+            micros: sum(Count::Micros),
+            additional,
+            independent_variance: weight * (weight + 1.0) * held_out.placements * held_out.adjusted_rate(),
+            // The mean comes from the same buckets, which shrinks their deviations.
+            deviations: added.map(|added| (added - additional / buckets) / (1.0 - 1.0 / buckets).sqrt()),
             ..Self::default()
         }
     }

@@ -19,7 +19,7 @@
 //! | arm | | 2 |
 //! | track: low bits of its hash | | 5 |
 //! | time of issue, UTC seconds | | 4 |
-//! | flags: 1 for a hold-out, 2 if the request set its own hold time, 4 if it counts for lift | | 1 |
+//! | flags: 1 for a hold-out, 2 if the request set its own hold time, 4 if it counts for lift, and 8 times its [`Method`] | | 1 |
 //! | MAC: BLAKE3 keyed hash of all bytes before it, truncated | 16 | 16 |
 //! | total | 58 | 64 |
 //!
@@ -34,6 +34,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use crate::book::keys::{TRACK_MASK, campaign_key, track_key};
 use crate::{
+    lift::Method,
     limits::ALLOWANCE_TOKENS_MAX,
     packed::{Reader, Writer},
     quote::QUOTE_VERSION,
@@ -52,6 +53,7 @@ const EXPIRY_MAX_MS: u64 = (1 << 48) - 1;
 const HOLD_OUT: u64 = 1;
 const OWN_HOLD: u64 = 2;
 const MEASURED: u64 = 4;
+const METHOD_SHIFT: u32 = 3;
 
 const _: () = assert!(ALLOWANCE_TOKENS_MAX <= 1 << 16, "a sequence number has two bytes in version 2");
 
@@ -130,6 +132,8 @@ pub struct Origin {
     pub own_hold: bool,
     /// Whether the token counts for lift.
     pub measured: bool,
+    /// How it counts for lift.
+    pub method: Method,
 }
 
 impl TokenFields {
@@ -228,10 +232,21 @@ impl TokenKeys {
         token.put(4, fields.number).put(sequence_bytes, fields.sequence).put(8, fields.listener);
         match fields.details {
             TokenDetails::V1 { surface, expiry_ms } => token.put(2, surface).put(6, expiry_ms.min(EXPIRY_MAX_MS)),
-            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured }) => {
+            TokenDetails::V2(Origin {
+                surface,
+                market,
+                arm,
+                track,
+                issued_s,
+                hold_out,
+                own_hold,
+                measured,
+                method,
+            }) => {
                 let flags = (u64::from(hold_out) * HOLD_OUT)
                     | (u64::from(own_hold) * OWN_HOLD)
-                    | (u64::from(measured) * MEASURED);
+                    | (u64::from(measured) * MEASURED)
+                    | (method.to_bits() << METHOD_SHIFT);
                 token.put(2, surface).bytes(&market).put(2, arm).put(5, track).put(4, issued_s).put(1, flags)
             }
         };
@@ -269,7 +284,8 @@ impl TokenKeys {
             let (market, arm) = ((read.take(2) as u16).to_be_bytes(), read.take(2) as u16);
             let (track, issued_s, flags) = (read.take(5), read.take(4) as u32, read.take(1));
             let [hold_out, own_hold, measured] = [HOLD_OUT, OWN_HOLD, MEASURED].map(|flag| flags & flag != 0);
-            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured })
+            let method = Method::from_bits(flags >> METHOD_SHIFT);
+            TokenDetails::V2(Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method })
         };
         Ok(TokenFields { campaign, incarnation, number, sequence, listener, details })
     }

@@ -10,12 +10,14 @@ use andante_api::v1::{self, ClaimResult, Offer, score_service_client::ScoreServi
 
 /// How [`Client::claim_offers`] claims. The default is an ordinary claim. To measure lift, start from
 /// [`HoldOut::claim_options`](super::HoldOut::claim_options).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ClaimOptions {
     /// Claims for a hold-out group, whose listeners do not get the promotion. The tokens never bill.
     pub hold_out: bool,
     /// Says that this listener could have been held out, so that the placements count for lift. `hold_out` implies it.
     pub measures_lift: bool,
+    /// The share of listeners that you hold out, at least 0 and below 1. Give it for both groups. 0 states no share.
+    pub hold_out_share: f64,
     /// An earlier expiry for the tokens, from one second to one hour. `None` means each campaign's own hold time.
     pub hold: Option<Duration>,
     /// The number of tracks in the slate. The claim then places at most the cluster's promoted share of them. 0 sets no
@@ -25,10 +27,13 @@ pub struct ClaimOptions {
     pub promoted_recently: u32,
 }
 
+// A valid share is never NaN.
+impl Eq for ClaimOptions {}
+
 impl ClaimOptions {
     /// A claim for a hold-out group.
     pub const HOLD_OUT: Self =
-        Self { hold_out: true, measures_lift: true, hold: None, slate_size: 0, promoted_recently: 0 };
+        Self { hold_out: true, measures_lift: true, hold_out_share: 0.0, hold: None, slate_size: 0, promoted_recently: 0 };
 }
 
 impl Client {
@@ -66,11 +71,12 @@ impl Client {
         // A hold below one millisecond must not become 0, which means the campaign's own hold time.
         let hold_ms = options.hold.map_or(0, |hold| u64::try_from(hold.as_millis()).unwrap_or(u64::MAX).max(1));
         let quotes = offers.iter().map(|offer| offer.quote.clone()).collect();
-        let ClaimOptions { hold_out, measures_lift, slate_size, promoted_recently, .. } = options;
+        let ClaimOptions { hold_out, measures_lift, hold_out_share, slate_size, promoted_recently, .. } = options;
         let request = v1::ClaimRequest {
             quotes,
             hold_out,
             measures_lift,
+            hold_out_share,
             hold_ms,
             slate_size,
             promoted_recently,

@@ -53,7 +53,7 @@ impl HoldOut {
     /// The options for every claim of this listener. With a share above 0, the claims of both groups count for lift.
     pub fn claim_options(&self, listener_id: &str) -> ClaimOptions {
         let (hold_out, measures_lift) = (self.contains(listener_id), self.share > 0.0);
-        ClaimOptions { hold_out, measures_lift, ..ClaimOptions::default() }
+        ClaimOptions { hold_out, measures_lift, hold_out_share: self.share, ..ClaimOptions::default() }
     }
 }
 

@@ -48,6 +48,9 @@
 //!   this level.
 //! - **5** This level is not released yet, so its content may still change. The replicas of a shard compare their digests.
 //!   The directory holds the settings that limit what promotion costs listeners ([`ALLOCATION`]).
+//!   - Lift by share ([`LIFT_BY_SHARE`]): a measured token names its claim's hold-out share, and its stream counts until
+//!     its late window ends. The outcomes need no check of their own, because they take both facts from the token. A
+//!     token of level 4 keeps the rules of that level.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -58,6 +61,7 @@ use std::collections::BTreeMap;
 
 use andante_api::settings::{SETTINGS, Setting};
 use andante_campaign::{
+    lift::Method,
     pacing::Pacer,
     proto::{
         Caller, Checkpoint, Content, Delete, Kind as OutcomeKind, Outcome, OwnerCommand, SetState, Settle, Spec, State,
@@ -148,6 +152,9 @@ pub const FEED: u32 = 4;
 /// From this level on every leader can explain a campaign with a checklist.
 pub const CHECKLISTS: u32 = 4;
 
+/// From this level on lift weights streams by the hold-out share, and counts late plays in both groups.
+pub const LIFT_BY_SHARE: u32 = 5;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -172,6 +179,11 @@ pub fn outcome(level: u32, mut outcome: Outcome) -> Outcome {
         }
     }
     outcome
+}
+
+/// How the measured token with this allowance and sequence number counts for lift in a cluster of this level.
+pub fn lift_method(level: u32, hold_out_share: f64, number: u32, sequence: u32) -> Method {
+    if level >= LIFT_BY_SHARE { Method::new(hold_out_share, number, sequence) } else { Method::default() }
 }
 
 /// The command for outcomes in a cluster of this level. `surfaces` has the names of the surfaces, from number 1 on.
@@ -323,6 +335,13 @@ mod tests {
         for (level, last) in [(3, false), (4, true)] {
             assert_eq!(outcome(level, report), Outcome { last, ..report });
         }
+    }
+
+    #[test]
+    fn only_tokens_of_level_5_name_their_hold_out_share_and_count_late_plays() {
+        let methods = [(4, 0.1), (5, 0.0), (5, 0.1)].map(|(level, share)| lift_method(level, share, 1, 0));
+        let meanings = methods.map(|method| (method.measures_late(), method.hold_out_ppm()));
+        assert_eq!(meanings, [(false, 0), (true, 0), (true, 100_000)]);
     }
 
     #[test]

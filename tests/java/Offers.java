@@ -170,6 +170,7 @@ final class Offers {
                 // Anna's point is 0.59.
                 Ranking ranking = node.client.promote(REQUEST, 2, new HoldOut(isHeldOut ? .6 : .5), DEADLINE, DEADLINE);
                 ClaimRequest.Builder claim = ClaimRequest.newBuilder().addAllQuotes(tokens("dc")).setSlateSize(2);
+                claim.setHoldOutShare(isHeldOut ? .6 : .5);
                 Retries.check(node.claims, List.of(claim.setMeasuresLift(true).setHoldOut(isHeldOut).build()));
                 Retries.check(order(ranking), isHeldOut ? "abCde" : "Cabde");
                 Retries.check(ranking.heldOut(), isHeldOut ? List.of(result.getPlacement()) : List.of());

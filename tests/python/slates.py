@@ -254,7 +254,7 @@ class Promote(Blocking):
             result = placed("c", held_out)
             client, requests = self.serve(ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[result]))
             slate = client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out_salt=salt, **OPTIONS)
-            claim = ClaimRequest(quotes=[b"c"], slate_size=2, hold_out=held_out, measures_lift=True)
+            claim = ClaimRequest(quotes=[b"c"], slate_size=2, hold_out=held_out, measures_lift=True, hold_out_share=0.6)
             self.assertEqual((requests[1], slate.tracks), (claim, expected))
             self.assertEqual(slate.held_out if held_out else slate.placements, {"c": result.placement})
         with self.assertRaisesRegex(ValueError, "either hold_out_share or hold_out"):

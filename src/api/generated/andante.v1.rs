@@ -938,15 +938,16 @@ pub struct GetLiftRequest {
     #[prost(string, tag = "2")]
     pub owner: ::prost::alloc::string::String,
 }
-/// The response of GetLift. Only placements that were claimed with `measures_lift` or `hold_out` count. Each campaign is
-/// compared with its own hold-outs, and the results are added up.
+/// The response of GetLift. Only placements that were claimed with `hold_out_share`, `measures_lift` or `hold_out` count.
+/// Each campaign is compared with its own hold-outs, and the results are added up.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetLiftResponse {
     /// The cluster's currency. It is empty if the operator has not named one.
     #[prost(string, tag = "1")]
     pub currency: ::prost::alloc::string::String,
-    /// The number of campaigns that are included. Each has at least two listeners in both groups.
+    /// The number of campaigns that are included. Each has claims with `hold_out_share`, or at least two listeners in both
+    /// groups.
     #[prost(uint64, tag = "2")]
     pub campaigns: u64,
     /// The number of campaigns that were left out, because they lack listeners in one of the groups.
@@ -959,7 +960,7 @@ pub struct GetLiftResponse {
     /// The placements of listeners who were held out.
     #[prost(message, optional, tag = "5")]
     pub held_out: ::core::option::Option<LiftGroup>,
-    /// The money that the promoted placements billed within their hold time, in micros.
+    /// The money that the promoted placements billed, in micros. Reversals are not subtracted.
     #[prost(uint64, tag = "6")]
     pub spent_micros: u64,
     /// The estimate. It is unset if there is not enough data yet.
@@ -979,7 +980,7 @@ pub struct LiftGroup {
     /// The number of claimed placements.
     #[prost(uint64, tag = "1")]
     pub placements: u64,
-    /// The number of those that became a stream. Late plays are left out in both groups.
+    /// The number of those that became a stream. Late plays count in both groups, whether or not they bill.
     #[prost(uint64, tag = "2")]
     pub streams: u64,
 }
@@ -7398,7 +7399,7 @@ pub struct CampaignDecision {
     pub relevance_needed: f64,
 }
 /// The offers that the caller has chosen.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClaimRequest {
     /// Required. The quotes of 1 to 500 offers, exactly as Score returned them. They may come from different responses.
     /// A quote that is listed more than once gets the same result each time, with the same token.
@@ -7428,6 +7429,11 @@ pub struct ClaimRequest {
     /// hold-outs. Earlier quotes go first.
     #[prost(uint32, tag = "7")]
     pub promoted_recently: u32,
+    /// The share of listeners that the caller holds out, below 1, such as 0.1 for 10 %. Send it for both groups. GetLift
+    /// then stays right if the share changes, and if a listener is held out for the same track several times. A share above
+    /// 0 implies `measures_lift`. It has no other effect before feature level 5.
+    #[prost(double, tag = "8")]
+    pub hold_out_share: f64,
 }
 /// The response of Claim.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -48,6 +48,8 @@ pub struct Allowance {
     cancelled: Bitmap,
     /// The tokens that have been counted as placements for lift.
     measured: Bitmap,
+    /// The tokens with `measures_late` whose stream has been counted for lift.
+    measured_streams: Bitmap,
     notes: [Bitmap; Note::COUNT],
     /// The book's generation of changes in which it changed last; not part of the state.
     pub(super) dirty_in: u64,
@@ -131,6 +133,7 @@ impl Allowance {
             finished: Bitmap::default(),
             cancelled: Bitmap::default(),
             measured: Bitmap::default(),
+            measured_streams: Bitmap::default(),
             notes: Default::default(),
             dirty_in: 0,
         }
@@ -239,6 +242,11 @@ impl Allowance {
         self.measured.set(sequence)
     }
 
+    /// Counts a token's stream for lift. Returns false if it has been counted before.
+    pub(super) fn measure_stream(&mut self, sequence: u32) -> bool {
+        self.measured_streams.set(sequence)
+    }
+
     /// Its terms and the fates of its tokens, for the rest of its late window. `min_stream_ms` is the campaign's.
     pub(super) fn remembered(&self, min_stream_ms: u64) -> Remembered {
         let Day { number: day, ends_ms } = self.first_day();
@@ -251,6 +259,7 @@ impl Allowance {
             next_day_ms: if self.issue_until_ms >= ends_ms { ends_ms } else { 0 },
             until_s: (self.promised_until_ms() + self.late_window_ms).div_ceil(1_000),
             states: vec![0; self.n.div_ceil(4) as usize],
+            measured_streams: self.measured_streams.clone(),
         };
         (0..self.n).for_each(|sequence| remembered.set_fate(sequence, self.fate(sequence)));
         remembered
@@ -293,7 +302,9 @@ impl Allowance {
     }
 
     fn bitmaps(&self) -> impl Iterator<Item = &Bitmap> {
-        [&self.settled, &self.released, &self.finished, &self.cancelled, &self.measured].into_iter().chain(&self.notes)
+        [&self.settled, &self.released, &self.finished, &self.cancelled, &self.measured, &self.measured_streams]
+            .into_iter()
+            .chain(&self.notes)
     }
 
     /// Its record, which replies carry too.
@@ -323,6 +334,7 @@ impl Allowance {
             late_window_ms: self.late_window_ms,
             cancelled: self.cancelled.as_bytes().to_vec(),
             measured: self.measured.as_bytes().to_vec(),
+            measured_streams: self.measured_streams.as_bytes().to_vec(),
         }
     }
 
@@ -352,6 +364,7 @@ impl Allowance {
             finished: Bitmap::from_bytes(record.finished),
             cancelled: Bitmap::from_bytes(record.cancelled),
             measured: Bitmap::from_bytes(record.measured),
+            measured_streams: Bitmap::from_bytes(record.measured_streams),
             notes: [record.impressions, record.streams, record.short_streams, record.skips, record.saves]
                 .map(Bitmap::from_bytes),
             dirty_in: 0,
@@ -494,6 +507,7 @@ mod tests {
             proto::Allowance { holder: None, ..good.clone() },
             proto::Allowance { settled: vec![1], released: vec![1], ..good.clone() },
             proto::Allowance { saves: vec![0, 1], ..good.clone() },
+            proto::Allowance { measured_streams: vec![0, 1], ..good.clone() },
             proto::Allowance { finished: vec![1], ..good.clone() },
             proto::Allowance { settled: vec![255], ..good.clone() },
             proto::Allowance { number: 0, ..good.clone() },

@@ -4,19 +4,21 @@
 //! 2. `decide` returns the status, and one `change` that describes all effects. It is a pure function.
 //! 3. `record` enters that change in the token, the ledger, the history, the lift and the feed.
 //!
-//! `facts` first splits an outcome into what it states. This is a hot path, so memory is seldom allocated.
+//! `facts` first splits an outcome into what it states, and `measure` counts its placement and its stream for lift. This
+//! is a hot path, so memory is seldom allocated.
 
 mod change;
 mod decide;
 mod facts;
 mod find;
+mod measure;
 mod record;
 
-use std::{cmp, collections::BTreeMap, sync::Arc};
+use std::{cmp, collections::BTreeMap};
 
 use self::facts::{Fact, facts};
 use crate::{
-    book::{Book, apply::refused, history::buckets::Count, limits::OUTCOMES_PER_COMMAND_MAX},
+    book::{Book, apply::refused, limits::OUTCOMES_PER_COMMAND_MAX},
     proto::{Kind, Outcome, OutcomeStatus, Refusal, Reply, Reverse, Settle},
 };
 
@@ -85,10 +87,14 @@ impl Book {
 
     /// Applies each fact of an outcome, and returns the status that matters most.
     fn settle_outcome(&mut self, outcome: &Outcome, rules: &Rules<'_>, amounts: &mut Vec<u64>) -> OutcomeStatus {
+        let (first, further) = facts(outcome);
         if outcome.measured {
             let is_new = self.count_placement(outcome, rules.now_ms);
             if outcome.kind() == Kind::Claimed {
                 return if is_new { OutcomeStatus::Recorded } else { OutcomeStatus::Duplicate };
+            }
+            if outcome.measures_late && (first == Fact::Stream || further.contains(&Some(Fact::Stream))) {
+                self.count_stream(outcome, rules.now_ms);
             }
         }
         let rank = |status: &OutcomeStatus| match status {
@@ -102,7 +108,6 @@ impl Book {
             OutcomeStatus::ClosedUnknown => 0,
             _ => 2,
         };
-        let (first, further) = facts(outcome);
         let mut status = self.apply_fact(outcome, first, rules, amounts);
         for fact in further.into_iter().flatten() {
             status = cmp::max_by_key(status, self.apply_fact(outcome, fact, rules, amounts), rank);
@@ -129,20 +134,5 @@ impl Book {
             }
             Err(unchanged) => unchanged,
         }
-    }
-
-    /// Counts a token as a placement for lift, unless that was done before. Returns whether it was counted now.
-    fn count_placement(&mut self, outcome: &Outcome, now_ms: u64) -> bool {
-        let Outcome { number, sequence, listener, hold_out, .. } = *outcome;
-        let Some(at) = self.position(outcome.campaign, outcome.incarnation) else { return false };
-        let state = self.state_mut(at);
-        let allowance = state.open.get_mut(&number).or_else(|| state.closed.get_mut(&number));
-        let is_new =
-            allowance.is_some_and(|allowance| sequence < allowance.n && Arc::make_mut(allowance).measure(sequence));
-        if is_new {
-            self.mark_allowance(at, number);
-            self.record_lift(at, listener, if hold_out { Count::HeldOut } else { Count::Placements }, 1, now_ms);
-        }
-        is_new
     }
 }

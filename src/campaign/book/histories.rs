@@ -18,7 +18,7 @@ use crate::{
         keys::{TRACK_MASK, campaign_key, track_key},
         limits::{CHANGE_LOG_BYTES_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
     },
-    proto::{Caller, Campaign, Change, ChangeLog, FieldChange, PastHistory, Plan, RecentHistory, Spec, State},
+    proto::{Caller, Campaign, Change, ChangeLog, FieldChange, Outcome, PastHistory, Plan, RecentHistory, Spec, State},
 };
 
 /// The history of a campaign at one moment, not yet decoded. Cloning it copies only references.
@@ -141,13 +141,13 @@ impl Book {
     }
 
     /// Raises one of the counts for lift. The history must have every outcome that the campaign's counters contain.
-    pub(super) fn record_lift(&mut self, at: u32, listener: u64, count: Count, amount: u64, now_ms: u64) {
+    pub(super) fn record_lift(&mut self, at: u32, outcome: &Outcome, count: Count, amount: u64, now_ms: u64) {
         let id = self.state(at).id();
         if self.archive.recent_mut(id).is_none() {
             let state = self.state(at).clone();
             self.begin_history(&state, state.tally(), now_ms);
         }
-        self.archive.recent_mut(id).expect("the history has begun").measure(listener, count, amount);
+        self.archive.recent_mut(id).expect("the history has begun").buckets.add(outcome, count, amount);
     }
 
     /// Begins a campaign's history with this opening row, unless it has one.

@@ -23,6 +23,7 @@ use andante_machine::mutant;
 
 pub use self::rows::{Dimension, Tally};
 use self::{
+    buckets::Buckets,
     recent::Recent,
     rows::{OTHER, RowKey, Rows},
 };
@@ -135,8 +136,8 @@ impl History {
         tracks.map(|track| (track_key(track) & TRACK_MASK, track.as_str())).collect()
     }
 
-    /// The counts of its [`buckets`]. They are empty until a placement has been measured.
-    pub(crate) fn buckets(&self) -> &[u64] {
+    /// The counts for lift.
+    pub(crate) fn buckets(&self) -> &Buckets {
         &self.recent.buckets
     }
 

@@ -40,6 +40,19 @@ impl Found {
     pub(super) fn set_fate(&mut self, sequence: u32, fate: Fate, archive: &mut Archive) {
         assert!(fate.follows(self.allowance().fate(sequence)), "a token settles once and is reversed once");
         self.allowances[self.position].set_fate(sequence, fate);
+        self.write(archive);
+    }
+
+    /// Counts a token's stream for lift. Returns false if it has been counted before.
+    pub(super) fn measure_stream(&mut self, sequence: u32, archive: &mut Archive) -> bool {
+        let is_new = self.allowances[self.position].measured_streams.set(sequence);
+        if is_new {
+            self.write(archive);
+        }
+        is_new
+    }
+
+    fn write(&self, archive: &mut Archive) {
         archive.write(self.key, &Tail::of(&self.allowances).encode_to_vec());
     }
 }

@@ -523,6 +523,13 @@ pub struct Outcome {
     /// Whether the token counts for lift. Feature level 4.
     #[prost(bool, tag = "17")]
     pub measured: bool,
+    /// Whether the stream of a measured token counts for lift for as long as the book knows the token, whether or not it
+    /// bills. The money of a late billing then counts too. Feature level 5.
+    #[prost(bool, tag = "18")]
+    pub measures_late: bool,
+    /// The share of listeners that the claim of a measured token said are held out, in millionths, or 0. Feature level 5.
+    #[prost(uint32, tag = "19")]
+    pub hold_out_ppm: u32,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -908,6 +915,10 @@ pub struct RecentHistory {
     /// The counts for lift. It is empty, or it has five counts for each of 20 buckets of listeners.
     #[prost(uint64, repeated, tag = "5")]
     pub buckets: ::prost::alloc::vec::Vec<u64>,
+    /// The same for outcomes with `hold_out_ppm`, which `buckets` leaves out. Each bucket has two more counts: the weights
+    /// of its hold-outs and of their streams, in millionths. Feature level 5.
+    #[prost(uint64, repeated, tag = "6")]
+    pub weighted_buckets: ::prost::alloc::vec::Vec<u64>,
 }
 /// The part of a campaign's history that changes at most a few times an hour. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1145,6 +1156,9 @@ pub struct Allowance {
     /// The tokens that have been counted as placements for lift. Feature level 4.
     #[prost(bytes = "vec", tag = "23")]
     pub measured: ::prost::alloc::vec::Vec<u8>,
+    /// The tokens with `measures_late` whose stream has been counted for lift. Feature level 5.
+    #[prost(bytes = "vec", tag = "24")]
+    pub measured_streams: ::prost::alloc::vec::Vec<u8>,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
 /// same upper 12 bits. From feature level 4 on, there are also overflow groups, whose number is 4,096 plus the upper 15
@@ -1238,6 +1252,9 @@ pub struct Tail {
     /// Two bits for each token: 0 for unused, 1 for billed, 2 for void and 3 for reversed. Each allowance begins a new byte.
     #[prost(bytes = "vec", tag = "2")]
     pub states: ::prost::alloc::vec::Vec<u8>,
+    /// The `measured_streams` of each allowance. The list is empty if all of them are. Feature level 5.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub measured_streams: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The plays of a shard's campaigns with a late window, in thousandths. Time is divided into periods of six hours, and
 /// older plays fade. Feature level 4.

@@ -22,6 +22,7 @@ const ORIGIN: Origin = Origin {
     hold_out: true,
     own_hold: false,
     measured: false,
+    method: Method::from_bits(0),
 };
 
 const FIELDS_V2: TokenFields = TokenFields { sequence: 0x3132, details: TokenDetails::V2(ORIGIN), ..FIELDS };
@@ -79,8 +80,9 @@ proptest! {
     fn every_field_of_version_2_comes_back(
         (campaign, incarnation, number, sequence, listener) in any::<(u64, u32, u32, u16, u64)>(),
         (surface, market, arm, track, issued_s, [hold_out, own_hold, measured]) in any::<(u16, [u8; 2], u16, u64, u32, [bool; 3])>(),
+        method in (0..32_u64).prop_map(Method::from_bits),
     ) {
-        let origin = Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured };
+        let origin = Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method };
         let details = TokenDetails::V2(origin);
         let fields = TokenFields { campaign, incarnation, number, sequence: sequence.into(), listener, details };
         let details = TokenDetails::V2(Origin { track: track & TRACK_MASK, ..origin });

@@ -51,6 +51,10 @@ pub(crate) struct Args {
     /// could have been one of them. --hold-out implies it.
     #[arg(long)]
     measures_lift: bool,
+    /// The share of listeners that you hold out, such as 0.1. Give it for both groups, so that `andante lift` stays right
+    /// with repeated hold-outs and after a change of the share. It implies --measures-lift.
+    #[arg(long, value_name = "SHARE")]
+    hold_out_share: Option<f64>,
     /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. Default: each
     /// campaign's hold time.
     #[arg(long = "hold", visible_alias = "hold-ms", value_parser = typed::milliseconds)]
@@ -83,6 +87,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         quotes: quoted.iter().map(|quoted| quoted.quote.clone()).collect(),
         hold_out: args.hold_out,
         measures_lift: args.measures_lift,
+        hold_out_share: args.hold_out_share.unwrap_or(0.0),
         hold_ms: args.hold_ms.unwrap_or(0),
         slate_size: args.slate_size.unwrap_or(0),
         promoted_recently: args.promoted_recently.unwrap_or(0),

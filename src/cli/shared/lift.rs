@@ -4,8 +4,8 @@ use super::look::{counted, money, percent};
 use andante_api::v1::{GetLiftResponse, LiftEstimate, LiftGroup};
 
 pub(crate) const HOW_TO_START: &str = "To measure lift, ask the ranker's team to hold out a share of the listeners, such as 10 %. \
-                            The ranker claims their offers with `hold_out`, and those of all other listeners with \
-                            `measures_lift`.";
+                            The ranker states that share as `hold_out_share` in every claim, and also sets `hold_out` \
+                            for those listeners.";
 const TOO_FEW_LISTENERS: &str = "A campaign counts only once it has several promoted and several held-out listeners.";
 
 /// The parts of a lift report, which the command and the console lay out in their own ways.

@@ -60,7 +60,8 @@ async fn both_groups_make_the_same_claim_and_only_one_gets_the_lift() {
             client(&[&node]).promote(&RankRequest { listener_id, ..candidates() }, 2, &hold_out).await.unwrap();
 
         let quotes = vec!["c".into(), "d".into()];
-        let claim = ClaimRequest { quotes, slate_size: 2, measures_lift: true, ..Default::default() };
+        let claim =
+            ClaimRequest { quotes, slate_size: 2, measures_lift: true, hold_out_share: 0.5, ..Default::default() };
         assert_eq!(node.seen(|seen| seen.claims.clone()), [ClaimRequest { hold_out: is_held_out, ..claim }]);
         assert_eq!(order(&ranking), expected_order);
         let hold_outs: String = ranking.held_out().map(|placement| placement.track_id.as_str()).collect();

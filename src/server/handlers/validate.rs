@@ -151,6 +151,12 @@ pub(crate) fn claim(request: &v1::ClaimRequest) -> Result<(), Vec<FieldViolation
         || "quotes".into(),
         || format!("must have 1 to {QUOTES_MAX} entries, but has {count}"),
     );
+    let share = request.hold_out_share;
+    bad.check(
+        (0.0..1.0).contains(&share),
+        || "hold_out_share".into(),
+        || format!("must be at least 0 and below 1, such as 0.1 for 10 %, but is {share}"),
+    );
     check_hold(&mut bad, request.hold_ms);
     bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.finish()
@@ -398,6 +404,15 @@ mod tests {
         assert_eq!([0, 1, 500, 501].map(|n| fields(claim(&of(n))).concat()), ["quotes", "", "", "quotes"]);
         let request = v1::ClaimRequest { hold_ms: 999, request_id: "x".repeat(65), ..of(1) };
         assert_eq!(fields(claim(&request)), ["hold_ms", "request_id"]);
+    }
+
+    #[test]
+    fn a_hold_out_share_is_at_least_0_and_below_1() {
+        let of = |hold_out_share| v1::ClaimRequest { quotes: vec![Vec::new()], hold_out_share, ..Default::default() };
+        assert_eq!([0.0, 0.999].map(|share| fields(claim(&of(share))).len()), [0, 0]);
+        for share in [-0.1, 1.0, 10.0, f64::NAN] {
+            assert_eq!(fields(claim(&of(share))), ["hold_out_share"], "{share}");
+        }
     }
 
     #[test]

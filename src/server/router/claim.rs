@@ -13,11 +13,13 @@ use tokio::time::{Duration, Instant};
 use super::{Router, mint::Token};
 use crate::{
     cell::{Cell, ClaimRefused, WaitingClaim, track_key},
+    feature,
     peer::v1 as peer,
 };
 use andante_api::v1::{self, ClaimStatus};
 use andante_campaign::{
     guardrails::{listener_room, slate_placements},
+    lift::Method,
     proto::{Kind, Outcome},
     quote::{Quote, QuoteError, cluster_tag},
     score::Intent,
@@ -38,6 +40,7 @@ struct Terms {
     hold_out: bool,
     /// Whether the placements count for lift.
     measured: bool,
+    hold_out_share: f64,
     hold_ms: u64,
 }
 
@@ -52,7 +55,8 @@ impl Router {
     pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
         let terms = Terms {
             hold_out: request.hold_out,
-            measured: request.hold_out || request.measures_lift,
+            measured: request.hold_out || request.measures_lift || request.hold_out_share > 0.0,
+            hold_out_share: request.hold_out_share,
             hold_ms: request.hold_ms,
         };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
@@ -143,6 +147,7 @@ impl Router {
         let terms = Terms {
             hold_out: request.hold_out,
             measured: request.hold_out || request.measures_lift,
+            hold_out_share: request.hold_out_share,
             hold_ms: request.hold_ms,
         };
         let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, terms);
@@ -193,6 +198,11 @@ impl Router {
                 .is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me, query.now_ms))
         };
         let taken = cell.claim(&query, quote.revision, awaits_allowance)?;
+        let method = if terms.measured {
+            feature::lift_method(self.feature_level(), terms.hold_out_share, taken.number, taken.sequence)
+        } else {
+            Method::default()
+        };
         if terms.measured
             && let Some(proposer) = self.proposer(shard.id)
         {
@@ -205,6 +215,8 @@ impl Router {
                 listener: quote.listener,
                 hold_out: terms.hold_out,
                 measured: true,
+                measures_late: method.measures_late(),
+                hold_out_ppm: method.hold_out_ppm(),
                 track: track & TRACK_MASK,
                 surface: surface.into(),
                 market: u16::from_be_bytes(quote.market).into(),
@@ -214,8 +226,15 @@ impl Router {
             };
             proposer.post(vec![claimed], Instant::now() + POST_TIMEOUT);
         }
-        let origin =
-            Origin { surface, arm, track, hold_out: terms.hold_out, measured: terms.measured, ..Origin::default() };
+        let origin = Origin {
+            surface,
+            arm,
+            track,
+            hold_out: terms.hold_out,
+            measured: terms.measured,
+            method,
+            ..Origin::default()
+        };
         Ok((self.mint(&query, &cell, taken, origin, terms.hold_ms), String::from(&*cell.view().settings.name)))
     }
 
@@ -230,7 +249,8 @@ impl Router {
         let call = peer::TakeRequest {
             quotes: quotes.iter().map(|(position, _)| request.quotes[*position].clone()).collect(),
             hold_out: request.hold_out,
-            measures_lift: request.measures_lift,
+            measures_lift: request.measures_lift || request.hold_out_share > 0.0,
+            hold_out_share: request.hold_out_share,
             hold_ms: request.hold_ms,
             ..peer::TakeRequest::default()
         };

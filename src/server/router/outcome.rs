@@ -114,6 +114,8 @@ pub(super) fn outcome_of(token: &TokenFields) -> proto::Outcome {
         issued_s: origin.issued_s,
         on_time_only: origin.own_hold,
         measured: origin.measured,
+        measures_late: origin.method.measures_late(),
+        hold_out_ppm: origin.method.hold_out_ppm(),
         ..proto::Outcome::default()
     }
 }

@@ -342,6 +342,39 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_share_that_a_claim_states_weights_its_stream_on_every_node() {
+    let trio = Trio::with(1, Settings::default()).await;
+    let api = trio.serve(0).await;
+    let client = client(api.addr);
+    let eager = v1::CampaignSpec { budget_micros: 1 << 40, ..spec("a") };
+    client
+        .create_campaign(v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(eager) })
+        .await
+        .expect("creates");
+    let deadline = Instant::now() + TIMEOUT;
+    for number in 0..200 {
+        let (router, hold_out) = (trio.node(number % 3).router(), number % 2 == 1);
+        let request = v1::ScoreRequest { offers: true, listener_id: format!("l-{number}"), ..request("a", 0) };
+        let token = loop {
+            assert!(Instant::now() < deadline, "there was no placement");
+            let Some(offer) = router.score(&request, deadline).await.offers.pop() else {
+                tokio::task::yield_now().await;
+                continue;
+            };
+            let claim =
+                v1::ClaimRequest { quotes: vec![offer.quote], hold_out, hold_out_share: 0.8, ..Default::default() };
+            if let Some(placement) = router.claim(&claim, deadline).await.remove(0).placement {
+                break placement.token;
+            }
+        };
+        client.report(streamed(&token).events).await.expect("reports");
+    }
+    // Each of the 100 held-out streams stands for a quarter of a promoted one.
+    let lift = client.lift(v1::GetLiftRequest { campaign: "a".into(), ..Default::default() }).await.expect("answers");
+    assert_eq!(lift.estimate.map(|estimate| estimate.additional_streams), Some(75.0), "{lift:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_requests_of_one_listener_have_different_ids_on_different_nodes() {
     let trio = Trio::with(1, Settings::default()).await;
     let api = trio.serve(0).await;

@@ -161,7 +161,9 @@ fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rule
     let outweighs = |note: Note| rules.one_play && counted == Some(Note::Stream) && marks.has(note);
     let (is_billed, streams) =
         (status == Status::Billed, if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams });
-    let lift = [(note == Some(Note::Stream)).then_some(streams), is_billed.then_some(Count::Micros)];
+    // With `measures_late`, the stream has been counted already.
+    let counts_stream = note == Some(Note::Stream) && !outcome.measures_late;
+    let lift = [counts_stream.then_some(streams), is_billed.then_some(Count::Micros)];
     Change {
         status,
         mark: Some(mark),
@@ -226,6 +228,7 @@ fn late(token: &Token, outcome: &Outcome, action: Action, can_fund: impl FnOnce(
         money: Money::BillFree,
         added: [Counter::Billed, Counter::BilledLate, Counter::Note(note)].map(Some),
         taken_back: [Some(Counter::Expired), None],
+        lift: [(outcome.measured && outcome.measures_late).then_some(Count::Micros), None],
         teaches_lateness: true,
         row: (!mutant!(FeedSkipsLate)).then_some((FeedEvent::BilledLate, Some(note))),
         ..new_fate(Status::BilledLate, Fate::Billed)

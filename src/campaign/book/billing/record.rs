@@ -50,7 +50,7 @@ impl Book {
         }
         for count in change.lift.into_iter().flatten() {
             let amount = if count == Count::Micros { token.price_micros } else { 1 };
-            self.record_lift(at, outcome.listener, count, amount, now_ms);
+            self.record_lift(at, outcome, count, amount, now_ms);
         }
         if let Some((event, note)) = change.row {
             let Token { price_micros, issued_ms, day, .. } = *token;

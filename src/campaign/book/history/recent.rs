@@ -5,7 +5,7 @@ use andante_machine::mutant;
 use crate::{
     book::{
         history::{
-            buckets::{BUCKETS, COUNTS, Count},
+            buckets::Buckets,
             rows::{Dimension, OTHER, OWNERS_MAX, RowKey, Rows, Tally},
         },
         keys::TRACK_MASK,
@@ -43,8 +43,8 @@ pub(crate) struct Recent {
     pub(crate) owners: Vec<String>,
     pub(crate) surfaces: Vec<String>,
     pub(crate) past_until_day: u32,
-    /// The counts for lift. It is empty until a placement has been measured.
-    pub(crate) buckets: Vec<u64>,
+    /// The counts for lift.
+    pub(crate) buckets: Buckets,
 }
 
 impl Recent {
@@ -75,13 +75,6 @@ impl Recent {
         older
     }
 
-    /// Raises one of the counts for lift in a listener's bucket.
-    pub(crate) fn measure(&mut self, listener: u64, count: Count, amount: u64) {
-        self.buckets.resize(BUCKETS * COUNTS, 0);
-        let count = &mut self.buckets[count.position(listener)];
-        *count = count.saturating_add(amount);
-    }
-
     #[inline]
     fn add_total(&mut self, dimension: Dimension, id: u64, rows_max: usize, tally: &Tally) {
         if !self.rows.add_to_existing(RowKey::new(dimension, id), tally) {
@@ -107,12 +100,14 @@ impl Recent {
             owners: owners.clone(),
             surfaces: surfaces.clone(),
             past_until_day: *past_until_day,
-            buckets: buckets.clone(),
+            buckets: buckets.plain.clone(),
+            weighted_buckets: buckets.weighted.clone(),
         }
     }
 
     pub(crate) fn from_proto(record: RecentHistory) -> Result<Self, String> {
-        let RecentHistory { rows, owners, surfaces, past_until_day, buckets } = record;
+        let RecentHistory { rows, owners, surfaces, past_until_day, buckets, weighted_buckets } = record;
+        let buckets = Buckets { plain: buckets, weighted: weighted_buckets };
         Ok(Self { rows: Rows::decode(&rows)?, owners, surfaces, past_until_day, buckets })
     }
 }

@@ -1,7 +1,11 @@
-//! What is remembered of an allowance during its late window: its terms, and two bits for each token.
+//! What is remembered of an allowance during its late window: its terms, and two bits for each token. A third bit
+//! says that the token's stream has been counted for lift.
 
 use crate::{
-    book::limits::{ALLOWANCE_TOKENS_MAX, MICROS_MAX},
+    book::{
+        bitmap::Bitmap,
+        limits::{ALLOWANCE_TOKENS_MAX, MICROS_MAX},
+    },
     proto::Tail,
 };
 
@@ -39,6 +43,7 @@ pub(crate) struct Remembered {
     /// The end of the late window, in seconds.
     pub(crate) until_s: u64,
     pub(crate) states: Vec<u8>,
+    pub(in crate::book) measured_streams: Bitmap,
 }
 
 impl Remembered {
@@ -73,6 +78,10 @@ impl Tail {
             tail.states.extend(&allowance.states);
             previous = terms;
         }
+        let measured_streams = allowances.iter().map(|allowance| allowance.measured_streams.as_bytes());
+        if measured_streams.clone().any(|bytes| !bytes.is_empty()) {
+            tail.measured_streams = measured_streams.map(<[u8]>::to_vec).collect();
+        }
         tail
     }
 
@@ -80,7 +89,10 @@ impl Tail {
     pub(crate) fn allowances(&self) -> Option<Vec<Remembered>> {
         let (differences, []) = self.terms.as_chunks::<TERMS>() else { return None };
         let (mut allowances, mut terms, mut states) = (Vec::new(), [0_u64; TERMS], &self.states[..]);
-        for differences in differences {
+        if ![0, differences.len()].contains(&self.measured_streams.len()) {
+            return None;
+        }
+        for (position, differences) in differences.iter().enumerate() {
             let previous_number = terms[0];
             terms.iter_mut().zip(differences).for_each(|(term, step)| *term = term.wrapping_add_signed(*step));
             let [number, n, price_micros, min_stream_ms, day, next_day_ms, until_s] = terms;
@@ -89,7 +101,21 @@ impl Tail {
                 return None;
             }
             let (number, states) = (number.try_into().ok()?, states.split_off(..n.div_ceil(4) as usize)?.to_vec());
-            allowances.push(Remembered { number, n, price_micros, min_stream_ms, day, next_day_ms, until_s, states });
+            let measured_streams = Bitmap::from_bytes(self.measured_streams.get(position).cloned().unwrap_or_default());
+            if measured_streams.end() > n {
+                return None;
+            }
+            allowances.push(Remembered {
+                number,
+                n,
+                price_micros,
+                min_stream_ms,
+                day,
+                next_day_ms,
+                until_s,
+                states,
+                measured_streams,
+            });
         }
         (states.is_empty() && !allowances.is_empty()).then_some(allowances)
     }
@@ -102,6 +128,14 @@ mod tests {
     use super::*;
 
     const FATES: [Fate; 4] = [Fate::Unused, Fate::Billed, Fate::Void, Fate::Reversed];
+
+    #[test]
+    fn measured_streams_must_belong_to_tokens() {
+        let is_sound = |measured_streams| {
+            Tail { terms: vec![1, 4, 1, 0, 0, 0, 0], states: vec![0], measured_streams }.allowances().is_some()
+        };
+        assert_eq!([vec![vec![8]], vec![vec![16]], vec![vec![8]; 2]].map(is_sound), [true, false, false]);
+    }
 
     proptest! {
         #[test]
@@ -116,7 +150,9 @@ mod tests {
                 number += step;
                 let (n, states) = (fates.len() as u32, vec![0xff; fates.len().div_ceil(4)]);
                 let (price_micros, min_stream_ms, next_day_ms, until_s) = (*price_micros, *min_stream_ms, *next_day_ms, *until_s);
-                let mut one = Remembered { number, n, price_micros, min_stream_ms, day: *step, next_day_ms, until_s, states };
+                let measured_streams = Bitmap::from_bytes(vec![*step as u8 % 3; fates.len() / 8]);
+                let mut one =
+                    Remembered { number, n, price_micros, min_stream_ms, day: *step, next_day_ms, until_s, states, measured_streams };
                 (0..).zip(fates).for_each(|(sequence, fate)| one.set_fate(sequence, FATES[*fate]));
                 prop_assert!((0..).zip(fates).all(|(sequence, fate)| one.fate(sequence) == FATES[*fate]));
                 allowances.push(one);
@@ -129,7 +165,7 @@ mod tests {
             terms in prop::collection::vec(prop_oneof![8 => 0..5_i64, 1 => any::<i64>()], 6..15),
             states in prop::collection::vec(any::<u8>(), 0..3),
         ) {
-            let tail = Tail { terms, states };
+            let tail = Tail { terms, states, measured_streams: Vec::new() };
             if let Some(allowances) = tail.allowances() {
                 prop_assert_eq!(Tail::of(&allowances), tail);
             }

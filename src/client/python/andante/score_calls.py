@@ -129,6 +129,7 @@ class ScoreCalls:
                 promoted_recently=promoted_recently,
                 hold_out=hold_out,
                 measures_lift=measures_lift,
+                hold_out_share=hold_out_share,
                 request_id=request_id,
                 deadline_s=claim_deadline_s,
             )
@@ -273,6 +274,7 @@ class ScoreCalls:
         promoted_recently: int = 0,
         hold_out: bool = False,
         measures_lift: bool = False,
+        hold_out_share: float = 0.0,
         hold: timedelta = timedelta(0),
         request_id: str = "",
         deadline_s: float = CLAIM_DEADLINE_S,
@@ -288,6 +290,7 @@ class ScoreCalls:
             promoted_recently: The listener's recent promoted tracks and hold-outs, for the cluster's `listener_cap`.
             hold_out: Claims for a hold-out group. The placements never bill, and you must not lift their tracks.
             measures_lift: Says that this listener could have been held out, so that the placements count for `lift`.
+            hold_out_share: The share of listeners that you hold out. Give it for both groups. Zero states no share.
             hold: An earlier expiry for the tokens. Zero means each campaign's own hold time.
             request_id: An id for tracing.
             deadline_s: The time for all attempts together, including the wait for a campaign's first allowance.
@@ -306,6 +309,7 @@ class ScoreCalls:
             promoted_recently=promoted_recently,
             hold_out=hold_out,
             measures_lift=measures_lift,
+            hold_out_share=hold_out_share,
             hold_ms=hold_ms,
             request_id=request_id,
         )

@@ -86,8 +86,9 @@ pub struct SilentShard {
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
 }
-/// The winners of a request with slots, or the quotes of a claim. A claim sets only `quotes`, `hold_out` and `hold_ms`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+/// The winners of a request with slots, or the quotes of a claim. A claim sets only `hold_ms`, `quotes` and the fields
+/// after it.
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TakeRequest {
     /// Hash of the listener.
     #[prost(fixed64, tag = "1")]
@@ -122,6 +123,9 @@ pub struct TakeRequest {
     /// Whether the placements count for lift. Feature level 4.
     #[prost(bool, tag = "11")]
     pub measures_lift: bool,
+    /// The hold-out share that the claim states, or 0. Feature level 5.
+    #[prost(double, tag = "12")]
+    pub hold_out_share: f64,
 }
 /// One answer per campaign or quote of the request, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -16,8 +16,15 @@ import java.util.List;
  * @param measuresLift whether this listener could have been held out, so that the placements count for lift. A hold-out
  *     always counts.
  * @param promotedRecently the listener's recent promoted tracks and hold-outs, for the cluster's {@code listener_cap}
+ * @param holdOutShare the share of listeners that you hold out. Give it for both groups. Zero states no share.
  */
-public record ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolean measuresLift, int promotedRecently) {
+public record ClaimOptions(
+        boolean holdOut,
+        Duration hold,
+        int slateSize,
+        boolean measuresLift,
+        int promotedRecently,
+        double holdOutShare) {
     /** An ordinary claim. */
     public static final ClaimOptions DEFAULT = new ClaimOptions(false, Duration.ZERO);
     /** A claim for a hold-out group. */
@@ -33,24 +40,25 @@ public record ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolea
         this(holdOut, hold, slateSize, false);
     }
 
-    /** Options for a listener without recent promoted tracks. */
+    /** Options that state no hold-out share, for a listener without recent promoted tracks. */
     public ClaimOptions(boolean holdOut, Duration hold, int slateSize, boolean measuresLift) {
-        this(holdOut, hold, slateSize, measuresLift, 0);
+        this(holdOut, hold, slateSize, measuresLift, 0, 0);
     }
 
     /** Returns these options for a listener who has recently had this many promoted tracks and hold-outs. */
     public ClaimOptions withPromotedRecently(int count) {
-        return new ClaimOptions(holdOut, hold, slateSize, measuresLift, count);
+        return new ClaimOptions(holdOut, hold, slateSize, measuresLift, count, holdOutShare);
     }
 
     /** Returns these options for a slate of this many tracks. */
     public ClaimOptions withSlateSize(int size) {
-        return new ClaimOptions(holdOut, hold, size, measuresLift, promotedRecently);
+        return new ClaimOptions(holdOut, hold, size, measuresLift, promotedRecently, holdOutShare);
     }
 
     ClaimRequest request(List<Offer> offers) {
         ClaimRequest.Builder request = ClaimRequest.newBuilder().setHoldOut(holdOut).setHoldMs(hold.toMillis());
         request.setSlateSize(slateSize).setMeasuresLift(measuresLift).setPromotedRecently(promotedRecently);
+        request.setHoldOutShare(holdOutShare);
         offers.forEach(offer -> request.addQuotes(offer.getQuote()));
         return request.build();
     }

@@ -46,7 +46,7 @@ public record HoldOut(double share, String salt) {
 
     /** Returns the options for every claim of this listener. With a share above 0, both groups count for lift. */
     public ClaimOptions claimOptions(String listenerId) {
-        return new ClaimOptions(contains(listenerId), Duration.ZERO, 0, share > 0);
+        return new ClaimOptions(contains(listenerId), Duration.ZERO, 0, share > 0, 0, share);
     }
 
     /** Maps a listener to a number from 0 up to 1. */
