@@ -56,7 +56,9 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
     }
     let (hold_out, hold_ms) = (dice.one_in(HOLD_OUT_ONE_IN), listeners::hold_ms(&client));
     let measures_lift = dice.one_in(MEASURED_ONE_IN);
-    let request = v1::ClaimRequest { quotes, hold_out, hold_ms, measures_lift, ..Default::default() };
+    // Most hold-outs state no share, so both kinds of counts come up.
+    let hold_out_share = if measures_lift { 1.0 / HOLD_OUT_ONE_IN as f64 } else { 0.0 };
+    let request = v1::ClaimRequest { quotes, hold_out, hold_ms, measures_lift, hold_out_share, ..Default::default() };
     let node = if dice.one_in(2) { node } else { client.any_node() };
     let ranker = Ranker { client: client.clone(), node, listener_id };
     if dice.chance(load.duplicated / 2.0) {
