@@ -23,14 +23,14 @@ const OWNERS: [&str; 2] = ["north", "south"];
 /// Some weeks at the latest level.
 pub(super) fn weeks(seed: u64) -> Recorder {
     let mut draw = Draw::new(seed);
-    draw.steps(4, 2_500);
+    draw.steps(5, 2_500);
     draw.recorder
 }
 
 /// A shard that begins at level 1 and is upgraded level by level.
 pub(super) fn upgraded(seed: u64) -> Recorder {
     let mut draw = Draw::new(seed);
-    (1..=4).for_each(|level| draw.steps(level, 300));
+    (1..=5).for_each(|level| draw.steps(level, 300));
     draw.recorder
 }
 
@@ -49,11 +49,11 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
     draw.recorder.apply(restore(1, &all));
     for (id, step) in [(1, &begin), (1, &begin), (2, &begin), (1, &twice), (1, &all), (1, &all), (1, &finish(99))] {
         draw.recorder.apply(restore(id, step));
-        draw.steps(4, 3);
+        draw.steps(5, 3);
     }
     for _ in 0..2 {
         draw.recorder.apply(restore(1, &finish(count)));
-        draw.steps(4, 150);
+        draw.steps(5, 150);
     }
     draw.recorder
 }
@@ -271,6 +271,9 @@ impl Draw {
                 issued_s: (self.pick(&[granted_ms, issue_until_ms]) / 1_000) as u32,
                 ..plain
             };
+            let measures_late = detailed.measured && self.level >= 5 && !self.one_in(10);
+            let hold_out_ppm = if measures_late { self.pick(&[0, 1, 100_000, 1_000_000, u32::MAX]) } else { 0 };
+            let detailed = Outcome { measures_late, hold_out_ppm, ..detailed };
             let is_version_2 = self.level >= 4 && !self.one_in(15);
             self.tokens.push(if is_version_2 { detailed } else { plain });
         }
