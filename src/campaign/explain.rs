@@ -5,12 +5,14 @@
 
 mod diagnosis;
 mod funnel;
+mod pace;
 
 use std::ops::{Index, IndexMut};
 
 pub use diagnosis::Diagnosis;
 pub(crate) use diagnosis::Money;
 pub use funnel::Funnel;
+pub use pace::Pace;
 
 /// A campaign without candidates for this long has no traffic.
 pub const NO_TRAFFIC_MS: u64 = 60_000;

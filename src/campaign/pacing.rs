@@ -5,7 +5,7 @@
 //!
 //! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds are expected to bill,
 //!   over the traffic expected until the end. So settles, closings and outages correct the plan.
-//!   A small budget is also pulled towards its plan, and throttled when it is ahead ([`plan`]).
+//!   A small budget is also pulled towards its plan, and any budget is throttled when it is ahead ([`plan`]).
 //! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
 //!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign
 //!   wins count: who wins every second one bids for twice as many. So does the share of offers that callers claim
@@ -14,7 +14,8 @@
 //! In a request with a slate, `v` is inversely proportional to the boost that the candidate needs, so the threshold is
 //! also the campaign's boost (see [`Weights::boost`]).
 //!
-//! A campaign with a daily cap has a second plan, which spreads the cap over the day. The slower plan decides.
+//! A campaign with a daily cap has a second plan, which spreads the cap over the day. The slower plan decides,
+//! unless the budget needs every remaining day's whole cap.
 //!
 //! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho`
 //! and in the size of allowances.
@@ -37,14 +38,16 @@ mod life;
 mod plan;
 mod previews;
 mod ratios;
+mod surge;
 
 pub use life::allowance_life_ms;
 
-use billable::BillableShare;
+use billable::{BillableShare, PeakShare};
 use claims::ClaimedShare;
 pub use input::{DaySpend, Holds, StepInput};
 use previews::Previews;
 use ratios::Ratios;
+use surge::Surge;
 
 /// Accepted opportunities after which older ones have a third of their weight in the share of contests won.
 const CONTESTS_MEMORY: f64 = 50.0;
@@ -102,7 +105,7 @@ pub struct Settings {
     pub boost_cap: f64,
     /// Owner's guess of the billable share.
     pub expected_billable_share: f64,
-    /// When settings or state last changed: the plan goes on from there. 0: from the flight's start.
+    /// The time of the latest change that restarted the plan. 0 means the start of the flight.
     pub plan_from_ms: u64,
     /// Money settled at that moment.
     pub plan_from_micros: u64,
@@ -227,6 +230,8 @@ pub struct Pacer {
     hunger: f32,
     quality: f64,
     late_reserve: LateReserve,
+    /// The nodes that bid for the campaign.
+    nodes: usize,
     means: Means,
     ratios: Ratios,
     contests: Contests,
@@ -234,7 +239,9 @@ pub struct Pacer {
     /// Present while previews are the only traffic.
     previews: Option<Box<Previews>>,
     share: BillableShare,
+    peak_share: PeakShare,
     traffic: Traffic,
+    surge: Surge,
     /// Money of takes over time, remembered for as long as it is reserved.
     flow: Ratio,
     /// Times between opportunities, by step, and their logarithms: one night is no reason to expect the next one.
@@ -263,13 +270,16 @@ impl Pacer {
             hunger: 0.0,
             quality: 1.0,
             late_reserve: LateReserve::default(),
+            nodes: 1,
             means: Means::default(),
             ratios: Ratios::default(),
             contests: Contests::default(),
             claims: ClaimedShare::default(),
             previews: None,
             share: BillableShare::new(settings.expected_billable_share),
+            peak_share: PeakShare::default(),
             traffic: Traffic::new(shape, settings.flight_ms(), None),
+            surge: Surge::default(),
             flow: Ratio::default(),
             gaps: Ratio::default(),
             funnel: Funnel::default(),
@@ -318,10 +328,21 @@ impl Pacer {
         self.late_reserve = reserve;
     }
 
+    /// Sets how many nodes bid for the campaign. They share the credit of its throttle.
+    pub fn set_nodes(&mut self, nodes: usize) {
+        self.nodes = nodes;
+    }
+
     /// One step: learns from what happened, plans the multiplier, and returns the weights to score with until the next
     /// one.
     pub fn step(&mut self, input: &StepInput) -> Weights {
+        self.peak_share.observe(self.share.mean(), input.now_ms, self.settings.hold_ms);
         self.share.observe(input.billed, input.unbilled);
+        if input.opportunities > 0
+            && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
+        {
+            self.surge.observe(input.opportunities, expected);
+        }
         self.traffic.observe(input.now_ms, input.opportunities);
         if self.last.now_ms > 0 {
             let elapsed_ms = input.now_ms.saturating_sub(self.last.now_ms) as f64;

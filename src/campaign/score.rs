@@ -31,14 +31,14 @@ pub struct Weights {
     pub relevance_floor: f64,
     /// The probability that a track which is held back competes for a candidate anyway.
     pub probe_chance: f64,
-    /// The limit that keeps a small budget from running ahead of its plan.
+    /// The limit that keeps a campaign from running ahead of its plan.
     pub throttle: Throttle,
 }
 
 /// Limits the offers and slots that a cell may win until the pacer publishes new weights.
 ///
-/// The pacing threshold is learned from past opportunities, so it is too low at the start of a flight. Without this limit,
-/// a budget of a few plays would be spent before the threshold has risen.
+/// The pacing threshold is learned from past opportunities, so it is too low at the start of a flight and after a surge of
+/// traffic. Without this limit, a budget could be spent before the threshold has risen.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Throttle {
     /// The time of the pacer's step, in UTC milliseconds.

@@ -32,8 +32,14 @@ impl Eq for ClaimOptions {}
 
 impl ClaimOptions {
     /// A claim for a hold-out group.
-    pub const HOLD_OUT: Self =
-        Self { hold_out: true, measures_lift: true, hold_out_share: 0.0, hold: None, slate_size: 0, promoted_recently: 0 };
+    pub const HOLD_OUT: Self = Self {
+        hold_out: true,
+        measures_lift: true,
+        hold_out_share: 0.0,
+        hold: None,
+        slate_size: 0,
+        promoted_recently: 0,
+    };
 }
 
 impl Client {

@@ -47,10 +47,12 @@
 //!   ([`LABEL_ACCESS`]). It checks for itself that maintenance, a replication factor of five and transfers of its leadership wait for
 //!   this level.
 //! - **5** This level is not released yet, so its content may still change. The replicas of a shard compare their digests.
-//!   The directory holds the settings that limit what promotion costs listeners ([`ALLOCATION`]).
+//!   The directory holds the settings that limit what promotion costs listeners ([`ALLOCATION`]). In the book:
 //!   - Lift by share ([`LIFT_BY_SHARE`]): a measured token names its claim's hold-out share, and its stream counts until
 //!     its late window ends. The outcomes need no check of their own, because they take both facts from the token. A
 //!     token of level 4 keeps the rules of that level.
+//!   - Steady plans ([`STEADY_PLANS`]): only a change of the budget, the daily cap, the start or the end restarts a plan.
+//!     Before, every change of settings or state does.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -155,6 +157,9 @@ pub const CHECKLISTS: u32 = 4;
 /// From this level on lift weights streams by the hold-out share, and counts late plays in both groups.
 pub const LIFT_BY_SHARE: u32 = 5;
 
+/// From this level on only money and dates restart a campaign's plan.
+pub const STEADY_PLANS: u32 = 5;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -211,7 +216,8 @@ pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfac
 /// The command for a change of settings in a cluster of this level.
 pub fn settings_change(level: u32, update: Update) -> Kind {
     let expected_incarnation = if level < EXACT_CHANGES { 0 } else { update.expected_incarnation };
-    Kind::Update(Update { expected_incarnation, replans: level >= PLANS, recalls: level >= RECALLS, ..update })
+    let (replans, keeps_plan) = plan_flags(level);
+    Kind::Update(Update { expected_incarnation, replans, keeps_plan, recalls: level >= RECALLS, ..update })
 }
 
 /// The command for a change of state in a cluster of this level.
@@ -222,7 +228,13 @@ pub fn state_change(level: u32, set: SetState) -> Kind {
     }
     let is_exact = level >= EXACT_CHANGES;
     let expected_incarnation = if is_exact { set.expected_incarnation } else { 0 };
-    Kind::SetState(SetState { expected_incarnation, remember_unchanged: is_exact, replans: level >= PLANS, ..set })
+    let (replans, keeps_plan) = plan_flags(level);
+    Kind::SetState(SetState { expected_incarnation, remember_unchanged: is_exact, replans, keeps_plan, ..set })
+}
+
+/// The flags `replans` and `keeps_plan` of a change in a cluster of this level.
+fn plan_flags(level: u32) -> (bool, bool) {
+    ((PLANS..STEADY_PLANS).contains(&level), level >= STEADY_PLANS)
 }
 
 /// Pacing states in a cluster of this level.
@@ -300,7 +312,8 @@ mod tests {
             assert_eq!(state_change(1, change(state)), Kind::SetState(oldest));
             let exact = SetState { remember_unchanged: true, ..change(state) };
             let replanned = SetState { replans: true, ..exact.clone() };
-            for (level, expected) in [(2, exact), (3, replanned)] {
+            let steady = SetState { keeps_plan: true, ..exact.clone() };
+            for (level, expected) in [(2, exact), (3, replanned.clone()), (4, replanned), (5, steady)] {
                 let is_deleted = state == State::Deleting;
                 let expected = if is_deleted { Kind::Delete(delete.clone()) } else { Kind::SetState(expected) };
                 assert_eq!(state_change(level, change(state)), expected);
@@ -314,6 +327,9 @@ mod tests {
         let oldest = Update { expected_incarnation: 0, ..update.clone() };
         assert_eq!(settings_change(1, update.clone()), Kind::Update(oldest));
         assert_eq!(settings_change(2, update.clone()), Kind::Update(update.clone()));
+        let recalled = Update { recalls: true, ..update.clone() };
+        assert_eq!(settings_change(4, update.clone()), Kind::Update(Update { replans: true, ..recalled.clone() }));
+        assert_eq!(settings_change(5, update.clone()), Kind::Update(Update { keeps_plan: true, ..recalled }));
         assert_eq!(settings_change(3, update.clone()), Kind::Update(Update { replans: true, ..update }));
     }
 

@@ -1973,8 +1973,8 @@ pub struct WatchPacingResponse {
     /// been issued yet.
     #[prost(uint64, tag = "3")]
     pub open_micros: u64,
-    /// The money that should have been billed by now, in micros. After a change of settings or state, the plan starts
-    /// again from the amount that was billed at that time.
+    /// The money that should have been billed by now, in micros. After a change of the budget, the daily cap, the start
+    /// or the end, the plan starts again from the amount that was billed at that time.
     #[prost(uint64, tag = "4")]
     pub planned_micros: u64,
     /// The campaign's budget, in micros.
@@ -2370,7 +2370,7 @@ pub enum DeliveryCondition {
     InFlight = 2,
     /// The rest of the budget pays for a delivery.
     BudgetLeft = 3,
-    /// The daily cap leaves enough for another delivery today.
+    /// The daily cap leaves enough for another delivery today, and allows the rest of the budget within the flight.
     DailyCap = 4,
     /// At least one of the campaign's tracks is not blocked.
     TracksAllowed = 5,

@@ -126,6 +126,7 @@ impl Book {
             ended_ms: 0,
             plan_from_ms: 0,
             plan_from_micros: 0,
+            plan_stopped_ms: 0,
             ledger: Ledger::new(spec.budget_micros),
             longest_late_window_ms: spec.late_window_ms,
             late_reserve: LateReserve::default(),
@@ -210,9 +211,14 @@ impl Book {
             state.recall_ms = 0;
             state.longest_late_window_ms = state.longest_late_window_ms.max(spec.late_window_ms);
             state.late_reserve = late_reserve;
+            let planned = |spec: &Spec| [spec.budget_micros, spec.daily_cap_micros, spec.start_ms, spec.end_ms];
+            let replans = update.replans || update.keeps_plan && planned(spec) != planned(&state.spec);
+            if update.keeps_plan {
+                state.keep_plan();
+            }
             state.spec = Arc::new(spec.clone());
             state.changed(asked, Operation::Update, now_ms);
-            if update.replans {
+            if replans {
                 state.replan(now_ms);
             }
         });
@@ -243,6 +249,11 @@ impl Book {
             if from != to {
                 let now_ms = book.time(set.now_ms);
                 book.change_indexed(at, |state| {
+                    if to == State::Active {
+                        state.plan_stopped_ms = 0;
+                    } else if set.keeps_plan {
+                        state.keep_plan();
+                    }
                     state.state = to;
                     if to == State::Ended {
                         // 0 means "not ended".

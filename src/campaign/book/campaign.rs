@@ -37,11 +37,13 @@ pub struct CampaignState {
     pub updated_ms: u64,
     /// When it was ended, or 0 if it has not been ended.
     pub ended_ms: u64,
-    /// The time from which the spending plan runs, which is the latest change of settings or state. 0 means the start
-    /// of the flight.
+    /// The time from which the spending plan runs, which is the latest change that restarted it. 0 means the start of
+    /// the flight.
     pub plan_from_ms: u64,
     /// The money that was settled at `plan_from_ms`.
     pub plan_from_micros: u64,
+    /// The time at which the plan of a campaign that is not active has stopped. 0 means `updated_ms`.
+    pub plan_stopped_ms: u64,
     /// The budget, and the money that is settled and reserved.
     pub ledger: Ledger,
     /// The longest late window that it has ever had.
@@ -172,6 +174,13 @@ impl CampaignState {
         (self.plan_from_ms, self.plan_from_micros) = (now_ms, self.ledger.settled_micros());
     }
 
+    /// Keeps a stopped plan where it is during a change. The caller must call it before the change moves `updated_ms`.
+    pub(super) fn keep_plan(&mut self) {
+        if self.state != State::Active && self.plan_stopped_ms == 0 {
+            self.plan_stopped_ms = self.updated_ms;
+        }
+    }
+
     /// Whether this write request was applied before.
     pub(super) fn knows(&self, asked: Asked<'_>, operation: Operation) -> Known<'_> {
         asked.among(self.requests.iter(), |applied| applied == operation)
@@ -227,6 +236,7 @@ impl CampaignState {
             deleted_once: self.deleted_once,
             plan_from_ms: self.plan_from_ms,
             plan_from_micros: self.plan_from_micros,
+            plan_stopped_ms: self.plan_stopped_ms,
             leaves_ledger: self.leaves_ledger,
             deleted_ms: 0,
             recalled_below: self.recalled_below,

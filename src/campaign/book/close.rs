@@ -107,11 +107,12 @@ impl Book {
         let state = self.state(at);
         let key = state.key;
         let latest_ms = state.ended_ms.max(state.plan_from_ms).max(state.heard.latest_ms().unwrap_or(0));
-        if latest_ms > now_ms {
+        if latest_ms.max(state.plan_stopped_ms) > now_ms {
             let mut groups = Vec::new();
             self.change_indexed(at, |state| {
                 state.ended_ms = state.ended_ms.min(now_ms.max(1));
                 state.plan_from_ms = state.plan_from_ms.min(now_ms.max(1));
+                state.plan_stopped_ms = state.plan_stopped_ms.min(now_ms.max(1));
                 groups = state.heard.move_back(now_ms);
             });
             self.mark(at, Part::Ledger);

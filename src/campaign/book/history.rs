@@ -17,7 +17,7 @@ pub(crate) mod buckets;
 pub(crate) mod recent;
 pub(crate) mod rows;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use andante_machine::mutant;
 
@@ -141,10 +141,18 @@ impl History {
         &self.recent.buckets
     }
 
-    /// The spending plans that are still known, each with the time at which a change ended it.
-    pub fn plans(&self) -> Vec<(Plan, u64)> {
+    /// The spending plans that are still known, each with the times for which it counts.
+    ///
+    /// A plan that outlasts a change is listed once before the change and once after it. If it outlasts a pause, the
+    /// second entry includes the pause.
+    pub fn plans(&self) -> Vec<(Plan, Range<u64>)> {
         let earlier = self.changes.iter().filter_map(|change| Some((change.plan.clone()?, change.at_ms)));
-        earlier.chain(Plan::of(&self.campaign).map(|plan| (plan, u64::MAX))).collect()
+        let mut counted_ms = 0;
+        let with_times = |(plan, ended_ms): (Plan, u64)| {
+            let from_ms = plan.from_ms.max(std::mem::replace(&mut counted_ms, ended_ms));
+            (plan, from_ms..ended_ms)
+        };
+        earlier.chain(Plan::of(&self.campaign).map(|plan| (plan, u64::MAX))).map(with_times).collect()
     }
 
     /// Checks that the history adds up to the ledger (invariant 8).

@@ -16,6 +16,17 @@ impl Plan {
     }
 }
 
+impl Campaign {
+    /// The time that its plan has reached at `now_ms`. The plan stands still while the campaign is not active.
+    pub fn plan_time_ms(&self, now_ms: u64) -> u64 {
+        match (self.state(), self.plan_stopped_ms) {
+            (State::Active, _) => now_ms,
+            (_, 0) => self.updated_ms,
+            (_, stopped_ms) => stopped_ms,
+        }
+    }
+}
+
 /// The time from which a plan runs that was made at `made_ms` for this flight.
 pub(crate) fn starts_ms(made_ms: u64, start_ms: u64, end_ms: u64) -> u64 {
     made_ms.max(start_ms).min(end_ms)

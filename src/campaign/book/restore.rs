@@ -247,6 +247,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         ended_ms: record.ended_ms,
         plan_from_ms: record.plan_from_ms,
         plan_from_micros: record.plan_from_micros,
+        plan_stopped_ms: record.plan_stopped_ms,
         ledger: ledger.ok_or("it is overspent")?,
         longest_late_window_ms: record.longest_late_window_ms,
         late_reserve: LateReserve {

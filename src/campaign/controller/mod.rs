@@ -302,6 +302,7 @@ impl Controller {
         }
         let (before, after) = (std::mem::replace(&mut self.counters, campaign.counters), campaign.counters);
         self.pacer.set_late_reserve(campaign.late_reserve);
+        self.pacer.set_nodes(self.sharing.nodes());
         let ever_expired = |counters: Counters| counters.expired + counters.billed_late;
         let expired = if ever_expired(after) > ever_expired(before) { self.expired(campaign) } else { 0 };
         self.closed_until_ms = time.shard_time_ms;

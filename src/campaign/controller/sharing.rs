@@ -126,6 +126,11 @@ impl Sharing {
         self.others.iter().any(is_same)
     }
 
+    /// The nodes that have recently had traffic for the campaign. The leader always counts.
+    pub(super) fn nodes(&self) -> usize {
+        self.others.len() + 1
+    }
+
     /// The allowances that other nodes issue tokens from.
     pub(super) fn currents(&self) -> impl Iterator<Item = Current> + Clone + '_ {
         self.others.iter().filter_map(|other| other.current)

@@ -3,11 +3,9 @@
 //! Pacing makes up for losses by lowering its threshold. A loss therefore blocks only if the candidates that remain
 //! cannot pay for the plan any more.
 
-use super::{Funnel, LostReason};
+use super::{Funnel, LostReason, pace::ON_PLAN_SHARE};
 use crate::{limits::USUAL_TRACK_MS, proto::Counters};
 
-/// A campaign that has delivered this share of its plan is on plan.
-const ON_PLAN_SHARE: f64 = 0.95;
 /// If too few candidates remain, every stage that loses this share blocks.
 const LOSS_SEVERE: f64 = 0.9;
 /// The stage that loses most blocks from this share on, if there would be enough candidates without losses.

@@ -334,6 +334,10 @@ pub struct Update {
     /// level 4.
     #[prost(bool, tag = "7")]
     pub recalls: bool,
+    /// Whether the plan restarts only if the budget, the daily cap, the start or the end changes. It is sent instead of
+    /// `replans`. Feature level 5.
+    #[prost(bool, tag = "8")]
+    pub keeps_plan: bool,
 }
 /// Changes a campaign's state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -362,6 +366,9 @@ pub struct SetState {
     /// Whether the spending plan restarts from the time of this change and the money settled by then. Feature level 3.
     #[prost(bool, tag = "8")]
     pub replans: bool,
+    /// Whether the plan stays as it is. It is sent instead of `replans`. Feature level 5.
+    #[prost(bool, tag = "9")]
+    pub keeps_plan: bool,
 }
 /// Deletes a campaign as SetState DELETING does, and remembers its requests and outcomes for the retry window. A late
 /// retry of an applied request is then answered as already done. It does not create the campaign again or change a later
@@ -846,7 +853,7 @@ pub struct Campaign {
     /// Whether a Delete command deleted it, so that its requests are remembered after its removal. Feature level 2.
     #[prost(bool, tag = "15")]
     pub deleted_once: bool,
-    /// The time from which the spending plan runs, which is the latest change of settings or state. 0 means the start of
+    /// The time from which the spending plan runs, which is the latest change that restarted it. 0 means the start of
     /// the flight. Feature level 3.
     #[prost(uint64, tag = "16")]
     pub plan_from_ms: u64,
@@ -884,6 +891,9 @@ pub struct Campaign {
     /// The part of each day's cap that grants leave for late plays. Feature level 4.
     #[prost(uint64, tag = "27")]
     pub daily_late_reserve_micros: u64,
+    /// The time at which the plan of a campaign that is not active has stopped. 0 means `updated_ms`. Feature level 5.
+    #[prost(uint64, tag = "28")]
+    pub plan_stopped_ms: u64,
 }
 /// A record of the archive in a backup. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -58,6 +58,31 @@ impl BillableShare {
     }
 }
 
+/// The highest billable share of the last one or two hold times.
+///
+/// Skips are reported sooner than streams. When placements surge, the learned share therefore falls until their streams
+/// arrive, which takes at most a hold time. This peak outlasts that dip.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PeakShare {
+    /// The peaks of the previous period and of the current one, and when the current one began.
+    peaks: [f64; 2],
+    since_ms: u64,
+}
+
+impl PeakShare {
+    pub(super) fn observe(&mut self, share: f64, now_ms: u64, hold_ms: u64) {
+        if now_ms.abs_diff(self.since_ms) >= hold_ms {
+            *self = Self { peaks: [self.peaks[1], 0.0], since_ms: now_ms };
+        }
+        self.peaks[1] = self.peaks[1].max(share);
+    }
+
+    /// The peak, or the `current` share if that is higher.
+    pub(super) fn at_least(self, current: f64) -> f64 {
+        self.peaks.into_iter().fold(current, f64::max)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -72,6 +97,17 @@ mod tests {
             share.observe(800, 200);
         }
         assert!((share.mean() - 0.8).abs() < 0.01, "{}", share.mean());
+    }
+
+    #[test]
+    fn a_peak_is_remembered_for_at_least_one_hold_time_and_at_most_two() {
+        let mut peak = PeakShare::default();
+        for (now_ms, share, expected) in
+            [(100, 0.2, 0.2), (199, 0.7, 0.7), (200, 0.1, 0.7), (299, 0.3, 0.7), (300, 0.1, 0.3)]
+        {
+            peak.observe(share, now_ms, 100);
+            assert_eq!(peak.at_least(0.0), expected, "at {now_ms}");
+        }
     }
 
     #[test]

@@ -115,8 +115,12 @@ impl Holds {
     /// What is still expected to settle, if `share` of the tokens become billable. Tokens settle once, so this falls to
     /// zero although unbilled tokens stay open until their allowance closes.
     pub(super) fn expected_micros(&self, share: f64) -> f64 {
-        let undecided_micros = (self.pending_micros() - self.skipped_micros as f64).max(0.0);
-        (self.issued_micros as f64 * share - self.settled_micros as f64).clamp(0.0, undecided_micros)
+        (self.issued_micros as f64 * share - self.settled_micros as f64).clamp(0.0, self.undecided_micros())
+    }
+
+    /// Neither settled, released nor skipped.
+    pub(super) fn undecided_micros(&self) -> f64 {
+        (self.pending_micros() - self.skipped_micros as f64).max(0.0)
     }
 
     /// Neither settled nor released.

@@ -1,11 +1,11 @@
 //! How fast a campaign should spend.
 //!
 //! A large budget spreads what is left over the traffic that is left, and chance evens out. A small budget would drift
-//! from its plan that way. It therefore makes up for any difference within a few plays, and stops bidding while it is
-//! ahead.
+//! from its plan that way. It therefore makes up for any difference within a few plays. Any budget stops bidding while it
+//! is too far ahead.
 
 use super::{DaySpend, Holds, Pacer, Settings};
-use crate::{score::Throttle, traffic::hour_of_week};
+use crate::{day::DAY_MS, score::Throttle, traffic::hour_of_week};
 
 /// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
 /// more of the budget, a lower one spends it on better opportunities.
@@ -32,8 +32,16 @@ const HASTE_MIN: f64 = 0.25;
 
 /// A campaign is throttled when it is ahead by this share of its budget.
 const LEAD: f64 = 0.04;
-/// The lead also grows in proportion to the budget, so that a budget of this many plays is never throttled.
-const UNTHROTTLED_PLAYS: f64 = 10_000.0;
+
+/// After a surge, the billed plays lead the plan that people see by at most this share of the budget, or by this many
+/// plays. The share leaves half a point of the promised five for chance.
+const SURGE_LEAD: f64 = 0.045;
+const SURGE_LEAD_PLAYS: f64 = 2.0;
+/// That limit assumes that the open placements bill this many standard deviations more often than expected.
+const SURGE_DEVIATIONS: f64 = 2.0;
+
+/// Each node uses the throttle's credit by itself. A follower uses it twice before the leader's answer reflects its wins.
+const USES_PER_NODE: usize = 2;
 
 /// The plan since the campaign's latest change, at one moment. Amounts are in plays.
 struct Course {
@@ -67,6 +75,9 @@ impl Pacer {
     }
 
     /// The plan for the budget, and the plan for the current day if there is a daily cap.
+    ///
+    /// If the budget needs the whole cap of every remaining day, only the day's plan counts. No later day could make up
+    /// for what the other plan holds back today.
     pub(super) fn plans(&self) -> impl Iterator<Item = Plan<'_>> {
         let day = self.last.day.map(|DaySpend { starts_ms, ends_ms, settled_micros, holds }| {
             let end_ms = ends_ms.min(self.settings.end_ms);
@@ -76,7 +87,13 @@ impl Pacer {
                 Settings { start_ms, end_ms, budget_micros, plan_from_ms: 0, plan_from_micros: 0, ..self.settings };
             Plan { pacer: self, settings, settled_micros, holds }
         });
-        std::iter::once(self.flight()).chain(day)
+        let flight = self.flight();
+        let has_slack = day.as_ref().is_none_or(|day| {
+            let later_days = self.settings.end_ms.saturating_sub(day.settings.end_ms).div_ceil(DAY_MS);
+            let caps_micros = day.left_micros() + later_days as f64 * day.settings.budget_micros as f64;
+            self.plays(caps_micros - flight.left_micros()) >= 1.0
+        });
+        has_slack.then_some(flight).into_iter().chain(day)
     }
 
     /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
@@ -92,7 +109,9 @@ impl Pacer {
     /// Limits how many bids each node may win for the campaign until the pacer's next step.
     pub(super) fn throttle(&self) -> Throttle {
         let stricter = |one: Throttle, other: Throttle| if other.credit < one.credit { other } else { one };
-        self.plans().map(|plan| plan.throttle()).fold(Throttle::OPEN, stricter)
+        let all = self.plans().flat_map(|plan| [plan.throttle(), plan.surge_throttle()]).fold(Throttle::OPEN, stricter);
+        let uses = if self.nodes > 1 { (USES_PER_NODE * self.nodes) as f32 } else { 1.0 };
+        Throttle { credit: all.credit / uses, credit_per_ms: all.credit_per_ms / uses, ..all }
     }
 
     /// How long a token's money is reserved, on average: what is reserved over the rate of takes (Little's law), at
@@ -185,16 +204,13 @@ impl Plan<'_> {
         Course { plays, due: plays * part, done: plays - self.pacer.plays(self.left_micros()) }
     }
 
-    /// Limits how many bids each node may win for the campaign until the pacer's next step.
+    /// Limits the wins of all nodes together, so that the expected plays stay within [`LEAD`] of the course.
     fn throttle(&self) -> Throttle {
-        if self.pacer.plays(self.settings.budget_micros as f64) >= UNTHROTTLED_PLAYS {
-            return Throttle::OPEN;
-        }
         let at_ms = self.pacer.last.now_ms.max(self.settings.plan_starts_ms());
         let Course { plays, due, done } = self.course(at_ms);
         // Before its first step, the pacer does not know what has been spent since the plan began.
         let (due, done) = if self.pacer.last.now_ms == 0 { (0.0, 0.0) } else { (due, done) };
-        let allowed = due + plays * (LEAD + plays / UNTHROTTLED_PLAYS);
+        let allowed = due + plays * LEAD;
         if allowed >= plays || plays <= 1.0 {
             return Throttle::OPEN;
         }
@@ -204,6 +220,36 @@ impl Plan<'_> {
         let plays_per_ms = (plays - due) * shape.weight(hour_of_week(at_ms)) / rest;
         let [credit, credit_per_ms] = [allowed - done, plays_per_ms].map(|plays| (plays / plays_per_win) as f32);
         Throttle { at_ms, credit, credit_per_ms }
+    }
+
+    /// A stricter limit for a campaign whose traffic has surged. A surge distorts the learned week and the learned
+    /// billable share, so this limit relies on neither. It also ignores the earlier horizon.
+    ///
+    /// With steady traffic it would only do harm. It lowered the value ratio of small budgets from 0.71 to 0.66.
+    fn surge_throttle(&self) -> Throttle {
+        let (pacer, settings) = (self.pacer, Settings { daily_cap_micros: 0, ..self.settings });
+        let plays = pacer.plays(settings.budget_micros as f64);
+        if !pacer.surge.was_seen() || plays <= 1.0 {
+            return Throttle::OPEN;
+        }
+        let (shape, at_ms) = (pacer.traffic.prior(), pacer.last.now_ms.max(settings.plan_starts_ms()));
+        let planned = pacer.plays(settings.planned_micros(shape, at_ms) as f64);
+        // A cell bids while any credit is left, so its last win exceeds the credit by up to one play.
+        let allowed = planned + (SURGE_LEAD * plays).max(SURGE_LEAD_PLAYS) - 1.0;
+        if allowed >= plays {
+            return Throttle::OPEN;
+        }
+        let (share, undecided) =
+            (pacer.peak_share.at_least(pacer.share.mean()), pacer.plays(self.holds.undecided_micros()));
+        let by_chance = SURGE_DEVIATIONS * (undecided * share * (1.0 - share)).sqrt();
+        let billing = (pacer.plays(self.holds.expected_micros(share)) + by_chance).min(undecided);
+        let room = allowed - pacer.plays(self.settled_micros as f64) - billing;
+        // Every new placement may bill, and the offer for the last play may be claimed however few others are.
+        let claimed_share = if room < 1.0 { 1.0 } else { pacer.claims.mean() };
+        let plays_per_ms =
+            (plays - planned) * shape.weight(hour_of_week(at_ms)) / shape.mass(at_ms, settings.end_ms).max(1.0);
+        let credit = 1.0 + (room - 1.0) / claimed_share;
+        Throttle { at_ms, credit: credit as f32, credit_per_ms: (plays_per_ms / claimed_share) as f32 }
     }
 }
 

@@ -280,7 +280,16 @@ fn a_small_budget_wins_once_at_its_start_and_then_waits_for_its_plan() {
     assert!(new.allows(0, START_MS) && !new.allows(1, START_MS));
     let ahead = small(0, 1).weights().throttle;
     assert!(!ahead.allows(0, START_MS + HOUR_MS / 2) && ahead.allows(0, START_MS + 3 * HOUR_MS));
-    assert_eq!(warm().weights().throttle, crate::score::Throttle::OPEN);
+}
+
+#[test]
+fn the_nodes_share_the_lead_that_a_large_budget_may_have() {
+    // The budget pays for 86,400 plays, of which 59 are due.
+    let mut pacer = warm();
+    let alone = pacer.weights().throttle;
+    assert!((3_500.0..3_530.0).contains(&alone.credit), "{alone:?}");
+    pacer.set_nodes(5);
+    assert_eq!(pacer.weights().throttle.credit, alone.credit / 10.0);
 }
 
 #[test]

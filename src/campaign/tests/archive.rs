@@ -7,7 +7,7 @@ use andante_campaign::{
     day::DAY_MS,
     history::{Dimension, Member},
     limits::HISTORY_KEPT_MS,
-    proto::{Day, Kind, Outcome, OutcomeStatus, Refusal, SetState, Spec, State, owner_command},
+    proto::{Day, Kind, Outcome, OutcomeStatus, Refusal, SetState, Spec, State, Update, owner_command},
     traffic::HOUR_MS,
 };
 use proptest::prelude::*;
@@ -199,4 +199,32 @@ fn to_a_bound_caller_the_campaign_of_another_owner_is_only_a_name_that_is_taken(
     assert_eq!(stage.book.digest(), digest);
     stage.delete(&["north"], "a");
     assert_eq!(stage.ask(south, pause("a")), absent, "the final ledger is hidden too");
+}
+
+#[test]
+fn a_plan_stands_still_in_a_pause_and_counts_once_however_often_it_is_edited() {
+    let mut stage = Stage::new(0);
+    let first_ms = stage.now_ms;
+    let change = |stage: &mut Stage, state: Option<State>| {
+        stage.now_ms += HOUR_MS;
+        let (name, now_ms, keeps_plan) = ("a".into(), stage.now_ms, true);
+        let spec = Some(Spec { display_name: now_ms.to_string(), ..Spec::clone(&stage.campaign().spec) });
+        let command = match state.map(i32::from) {
+            Some(state) => {
+                owner_command::Command::SetState(SetState { name, state, now_ms, keeps_plan, ..Default::default() })
+            }
+            None => owner_command::Command::Update(Update { spec, now_ms, keeps_plan, ..Default::default() }),
+        };
+        assert_eq!(stage.ask(&[], command).refusal(), Refusal::Unspecified);
+    };
+    let (edit, pause, resume, end) = (None, Some(State::Paused), Some(State::Active), Some(State::Ended));
+    // Each change takes an hour. The number is the hour that the plan has reached afterwards.
+    for (state, hour) in [(edit, 1), (pause, 2), (edit, 2), (edit, 2), (resume, 5), (pause, 6), (edit, 6), (end, 6)] {
+        change(&mut stage, state);
+        let history = stage.history();
+        let in_list_ms = history.campaign.plan_time_ms(stage.now_ms);
+        let in_reports_ms: u64 =
+            history.plans().iter().map(|(_, times)| times.end.min(stage.now_ms) - times.start).sum();
+        assert_eq!([in_list_ms, in_reports_ms], [first_ms + hour * HOUR_MS; 2], "{state:?} in hour {hour}");
+    }
 }

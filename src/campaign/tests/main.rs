@@ -10,6 +10,7 @@ mod lift;
 mod limits;
 mod model;
 mod ops;
+mod plans;
 mod plays;
 mod properties;
 mod purity;

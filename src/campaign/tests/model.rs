@@ -361,9 +361,12 @@ impl Model {
         } else if !is_sound(spec) {
             refused(Refusal::Invalid)
         } else {
-            campaign.spec = spec.clone();
+            let old = std::mem::replace(&mut campaign.spec, spec.clone());
             campaign.revision += 1;
-            if update.replans {
+            let has_new_money =
+                (old.budget_micros, old.daily_cap_micros) != (spec.budget_micros, spec.daily_cap_micros);
+            let has_new_dates = (old.start_ms, old.end_ms) != (spec.start_ms, spec.end_ms);
+            if update.replans || update.keeps_plan && (has_new_money || has_new_dates) {
                 campaign.plan_from = (time, campaign.settled_micros());
             }
             remember(campaign, request);

@@ -226,6 +226,7 @@ impl Maker {
                     expected_incarnation,
                     replans: request % 2 == 1,
                     recalls: request % 2 == 1,
+                    keeps_plan: request % 4 == 2,
                 })
             }
             Op::SetState { name, request, state, revision } => {
@@ -240,6 +241,7 @@ impl Maker {
                     // Commands of all feature levels are mixed.
                     remember_unchanged: request % 2 == 1,
                     replans: request % 4 == 1,
+                    keeps_plan: request % 4 == 2,
                 })
             }
             Op::Delete { name, request, revision } => {

@@ -262,7 +262,8 @@ impl Stage {
             expected_revision: line.number("revision", 0),
             now_ms: self.now_ms,
             expected_incarnation: line.number("incarnation", 0) as u32,
-            replans: self.level >= 3,
+            replans: (3..5).contains(&self.level),
+            keeps_plan: self.level >= 5,
             recalls: self.level >= 4,
         })
     }
@@ -276,7 +277,8 @@ impl Stage {
             now_ms: self.now_ms,
             expected_incarnation: line.number("incarnation", 0) as u32,
             remember_unchanged: line.number("remember", 0) == 1,
-            replans: self.level >= 3,
+            replans: (3..5).contains(&self.level),
+            keeps_plan: self.level >= 5,
         })
     }
 

@@ -17,7 +17,11 @@ use clap::Subcommand;
 use self::state::Verb;
 use super::spec_args::{Settings, SpecArgs};
 use crate::shared::{
-    campaign::{file, older},
+    campaign::{
+        file,
+        list::{explanation, pace},
+        older,
+    },
     connect::Common,
     failure::{Failure, REFUSED},
     json,
@@ -63,7 +67,8 @@ enum Command {
     /// Show a campaign's settings and what it has spent.
     ///
     /// `settled` is the money that has been billed. `reserved` is held for placements, in blocks called allowances, and
-    /// is freed again if the placements are not billed. `explanation` appears when the campaign is behind its plan.
+    /// is freed again if the placements are not billed. `explanation` appears when the campaign is behind or ahead of its
+    /// plan.
     #[command(after_help = "Examples:
   andante campaign get spring-ep
   andante campaign get spring-ep --json > spring-ep.json")]
@@ -327,6 +332,7 @@ fn describe(campaign: &Campaign) -> String {
     let late_reserve = format!("{} of the budget is kept for late plays", money(late_reserve_micros));
     let hold_outs =
         format!("{}, {} streamed without the promotion", counted(held_out, "placement"), ledger.held_out_streams);
+    let explanation = explanation(&campaign.explanation, pace(campaign));
     // Each figure says whether it is shown.
     let figures = [
         ("state", true, standing(campaign.phase(), campaign.state())),
@@ -342,7 +348,7 @@ fn describe(campaign: &Campaign) -> String {
         ("held out", held_out > 0, hold_outs),
         ("etag", true, format!("{} (the campaign's version, for --etag)", campaign.etag)),
         ("deleted", campaign.deleted_ms > 0, time::show(campaign.deleted_ms)),
-        ("explanation", !campaign.explanation.is_empty(), campaign.explanation.clone()),
+        ("explanation", !explanation.is_empty(), explanation),
     ];
     let figures = figures.into_iter().filter(|(_, is_shown, _)| *is_shown).map(|(key, _, text)| (key.to_owned(), text));
     let settings = SETTINGS.iter().filter_map(|setting| setting_row(setting, &spec));

@@ -9,6 +9,7 @@ use std::{
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use andante_campaign::explain::Pace;
 use andante_files::value::money_decimals;
 pub(crate) use andante_files::value::{money_in_column, money_text as money, percent};
 
@@ -77,6 +78,15 @@ pub(crate) fn align_right(table: &mut Table, columns: impl IntoIterator<Item = u
 /// How much of a plan has been delivered, such as `97 %`. It is empty while nothing is planned.
 pub(crate) fn of_plan(delivered: u64, planned: u64) -> String {
     if planned == 0 { String::new() } else { percent::<0>(delivered as f64 / planned as f64) }
+}
+
+/// Like [`of_plan`], with the word "ahead" if that is the pace.
+pub(crate) fn against_plan(delivered: u64, planned: u64, pace: Option<Pace>) -> String {
+    match (pace, of_plan(delivered, planned)) {
+        (Some(Pace::Ahead), share) if share.is_empty() => "ahead".to_owned(),
+        (Some(Pace::Ahead), share) => format!("ahead, {share}"),
+        (_, share) => share,
+    }
 }
 
 /// Bytes in megabytes.

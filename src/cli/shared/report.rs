@@ -1,6 +1,7 @@
 //! Reports and statements, with their remarks and their CSV form.
 
 use andante_api::v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+use andante_campaign::explain::Pace;
 use serde::{Serialize, Serializer};
 
 use super::{
@@ -44,6 +45,12 @@ impl Report {
 /// What the owner owes: the billed money minus the credits.
 pub(crate) fn due_micros(figures: &ReportFigures) -> u64 {
     figures.spent_micros.saturating_sub(figures.credited_micros)
+}
+
+/// How the spend compares with the plan, if there is one. A report has no prices, so the mean price stands in.
+pub(crate) fn pace(figures: &ReportFigures) -> Option<Pace> {
+    let ReportFigures { spent_micros, planned_micros, billed, .. } = *figures;
+    (planned_micros > 0).then(|| Pace::of(spent_micros, planned_micros, spent_micros / billed.max(1)))
 }
 
 fn rows_with_due<S: Serializer>(rows: &[ReportRow], serializer: S) -> Result<S::Ok, S::Error> {

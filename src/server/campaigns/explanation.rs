@@ -6,11 +6,12 @@ use std::borrow::Cow;
 use andante_api::v1::CampaignPhase;
 use andante_campaign::{
     controller::PacingStatus,
+    day::Today,
     explain::{LostReason, NO_TRAFFIC_MS},
     proto::{self, State},
 };
 
-use super::CampaignView;
+use super::{CampaignView, daily_cap::LowCap};
 use crate::{
     blocked::TrackSet,
     calendar,
@@ -24,6 +25,7 @@ pub(super) const DISK_FULL: &str = "the disk of its leader is full, so no money 
 pub(super) const QUARANTINED: &str =
     "quarantined: its actor failed too often; pause and resume the campaign to restart it";
 pub(super) const FAILED: &str = "its actor failed and is being restarted";
+const LOW_CAP: &str = "its daily cap is too low to spend the budget by the end of the flight";
 
 impl CampaignView {
     /// Where the campaign stands at a moment.
@@ -67,6 +69,7 @@ pub(super) fn explain(
     disk_full: bool,
     now_ms: u64,
 ) -> Cow<'static, str> {
+    let today = shard.and_then(|shard| capped_day(campaign, shard, now_ms));
     let known = match phase(campaign, now_ms) {
         CampaignPhase::Paused => "paused",
         CampaignPhase::Ended => "ended",
@@ -76,11 +79,9 @@ pub(super) fn explain(
         CampaignPhase::Exhausted => LostReason::BudgetExhausted.text(),
         CampaignPhase::Running => match shard {
             _ if is_all_blocked(campaign, blocked) => "all its tracks are blocked",
-            Some(shard) if is_at_daily_cap(campaign, shard, now_ms) => {
-                "it has reached its daily cap and continues tomorrow"
-            }
+            _ if is_at_daily_cap(campaign, today) => "it has reached its daily cap and continues tomorrow",
             Some(shard) if disk_full && shard.role() == Role::Leading => DISK_FULL,
-            Some(shard) => return explain_running(campaign, shard, now_ms),
+            Some(shard) => return with_low_cap(explain_running(campaign, shard, now_ms), campaign, today, now_ms),
             None => "",
         },
         CampaignPhase::Unspecified => "",
@@ -93,12 +94,29 @@ fn is_all_blocked(campaign: &proto::Campaign, blocked: &TrackSet) -> bool {
     !blocked.is_empty() && tracks.all(|track| blocked.contains(&track_key(track)))
 }
 
-/// Whether today's billings leave less of the daily cap than one delivery costs.
-fn is_at_daily_cap(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> bool {
-    let Some(spec) = campaign.spec.as_ref().filter(|spec| spec.daily_cap_micros > 0) else { return false };
+/// The current day of a campaign that has a daily cap.
+fn capped_day(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Option<Today> {
+    campaign.spec.as_ref().filter(|spec| spec.daily_cap_micros > 0)?;
     let book = shard.book();
-    let today = book.stored(campaign.key).and_then(|stored| calendar::today(&book, &stored.state(), now_ms));
-    today.is_some_and(|today| today.settled_micros + spec.price_micros > spec.daily_cap_micros)
+    book.stored(campaign.key).and_then(|stored| calendar::today(&book, &stored.state(), now_ms))
+}
+
+/// Whether today's billings leave less of the daily cap than one delivery costs.
+fn is_at_daily_cap(campaign: &proto::Campaign, today: Option<Today>) -> bool {
+    let capped = campaign.spec.as_ref().zip(today);
+    capped.is_some_and(|(spec, today)| today.settled_micros + spec.price_micros > spec.daily_cap_micros)
+}
+
+/// Names a daily cap that makes the budget unreachable, in place of a reason which says that nothing is wrong.
+fn with_low_cap(
+    reason: Cow<'static, str>,
+    campaign: &proto::Campaign,
+    today: Option<Today>,
+    now_ms: u64,
+) -> Cow<'static, str> {
+    let reassures = ["", LostReason::CatchingUp.text(), LostReason::AwaitsOutcomes.text()].contains(&&*reason);
+    let low_cap = |(spec, today)| LowCap::of(spec, campaign.settled_micros, today, now_ms);
+    if reassures && campaign.spec.as_ref().zip(today).and_then(low_cap).is_some() { LOW_CAP.into() } else { reason }
 }
 
 /// Explains a running campaign. Only the leader has the actor's status.
@@ -107,7 +125,7 @@ fn explain_running(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Co
     let reason = match cell.state() {
         HolderState::Quarantined => QUARANTINED,
         HolderState::Failed => FAILED,
-        HolderState::Running => from_status(&cell.status(), campaign.updated_ms, silent_until(&cell, now_ms)),
+        HolderState::Running => from_status(&cell.status(), campaign.plan_from_ms, silent_until(&cell, now_ms)),
         HolderState::Dormant if shard.role() == Role::Leading => LostReason::NoTraffic.text(),
         HolderState::Dormant => "",
     };
@@ -130,12 +148,12 @@ fn without_traffic(off_target: OffTarget) -> String {
     format!("{}: its tracks are requested only {elsewhere}", LostReason::NoTraffic.text())
 }
 
-/// What an actor's latest status says about a campaign that was changed at `updated_ms`.
-fn from_status(status: &PacingStatus, updated_ms: u64, now_ms: u64) -> &'static str {
+/// What an actor's latest status says about a campaign whose plan restarted at `plan_from_ms`.
+fn from_status(status: &PacingStatus, plan_from_ms: u64, now_ms: u64) -> &'static str {
     if now_ms >= status.at_ms + NO_TRAFFIC_MS {
         LostReason::NoTraffic.text()
-    } else if status.at_ms < updated_ms {
-        // The status predates the change. The plan restarts at a change, so the campaign is on plan.
+    } else if status.at_ms < plan_from_ms {
+        // The status predates the restart, at which the campaign was on plan.
         ""
     } else {
         status.diagnosis.explanation.map_or("", LostReason::text)
@@ -198,6 +216,19 @@ mod tests {
     }
 
     #[test]
+    fn a_daily_cap_that_is_too_low_replaces_only_reasons_that_reassure() {
+        let today = Today { day: proto::Day { number: 0, ends_ms: 86_400_000 }, starts_ms: 0, settled_micros: 0 };
+        let (catching_up, no_slot) = (LostReason::CatchingUp.text(), LostReason::NoSlot.text());
+        for (cap_micros, reason, expected) in
+            [(90, "", LOW_CAP), (90, catching_up, LOW_CAP), (90, no_slot, no_slot), (100, catching_up, catching_up)]
+        {
+            let mut campaign = campaign(State::Active, 0, 0);
+            campaign.spec.as_mut().expect("it has settings").daily_cap_micros = cap_micros;
+            assert_eq!(with_low_cap(reason.into(), &campaign, Some(today), START_MS), expected);
+        }
+    }
+
+    #[test]
     fn tracks_that_come_by_elsewhere_are_told_with_the_place() {
         let told = [OffTarget::Market(*b"GB"), OffTarget::Surface].map(without_traffic);
         assert!(told[0].ends_with(": its tracks are requested only in other markets (GB)"), "{}", told[0]);
@@ -205,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_actors_word_holds_until_the_campaign_changes_or_has_no_candidates() {
+    fn an_actors_word_holds_until_the_plan_restarts_or_the_campaign_has_no_candidates() {
         let mut status = PacingStatus { at_ms: 10_000, ..Default::default() };
         status.diagnosis.explanation = Some(LostReason::NoSlot);
         assert_eq!(from_status(&status, 9_000, 12_000), LostReason::NoSlot.text());

@@ -10,6 +10,7 @@
 
 mod backup;
 mod checklist;
+mod daily_cap;
 mod explanation;
 mod feed;
 mod histories;

@@ -339,9 +339,7 @@ impl Campaigns {
         let (shard, blocked) = (shard.map(|shard| &**shard), self.topology.blocked.hashes());
         let explanation = explanation::explain(&campaign, shard, &blocked, disk_full, now_ms).into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
-            // The plan does not advance while the campaign is paused or ended.
-            let at_ms = if campaign.state() == proto::State::Active { now_ms } else { campaign.updated_ms };
-            Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), at_ms))
+            Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))
         });
         CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros }
     }

@@ -1,6 +1,10 @@
 //! Turns the histories of campaigns into the rows of a report. Nothing here reads a node's state.
 
-use std::{cmp::Reverse, collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    ops::{Range, RangeInclusive},
+};
 
 use andante_api::v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
 use andante_campaign::{
@@ -227,9 +231,9 @@ impl Rows<'_> {
         for row in self.history.periods(Dimension::Hour).filter(|row| hours.contains(&row.number.into())) {
             self.add(row.owner, key(row.number.into()), row.tally, 0);
         }
-        for (plan, until_ms) in self.plans() {
-            for hour in (plan.from_ms / HOUR_MS).max(*hours.start())..=until_ms / HOUR_MS {
-                let planned = self.planned(&plan, hour * HOUR_MS, until_ms.min((hour + 1) * HOUR_MS));
+        for (plan, Range { start: from_ms, end: until_ms }) in self.plans() {
+            for hour in (from_ms / HOUR_MS).max(*hours.start())..=until_ms / HOUR_MS {
+                let planned = self.planned(&plan, from_ms.max(hour * HOUR_MS), until_ms.min((hour + 1) * HOUR_MS));
                 self.add(&plan.owner, key(hour), Tally::default(), planned);
             }
         }
@@ -246,14 +250,14 @@ impl Rows<'_> {
             rows.iter().for_each(|row| tally += row.tally);
             self.add_day(rows[0].owner, rows[0].number, tally, 0);
         }
-        for (plan, until_ms) in self.plans() {
-            let first = calendar::day_at(&zone, plan.from_ms).max(*days.start());
+        for (plan, Range { start: from_ms, end: until_ms }) in self.plans() {
+            let first = calendar::day_at(&zone, from_ms).max(*days.start());
             let last = calendar::day_at(&zone, until_ms).min(*days.end());
             let step = if is_by_day { 1 } else { last.saturating_sub(first) + 1 };
             let mut starts_ms = calendar::start_ms(&zone, first);
             for day in (first..=last).step_by(step as usize) {
                 let ends_ms = calendar::start_ms(&zone, day + step);
-                let planned = self.planned(&plan, starts_ms, ends_ms.min(until_ms));
+                let planned = self.planned(&plan, starts_ms.max(from_ms), ends_ms.min(until_ms));
                 self.add_day(&plan.owner, day, Tally::default(), planned);
                 starts_ms = ends_ms;
             }
@@ -269,11 +273,11 @@ impl Rows<'_> {
         }
     }
 
-    /// The plans that have begun, each with the time up to which it counts.
-    fn plans(&self) -> Vec<(Plan, u64)> {
-        let until = |(plan, ended_ms): (Plan, u64)| {
-            let until_ms = ended_ms.min(plan.end_ms).min(self.query.now_ms);
-            (plan.from_ms < until_ms).then_some((plan, until_ms))
+    /// The plans that have begun, each with the times for which it counts so far.
+    fn plans(&self) -> Vec<(Plan, Range<u64>)> {
+        let until = |(plan, times_ms): (Plan, Range<u64>)| {
+            let times_ms = times_ms.start..times_ms.end.min(plan.end_ms).min(self.query.now_ms);
+            (!times_ms.is_empty()).then_some((plan, times_ms))
         };
         self.history.plans().into_iter().filter_map(until).collect()
     }

@@ -108,7 +108,11 @@ async fn a_campaign_stops_at_its_daily_cap_and_continues_after_its_own_midnight(
     served.create(v1::CampaignSpec { daily_cap_micros: 1_000, time_zone, end_ms, ..spec("a") }).await;
     let explained = async || client(&served).explain_campaign(v1::ExplainCampaignRequest { name: "a".into() }).await;
     bill(&served, "track-a").await;
-    assert_eq!(explained().await.expect("explains").blocked_by(), v1::DeliveryCondition::DailyCap);
+    let explained = explained().await.expect("explains");
+    assert_eq!(explained.blocked_by(), v1::DeliveryCondition::DailyCap);
+    let cap = explained.checks.iter().find(|check| check.condition == explained.blocked_by).expect("it is listed");
+    assert!(cap.finding.contains("pays for 0 plays") && cap.finding.contains("allows only 5 of the"), "{cap:?}");
+    assert!(cap.advice.starts_with("Raise the daily cap to at least "), "{cap:?}");
     for _ in 0..50 {
         assert_eq!(
             served.score().score(score_request("track-a", 1)).await.expect("scores").into_inner().placements,

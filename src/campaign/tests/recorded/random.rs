@@ -165,7 +165,8 @@ impl Draw {
         let versions = [(0, 0), (incarnation, revision), (incarnation, 0), (0, revision + 1), (incarnation + 1, 0)];
         let choices = if self.one_in(5) { 5 } else { 3 };
         let (expected_incarnation, expected_revision) = self.pick(&versions[..choices]);
-        let (expected_incarnation, replans) = (self.since(2, expected_incarnation), self.level >= 3);
+        let expected_incarnation = self.since(2, expected_incarnation);
+        let (replans, keeps_plan) = ((3..5).contains(&self.level), self.level >= 5);
         let state = match existing.state {
             State::Active => self.pick(
                 &[[None; 8].as_slice(), &[Some(State::Paused), Some(State::Ended), Some(State::Deleting)]].concat(),
@@ -179,8 +180,16 @@ impl Draw {
                 let (mut spec, setting) = ((*existing.spec).clone(), self.rng.random_range(0..10));
                 self.vary(&mut spec, setting);
                 let (spec, recalls) = (Some(spec), self.level >= 4);
-                let update =
-                    Update { request_id, spec, expected_revision, now_ms, expected_incarnation, replans, recalls };
+                let update = Update {
+                    request_id,
+                    spec,
+                    expected_revision,
+                    now_ms,
+                    expected_incarnation,
+                    replans,
+                    recalls,
+                    keeps_plan,
+                };
                 owner_command::Command::Update(update)
             }
             Some(State::Deleting) if self.level >= 2 => {
@@ -196,6 +205,7 @@ impl Draw {
                 expected_incarnation,
                 remember_unchanged: self.level >= 2,
                 replans,
+                keeps_plan,
             }),
         };
         self.ask(command);

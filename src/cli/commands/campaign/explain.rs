@@ -1,9 +1,10 @@
 //! `andante campaign explain`.
 
 use andante_api::v1::{CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, TrackQuality};
+use andante_campaign::explain::Pace;
 
 use crate::shared::{
-    campaign::condition,
+    campaign::{condition, list::pace},
     connect::Common,
     look::{self, in_line, money, percent},
     output::Output,
@@ -23,11 +24,13 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
-    let explained = args.common.client()?.explain_campaign(ExplainCampaignRequest { name: args.name }).await?;
-    output.result(&explained, describe)
+    let client = args.common.client()?;
+    let explained = client.explain_campaign(ExplainCampaignRequest { name: args.name.clone() }).await?;
+    let pace = pace(&client.get_campaign(&args.name).await?);
+    output.result(&explained, |explained| describe(explained, pace))
 }
 
-fn describe(explained: &ExplainCampaignResponse) -> String {
+fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {
     let mut checks = look::table(["condition", "result", "finding"]);
     for check in &explained.checks {
         let result = match check.result() {
@@ -47,7 +50,8 @@ fn describe(explained: &ExplainCampaignResponse) -> String {
     let amount = |micros| {
         plays(micros).unwrap_or_else(|| look::money_in_column(micros, look::decimals([budget_micros, settled_micros])))
     };
-    lines.push(format!("settled    {}, and the plan is at {}", amount(settled_micros), amount(planned_micros)));
+    let plan = if pace == Some(Pace::Ahead) { "which is ahead of the plan of" } else { "and the plan is at" };
+    lines.push(format!("settled    {}, {plan} {}", amount(settled_micros), amount(planned_micros)));
     let share = percent::<0>(projected_micros as f64 / budget_micros.max(1) as f64);
     lines.push(format!(
         "projected  {} of {} ({share}), if nothing changes",
@@ -98,7 +102,7 @@ mod tests {
             advice: format!("Change {text}."),
         };
         let track = TrackQuality { track_id: "t\n1".into(), skip_share: 0.9, held_back: true, ..Default::default() };
-        let shown = describe(&ExplainCampaignResponse {
+        let explained = ExplainCampaignResponse {
             checks: vec![
                 check(DeliveryCondition::Active, CheckResult::Passes, "a"),
                 check(DeliveryCondition::TrackQuality, CheckResult::Blocks, "b"),
@@ -110,12 +114,15 @@ mod tests {
             projected_micros: 5_000_000,
             tracks: vec![track; 11],
             ..Default::default()
-        });
+        };
+        let shown = describe(&explained, Some(Pace::Behind));
         let end = "--json also lists the other 1 track
 settled    1.24, and the plan is at 12.34
 projected  5.00 of 50.00 (10 %), if nothing changes
 blocked    track quality: Found b.
 advice     Change b.";
         assert!(shown.ends_with(end) && shown.contains("t\\u000a1") && shown.contains("90 %"), "{shown}");
+        let ahead = describe(&ExplainCampaignResponse { planned_micros: 500_000, ..explained }, Some(Pace::Ahead));
+        assert!(ahead.contains("settled    1.24, which is ahead of the plan of 0.50"), "{ahead}");
     }
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::standing;
 use crate::shared::{
-    campaign::list::{Filter, PAGE_SIZE, Pages, progress, share_of_plan},
+    campaign::list::{Filter, PAGE_SIZE, Pages, explanation, pace, progress, share_of_plan},
     connect::Common,
     look::{self, in_line},
     output::Output,
@@ -101,10 +101,14 @@ fn table(campaigns: &[Campaign], explains: bool) -> String {
             amount(spec.budget_micros.max(spec.goal_plays)),
             amount(delivered),
             campaign.planned_micros.map_or_else(String::new, |_| amount(planned)),
-            look::of_plan(delivered, if planned < spec.price_micros { 0 } else { planned }),
+            look::against_plan(delivered, if planned < spec.price_micros { 0 } else { planned }, pace(campaign)),
             if is_money { amount(ledger.open_micros) } else { String::new() },
             ledger.billed.to_string(),
-            if explains { in_line(&campaign.explanation).into_owned() } else { time::show(spec.end_ms) },
+            if explains {
+                in_line(&explanation(&campaign.explanation, pace(campaign))).into_owned()
+            } else {
+                time::show(spec.end_ms)
+            },
         ]);
     }
     look::align_right(&mut table, 3..=8);
@@ -126,6 +130,13 @@ mod tests {
         │ summer-hit   label   RUNNING    50.00      1.24      2.48      50 %       0.26       62   2026-01-02T00:00:00Z │
         └────────────────────────────────────────────────────────────────────────────────────────────────────────────────┘
         ");
+    }
+
+    #[test]
+    fn a_campaign_that_is_ahead_is_marked() {
+        let phase = CampaignPhase::Running.into();
+        let shown = table(&[Campaign { planned_micros: Some(620_000), phase, ..campaign() }], true);
+        assert!(shown.contains("ahead, 200 %") && shown.contains("it is ahead of its plan; few requests"), "{shown}");
     }
 
     #[test]

@@ -7,12 +7,14 @@ use tonic::{Code, Streaming};
 
 use super::standing;
 use crate::shared::{
+    campaign::list::explanation,
     connect::Common,
     look::{self, in_line},
     output::Output,
     time, typed,
 };
 use andante_api::v1;
+use andante_campaign::explain::Pace;
 use andante_client::Client;
 
 /// Time before another node is asked for the lines that one does not send any more.
@@ -59,6 +61,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         let Some(pacing) = message else { break };
         left -= 1;
         let is_read = output.next(&pacing, |p| {
+            let is_running = p.phase() == v1::CampaignPhase::Running;
+            let pace = is_running.then(|| Pace::of(p.settled_micros, p.planned_micros, spec.price_micros));
             format!(
                 "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9.4} {:>7}  {:<9} {}",
                 time::show(p.now_ms),
@@ -69,7 +73,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
                 p.mu,
                 claimed(p.claimed_share),
                 standing(p.phase(), p.state()),
-                in_line(&p.explanation)
+                in_line(&explanation(&p.explanation, pace))
             )
             .trim_end()
             .to_owned()

@@ -5,7 +5,7 @@ use andante_api::v1::{ReportDimension, ReportFigures, ReportRow, ReportRowKind, 
 use crate::shared::{
     json,
     look::{self, in_line},
-    report::{Report, due_micros, group, remarks, statement_figures},
+    report::{Report, due_micros, group, pace, remarks, statement_figures},
     time,
 };
 
@@ -50,7 +50,7 @@ const COLUMNS: [Column; 15] = [
     Column {
         title: "of plan",
         is_needed: |f| f.planned_micros > 0,
-        cell: |f, _| look::of_plan(f.spent_micros, f.planned_micros),
+        cell: |f, _| look::against_plan(f.spent_micros, f.planned_micros, pace(f)),
     },
     BILLED,
     REVERSED,

@@ -145,6 +145,7 @@ mod tests {
                 owner: "label".into(),
                 price_micros: 20_000,
                 quote: vec![1, 2, 3],
+                protects: false,
             }],
             offers_expire_ms: 30_000,
             decisions: vec![CampaignDecision {

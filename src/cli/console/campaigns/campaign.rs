@@ -29,7 +29,10 @@ use crate::{
         visit::{Answer, Section, Visit},
     },
     shared::{
-        campaign::{changes, condition},
+        campaign::{
+            changes, condition,
+            list::{explanation, pace},
+        },
         lift,
         look::of_plan,
         report::Report,
@@ -144,7 +147,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         commands,
         figures: figures(campaign, &spec, unit),
         panels: totals.into_iter().chain(flight.hours(hours)).collect(),
-        delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign.phase(), unit)),
+        delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign, unit)),
         results: (2..REPORTS.len()).filter_map(|at| Some(results(at, rows(at)?))).collect(),
         lift: data.lift.as_ref().map(|lift| lift::Account::new(lift, "this campaign")),
         changes: data.changes.as_ref().map(|log| Log::new(log, &spec.time_zone)),
@@ -176,7 +179,8 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
 }
 
 impl Delivery {
-    fn new(explained: &ExplainCampaignResponse, phase: CampaignPhase, unit: Unit) -> Self {
+    fn new(explained: &ExplainCampaignResponse, campaign: &Campaign, unit: Unit) -> Self {
+        let (phase, explanation) = (campaign.phase(), explanation(&explained.explanation, pace(campaign)));
         let ExplainCampaignResponse { budget_micros, settled_micros, planned_micros, projected_micros, .. } =
             *explained;
         let title = |check: &DeliveryCheck| text::sentence(&condition(check)).trim_end_matches('.').to_owned();
@@ -195,8 +199,8 @@ impl Delivery {
                 ([blocked, format!("{} {}", first.finding, first.advice)], "warn")
             }
             Some(first) => ([first.finding.clone(), first.advice.clone()], "info"),
-            None if explained.explanation.is_empty() => (["Nothing blocks this campaign.".into(), String::new()], "ok"),
-            None => ([text::sentence(&explained.explanation), String::new()], "info"),
+            None if explanation.is_empty() => (["Nothing blocks this campaign.".into(), String::new()], "ok"),
+            None => ([text::sentence(&explanation), String::new()], "info"),
         };
         let held_back = explained.tracks.iter().filter(|track| track.held_back).take(RESULTS_SHOWN);
         Self {

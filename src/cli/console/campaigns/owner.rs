@@ -1,6 +1,7 @@
 //! The list of owners, the page of one owner, and its statement as a file.
 
 use andante_api::v1::{CampaignOrder, GetReportRequest, ListCampaignsRequest, ReportDimension, ReportRow};
+use andante_campaign::explain::Pace;
 use askama::Template;
 use axum::{
     http::{
@@ -32,7 +33,7 @@ use crate::{
     shared::{
         campaign::sheet::cell::Dialect,
         look::of_plan,
-        report::{self, Report, due_micros},
+        report::{self, Report, due_micros, pace},
         typed,
     },
 };
@@ -227,8 +228,11 @@ pub(super) async fn show(visit: Visit) -> Answer {
 
 fn figures(report: &Report) -> Vec<(&'static str, String, String)> {
     let (total, unit) = (report.summary.total.unwrap_or_default(), Unit::Money(&report.summary.currency));
-    let reached = Some(of_plan(total.spent_micros, total.planned_micros)).filter(|share| !share.is_empty());
-    let reached = reached.map(|share| format!("{share} of it is reached")).unwrap_or_default();
+    let reached = match (of_plan(total.spent_micros, total.planned_micros), pace(&total)) {
+        (share, Some(Pace::Ahead)) => format!("{share} of it is reached, so the spend is ahead"),
+        (share, Some(_)) => format!("{share} of it is reached"),
+        (_, None) => String::new(),
+    };
     vec![
         ("Spent", unit.show(total.spent_micros), String::new()),
         ("Plan so far", unit.show_about(total.planned_micros), reached),

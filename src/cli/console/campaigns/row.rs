@@ -1,7 +1,7 @@
 //! The state and progress of one campaign, as the lists and the campaign's own page show them.
 
 use andante_api::v1::{Campaign, CampaignPhase};
-use andante_campaign::explain::LostReason;
+use andante_campaign::explain::{LostReason, Pace};
 
 use crate::{
     console::{
@@ -10,14 +10,10 @@ use crate::{
         text,
     },
     shared::{
-        campaign::list::{progress, share_of_plan},
+        campaign::list::{pace, progress},
         look::of_plan,
     },
 };
-
-/// A campaign is behind if it has delivered less than this share of its plan, and is at least two plays short. The API
-/// uses the same share to decide whether a campaign is on plan.
-const BEHIND_SHARE: f64 = 0.95;
 
 pub(super) struct Row {
     pub(super) name: String,
@@ -40,10 +36,15 @@ impl Row {
     pub(super) fn new(campaign: &Campaign, currency: &str) -> Self {
         let (spec, unit) = (campaign.spec.clone().unwrap_or_default(), unit(campaign, currency));
         let ((delivered, planned), price) = (progress(campaign), spec.price_micros.max(1));
-        let is_behind = share_of_plan(campaign) < BEHIND_SHARE && planned.saturating_sub(delivered) / price >= 2;
-        let (state, tone) = if is_behind { ("Behind plan", "warn") } else { standing(campaign.phase()) };
-        let is_ahead = planned >= price && delivered >= planned;
-        let is_fine = is_ahead || !is_behind && campaign.explanation == LostReason::CatchingUp.text();
+        let pace = pace(campaign);
+        let (state, tone) = match pace {
+            Some(Pace::Behind) => ("Behind plan", "warn"),
+            Some(Pace::Ahead) => ("Ahead of plan", "info"),
+            Some(Pace::OnPlan) | None => standing(campaign.phase()),
+        };
+        let has_reached_plan = planned >= price && delivered >= planned;
+        let is_fine =
+            has_reached_plan || pace != Some(Pace::Behind) && campaign.explanation == LostReason::CatchingUp.text();
         let needs_reason = campaign.phase() == CampaignPhase::Running && !is_fine;
         Self {
             title: if spec.display_name.is_empty() { spec.name.clone() } else { spec.display_name },
@@ -86,13 +87,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_running_campaign_that_lacks_two_plays_and_a_twentieth_is_behind() {
+    fn only_a_running_campaign_that_is_off_by_two_plays_and_a_twentieth_is_behind_or_ahead() {
         for (phase, billed, planned_plays, expected) in [
             (CampaignPhase::Running, 0, 1, "Running"),
             (CampaignPhase::Running, 0, 2, "Behind plan"),
             (CampaignPhase::Running, 94, 100, "Behind plan"),
             (CampaignPhase::Running, 95, 100, "Running"),
+            (CampaignPhase::Running, 105, 100, "Running"),
+            (CampaignPhase::Running, 106, 100, "Ahead of plan"),
             (CampaignPhase::Paused, 0, 100, "Paused"),
+            (CampaignPhase::Paused, 200, 100, "Paused"),
         ] {
             let campaign = Campaign {
                 spec: Some(CampaignSpec { goal_plays: 1_000, ..Default::default() }),

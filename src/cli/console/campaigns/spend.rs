@@ -123,7 +123,7 @@ impl Flight<'_> {
     }
 
     /// The totals at the end of each period. They are counted back from the ledger, so that the curves end at the
-    /// campaign's own figures. The plan starts again at each change, so before the latest one it is counted forward.
+    /// campaign's own figures. A change may have restarted the plan, so before the latest one it is counted forward.
     fn curves(&self, periods: &[Period], until_ms: u64) -> (Vec<Point>, Vec<Point>) {
         let (delivered, planned) = progress(self.campaign);
         let sum = |amount: fn(&Period) -> u64| periods.iter().map(amount).fold(0, u64::saturating_add);

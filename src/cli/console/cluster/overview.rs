@@ -108,7 +108,7 @@ impl<'a> Cluster<'a> {
             picture: picture::present(status),
             shards: numbered.chain(directory).collect(),
             traffic: Traffic::new(&status.nodes),
-            listener_costs: status.listener_costs.iter().map(crate::shared::status::listener_cost).collect(),
+            listener_costs: status.listener_costs.iter().map(status::listener_cost).collect(),
             backups: status.backups.iter().map(|backup| BackupRow::new(backup, status.collected_ms)).collect(),
         }
     }

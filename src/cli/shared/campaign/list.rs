@@ -2,6 +2,7 @@
 
 use crate::shared::typed;
 use andante_api::v1::{self, Campaign, CampaignOrder, CampaignPhase, CampaignState};
+use andante_campaign::explain::Pace;
 use andante_client::Client;
 
 /// Campaigns read per page.
@@ -134,6 +135,22 @@ pub(crate) fn progress(campaign: &Campaign) -> (u64, u64) {
     match campaign.spec.as_ref().map_or(0, |spec| spec.goal_plays) {
         0 => (ledger.settled_micros, campaign.planned_micros()),
         _ => (ledger.billed, campaign.planned_plays),
+    }
+}
+
+/// How a campaign compares with its plan. It is `None` unless the campaign is running and the node knows its plan.
+pub(crate) fn pace(campaign: &Campaign) -> Option<Pace> {
+    let ((delivered, planned), price) = (progress(campaign), campaign.spec.as_ref()?.price_micros);
+    let has_plan = campaign.planned_micros.is_some() || planned > 0;
+    (has_plan && campaign.phase() == CampaignPhase::Running).then(|| Pace::of(delivered, planned, price))
+}
+
+/// A node's explanation of a campaign. If the campaign is ahead of its plan, the text says that first.
+pub(crate) fn explanation(of_node: &str, pace: Option<Pace>) -> String {
+    match (pace, of_node) {
+        (Some(Pace::Ahead), "") => "it is ahead of its plan".to_owned(),
+        (Some(Pace::Ahead), _) => format!("it is ahead of its plan; {of_node}"),
+        _ => of_node.to_owned(),
     }
 }
 

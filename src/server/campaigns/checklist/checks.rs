@@ -9,7 +9,11 @@ use andante_campaign::{
 };
 use andante_files::value::percent;
 
-use crate::{campaigns::PacingView, cell::OffTarget};
+use crate::{
+    campaigns::{PacingView, daily_cap::LowCap},
+    cell::OffTarget,
+    words,
+};
 
 /// What a node knows about a campaign.
 pub(super) struct Facts<'a> {
@@ -45,6 +49,8 @@ pub(super) fn all(facts: &Facts) -> Vec<DeliveryCheck> {
         Condition::ListenerCost | Condition::WithinReach => Condition::TrackQuality,
         other => *other,
     });
+    // A low cap does not stop today's traffic, so it must not hide the later checks. It replaces the plain check of the cap.
+    checks.splice(..0, of_low_cap(facts));
     let check_of = |condition: Condition| {
         let unknown =
             || DeliveryCheck { condition: condition.into(), result: CheckResult::Unknown.into(), ..Default::default() };
@@ -104,6 +110,25 @@ fn of_daily_cap(facts: &Facts) -> DeliveryCheck {
     let finding =
         format!("The rest of the daily cap pays for {}. The next day begins in {next_day}.", counted(left, "play"));
     check(Condition::DailyCap, left == 0, finding, "Wait for the next day, or raise the daily cap.")
+}
+
+/// The check of a daily cap that makes the budget unreachable.
+fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
+    let CampaignState { spec, ledger, state, .. } = facts.campaign;
+    let today = facts.today.filter(|_| matches!(state, State::Active | State::Paused))?;
+    let LowCap { left, allowed, needed } = LowCap::of(spec, ledger.settled_micros(), today, facts.pacing.now_ms)?;
+    let (cap, limit) = if spec.counts_plays {
+        (counted(needed, "play"), "goal")
+    } else {
+        (words::amount(needed * spec.price_micros), "budget")
+    };
+    let finding = format!(
+        "{} By the end of the flight, the cap allows only {allowed} of the {} that the {limit} has left.",
+        of_daily_cap(facts).finding,
+        counted(left, "play")
+    );
+    let advice = format!("Raise the daily cap to at least {cap}, extend the flight, or lower the {limit}.");
+    Some(check(Condition::DailyCap, true, finding, &advice))
 }
 
 fn of_blocked_tracks(facts: &Facts) -> DeliveryCheck {

@@ -196,6 +196,10 @@ async fn the_plan_goes_on_from_what_was_billed_at_a_change() {
     let half = until(&mut watch, |_| true).await;
     assert!((20_000_000..80_000_000).contains(&half.planned_micros), "half of the flight is over: {half:?}");
 
+    let renamed = v1::CampaignSpec { display_name: "Winter".into(), ..Default::default() };
+    let renamed = update(&served, "display_name", renamed).await.expect("changes").campaign.expect("is returned");
+    assert!(renamed.planned_micros() >= half.planned_micros, "only money and dates restart the plan: {renamed:?}");
+
     // Nothing was billed: the plan begins anew, for the rest of the flight.
     let more = v1::CampaignSpec { budget_micros: 200_000_000, ..Default::default() };
     update(&served, "budget_micros", more).await.expect("changes");

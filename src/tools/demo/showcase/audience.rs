@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use andante_api::v1::{OutcomeEvent, Placement};
 use andante_client::{CallError, Client, HoldOut, RankRequest, event};
-use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 
-use super::roster::{RELEASES, Release};
+use super::roster::{RELEASES, Twist};
 use crate::{
     demo::{profile, traffic},
     verify::Event,
@@ -15,8 +15,6 @@ use crate::{
 const LISTENERS: u32 = 20_000;
 /// The number of candidates in each request that belong to no campaign.
 const OTHER_CANDIDATES: usize = 12;
-/// The chance that a promoted track is among the candidates of a request.
-const CANDIDATE_CHANCE: f64 = 0.35;
 const SLATE: usize = 10;
 /// It is larger than a service would choose, so that a few days of light traffic give an estimate of the lift.
 const HOLD_OUT_SHARE: f64 = 0.2;
@@ -24,32 +22,40 @@ const HOLD_OUT_SHARE: f64 = 0.2;
 const PLAY_CHANCE: (f64, f64) = (0.95, 0.45);
 const SAVE_CHANCE: f64 = 0.04;
 
+/// The campaigns that have a track among the candidates of a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Demand {
+    /// All campaigns.
+    Regular,
+    /// Only the campaign that starts at the present.
+    ReleaseDay,
+}
+
 pub(super) struct Audience {
     client: Client,
     seed: u64,
     hold_out: HoldOut,
-    tracks: Vec<String>,
 }
 
 impl Audience {
     pub(super) fn new(client: Client, seed: u64) -> anyhow::Result<Self> {
-        let tracks = RELEASES.iter().flat_map(Release::tracks).collect();
-        Ok(Self { client, seed, hold_out: HoldOut::new(HOLD_OUT_SHARE, "")?, tracks })
+        Ok(Self { client, seed, hold_out: HoldOut::new(HOLD_OUT_SHARE, "")? })
     }
 
     /// Ranks one slate and claims its offers. Returns the outcomes that have to be reported.
-    pub(super) async fn listen(&self, number: u64) -> Result<Vec<OutcomeEvent>, CallError> {
+    pub(super) async fn listen(&self, number: u64, demand: Demand) -> Result<Vec<OutcomeEvent>, CallError> {
         let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let request = self.request(&mut rng);
+        let request = Self::request(demand, &mut rng);
         let offers = self.client.rank(&request).await?.offers_in(SLATE);
         let results = self.client.claim_offers(&offers, self.hold_out.claim_options(&request.listener_id)).await?;
         let placements = results.into_iter().filter_map(|result| result.placement);
         Ok(placements.flat_map(|placement| outcomes(&placement, &mut rng)).collect())
     }
 
-    fn request(&self, rng: &mut StdRng) -> RankRequest {
-        let mut tracks: Vec<String> =
-            self.tracks.iter().filter(|_| rng.random_bool(CANDIDATE_CHANCE)).cloned().collect();
+    fn request(demand: Demand, rng: &mut StdRng) -> RankRequest {
+        let releases =
+            RELEASES.iter().filter(|release| demand == Demand::Regular || release.twist == Twist::ReleaseDay);
+        let mut tracks: Vec<String> = releases.filter_map(|release| release.tracks().choose(rng)).collect();
         tracks.extend((0..OTHER_CANDIDATES).map(|i| format!("catalogue-{i}")));
         let listener = format!("listener-{}", rng.random_range(0..LISTENERS));
         let (surface, market) = (traffic::surface(rng), profile::market(rng));

@@ -15,10 +15,10 @@ use andante_cluster::env::{Clock as _, Env};
 use anyhow::ensure;
 use async_recursion::async_recursion as boxed;
 use futures::future::join_all;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use self::{
-    audience::Audience,
+    audience::{Audience, Demand},
     clock::LaggingClock,
     roster::{RELEASES, Release, Twist},
 };
@@ -35,11 +35,13 @@ const SHARDS: u32 = 6;
 /// several rounds to keep up with its plan.
 const ROUNDS_PER_HOUR: u32 = 6;
 /// A round of the history sends this many requests after this pause.
-const PAST: (u64, Duration) = (7, Duration::from_millis(15));
+const PAST: (u64, Duration) = (12, Duration::from_millis(15));
 /// In the present, this many requests are sent at this interval.
 const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
-/// The history has few requests an hour, so the checklists complain of too little traffic until they have seen live
-/// requests for this long.
+/// The campaigns with a history are in a live request at this interval, which is as often as before. It is less than a
+/// minute, so that they never count as being without traffic. The other live requests are for the release of the day.
+const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR as u64 * PAST.0));
+/// The release of the day gets traffic for this long before the cluster is shown, so that its checklist has figures.
 const WARM_UP: Duration = Duration::from_secs(4);
 /// Nothing here is urgent, so a slow machine gets time.
 const CALL_MAX: Duration = Duration::from_secs(30);
@@ -66,6 +68,8 @@ pub struct Showcase {
     clock: Arc<LaggingClock>,
     audience: Audience,
     requests: u64,
+    /// When the next live request for all campaigns is due.
+    next_regular: Option<Instant>,
 }
 
 impl Showcase {
@@ -82,7 +86,7 @@ impl Showcase {
         let client =
             Client::production(ClientConfig::new(cluster.addresses()))?.with_deadlines(Deadlines::each(CALL_MAX));
         let audience = Audience::new(client.clone(), options.seed)?;
-        Ok(Self { cluster, client, clock, audience, requests: 0 })
+        Ok(Self { cluster, client, clock, audience, requests: 0, next_regular: None })
     }
 
     /// The nodes' addresses for clients and browsers.
@@ -146,7 +150,7 @@ impl Showcase {
             self.clock.jump(HOUR_MS);
             for _ in 0..ROUNDS_PER_HOUR {
                 sleep(PAST.1).await;
-                self.send(PAST.0).await;
+                self.send(PAST.0, Demand::Regular).await;
             }
         }
     }
@@ -157,21 +161,25 @@ impl Showcase {
         let mut ticks = interval(LIVE.1);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
-            self.send(LIVE.0).await;
+            let now = ticks.tick().await;
+            if self.next_regular.is_none_or(|next| now >= next) {
+                self.next_regular = Some(now + REGULAR_EVERY);
+                self.send(1, Demand::Regular).await;
+            }
+            self.send(LIVE.0, Demand::ReleaseDay).await;
         }
     }
 
     /// Sends requests at once and reports their outcomes. Like a real ranker, it goes on if a call fails, because a
     /// visitor may be draining a node.
-    async fn send(&mut self, count: u64) {
+    async fn send(&mut self, count: u64, demand: Demand) {
         let numbers = self.requests..self.requests + count;
         self.requests = numbers.end;
-        let _ = self.try_to_send(numbers).await;
+        let _ = self.try_to_send(numbers, demand).await;
     }
 
-    async fn try_to_send(&self, numbers: Range<u64>) -> Result<(), CallError> {
-        let outcomes = join_all(numbers.map(|number| self.audience.listen(number))).await;
+    async fn try_to_send(&self, numbers: Range<u64>, demand: Demand) -> Result<(), CallError> {
+        let outcomes = join_all(numbers.map(|number| self.audience.listen(number, demand))).await;
         let events: Vec<v1::OutcomeEvent> = outcomes.into_iter().flatten().flatten().collect();
         for batch in events.chunks(andante_api::EVENTS_MAX) {
             self.client.report(batch.to_vec()).await?;
