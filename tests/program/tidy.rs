@@ -103,6 +103,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "access",
             "rpc",
             "metrics",
+            "listener_cost",
             "config",
             "telemetry",
             "weeks",

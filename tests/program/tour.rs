@@ -63,7 +63,7 @@ fn the_tour_bills_one_stream_once_and_prints_what_the_readme_shows() {
     let replies: Vec<Value> = printed.iter().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     let [score, claim, first, second, read] = &replies[..] else { panic!("expected five replies:\n{transcript}") };
     let [offer] = &score["offers"].as_array().expect("a list")[..] else { panic!("expected one offer:\n{transcript}") };
-    assert!((0.4..0.6).contains(&offer["score"].as_f64().expect("a score")), "about 0.5:\n{transcript}");
+    assert_eq!(offer["score"], 1.0, "{transcript}");
     assert_eq!(claim["results"][0]["placement"]["track_id"], "nl-01", "{transcript}");
     assert_eq!(first["results"][0]["status"], "BILLED", "{transcript}");
     assert_eq!(second["results"][0]["status"], "DUPLICATE", "{transcript}");

@@ -34,11 +34,13 @@ const HASTE_MIN: f64 = 0.25;
 const LEAD: f64 = 0.04;
 
 /// After a surge, the billed plays lead the plan that people see by at most this share of the budget, or by this many
-/// plays. The share leaves half a point of the promised five for chance.
+/// plays. Chance adds about half a point.
 const SURGE_LEAD: f64 = 0.045;
 const SURGE_LEAD_PLAYS: f64 = 2.0;
 /// That limit assumes that the open placements bill this many standard deviations more often than expected.
 const SURGE_DEVIATIONS: f64 = 2.0;
+/// It also applies while the learned billable share is below this part of its recent peak.
+const SURGE_DIP: f64 = 0.5;
 
 /// Each node uses the throttle's credit by itself. A follower uses it twice before the leader's answer reflects its wins.
 const USES_PER_NODE: usize = 2;
@@ -229,7 +231,10 @@ impl Plan<'_> {
     fn surge_throttle(&self) -> Throttle {
         let (pacer, settings) = (self.pacer, Settings { daily_cap_micros: 0, ..self.settings });
         let plays = pacer.plays(settings.budget_micros as f64);
-        if !pacer.surge.was_seen() || plays <= 1.0 {
+        let share = pacer.peak_share.at_least(pacer.share.mean());
+        // The start of a large campaign is a surge too. It shows only in the learned share.
+        let has_surged = pacer.surge.was_seen() || pacer.share.mean() < SURGE_DIP * share;
+        if !has_surged || plays <= 1.0 {
             return Throttle::OPEN;
         }
         let (shape, at_ms) = (pacer.traffic.prior(), pacer.last.now_ms.max(settings.plan_starts_ms()));
@@ -239,8 +244,7 @@ impl Plan<'_> {
         if allowed >= plays {
             return Throttle::OPEN;
         }
-        let (share, undecided) =
-            (pacer.peak_share.at_least(pacer.share.mean()), pacer.plays(self.holds.undecided_micros()));
+        let undecided = pacer.plays(self.holds.undecided_micros());
         let by_chance = SURGE_DEVIATIONS * (undecided * share * (1.0 - share)).sqrt();
         let billing = (pacer.plays(self.holds.expected_micros(share)) + by_chance).min(undecided);
         let room = allowed - pacer.plays(self.settled_micros as f64) - billing;

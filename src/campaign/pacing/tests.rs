@@ -177,12 +177,17 @@ fn early_outcomes_leave_the_whole_flight_to_the_plan_despite_a_long_hold_time() 
     assert!(pacer.flight().horizon_ms(START_MS + 10_000) >= START_MS + flight_ms - 2_000);
 }
 
+/// The weights without the throttle, which comes from the ledger and not from a checkpoint.
+fn learned_weights(pacer: &Pacer) -> Weights {
+    Weights { throttle: crate::score::Throttle::OPEN, ..pacer.weights() }
+}
+
 #[test]
 fn a_successor_goes_on_from_a_checkpoint() {
     let mut pacer = warm();
     pacer.step(&StepInput { billed: 3, unbilled: 30, ..taking(60, 10, 4) });
     let mut successor = Pacer::restore(settings(), Arc::new(Shape::flat()), &pacer.checkpoint());
-    assert_eq!(successor.weights(), pacer.weights());
+    assert_eq!(learned_weights(&successor), learned_weights(&pacer));
     assert_eq!(successor.billable_share(), pacer.billable_share());
     assert_eq!(successor.checkpoint(), pacer.checkpoint());
     let step = taking(61, 10, 2);
@@ -201,7 +206,7 @@ fn a_checkpoint_is_short_and_programs_of_the_level_before_read_the_same_from_it(
     assert!(short.estimates.len() < 600 && spelled_out.estimates.len() > 2_000, "{}", short.estimates.len());
     let [a, b] = [&short, &spelled_out].map(|control| {
         let restored = Pacer::restore(settings(), Arc::new(Shape::flat()), control);
-        assert_eq!(restored.weights(), pacer.weights());
+        assert_eq!(learned_weights(&restored), learned_weights(&pacer));
         restored.checkpoint()
     });
     assert_eq!(a, b);

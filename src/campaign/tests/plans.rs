@@ -224,9 +224,14 @@ fn lead_and_lag(billed: &[u64], plays: u64, steps: u64) -> (f64, f64) {
     leads.fold((0.0, 0.0), |(lead, lag), now| (now.max(lead), (-now).max(lag)))
 }
 
-/// The promised limit on the lead: five points of the budget, or two plays.
+/// The limit on the lead: five points of the budget, or two plays.
 fn lead_max(plays: u64) -> f64 {
     (0.05 * plays as f64).max(2.0)
+}
+
+/// The limit under steady traffic. A small budget aims to finish a tenth of its time early, and may lead that course too.
+fn steady_lead_max(plays: u64) -> f64 {
+    if plays < 10_000 { (0.15 * plays as f64).max(3.0) } else { lead_max(plays) }
 }
 
 #[test]
@@ -235,7 +240,7 @@ fn a_hundredfold_surge_does_not_outrun_the_plan_of_any_budget() {
     // In the short flight, the pacer steps once a second, as it does on a busy node.
     for (flight_ms, step_ms, nodes) in [(HOUR_MS, 1_000, 1), (HOUR_MS, 1_000, 5), (2 * DAY_MS, 60_000, 1)] {
         for plays in [3, 10, 40, 100, 1_000, 10_000, 1_000_000] {
-            let (mut lead, mut delivered) = (0.0f64, 0.0);
+            let (mut lead, mut steady_lead, mut is_outrun, mut delivered) = (0.0f64, 0.0f64, false, 0.0);
             let seeds = 6;
             for seed in 0..seeds {
                 // A campaign that lacks traffic bids for everything, and one with ample traffic has a high threshold.
@@ -243,16 +248,24 @@ fn a_hundredfold_surge_does_not_outrun_the_plan_of_any_budget() {
                 let surge_ms = flight_ms * (1 + seed / 2 % 3 * 3) / 10;
                 let case = Case { plays, daily_cap_plays: 0, flight_ms, step_ms, nodes, supply_plays, surge_ms, seed };
                 let billed = Flight::play(case);
-                lead = lead.max(lead_and_lag(&billed, plays, flight_ms / step_ms).0);
+                // A small budget aims to finish early, so it may be further ahead before the surge begins.
+                let before_surge = &billed[..=((surge_ms + STREAM_MS) / step_ms) as usize];
+                let [before, ever] =
+                    [before_surge, &billed].map(|billed| lead_and_lag(billed, plays, flight_ms / step_ms).0);
+                steady_lead = steady_lead.max(before);
+                lead = lead.max(if ever > before { ever } else { 0.0 });
+                // A node cannot win a part of a play, so each node may exceed its share of a small credit.
+                let rounding = if plays < 1_000 { nodes as f64 } else { 0.0 };
+                is_outrun |= ever > before.max(lead_max(plays) + rounding) || before > steady_lead_max(plays);
                 delivered += billed[billed.len() - 1] as f64 / (plays * seeds) as f64;
             }
             let (hours, points) = (flight_ms / HOUR_MS, 100.0 * lead / plays as f64);
             let figures = format!(
-                "{hours} h, {nodes} nodes, {plays} plays: lead {lead:.1} plays or {points:.1} points, delivered {delivered:.3}"
+                "{hours} h, {nodes} nodes, {plays} plays: lead {lead:.1} plays or {points:.1} points, {steady_lead:.1} plays before the surge, delivered {delivered:.3}"
             );
             println!("{figures}");
             let least = if plays < 100 { 0.9 } else { 0.99 };
-            faults.extend((lead > lead_max(plays) || delivered < least).then_some(figures));
+            faults.extend((is_outrun || delivered < least).then_some(figures));
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
@@ -286,7 +299,9 @@ fn a_daily_cap_is_spread_over_each_day_even_if_traffic_surges() {
                     surge_ms < flight_ms
                 );
                 println!("{figures}");
-                let is_even = lead <= lead_max(cap) && lag <= 3.0 * lead_max(cap);
+                // On the day after the surge, the pacer expects its first quarter to be quiet again.
+                let lag_max = if day == 2 && surge_ms < flight_ms { 0.3 * cap as f64 } else { 0.0 };
+                let is_even = lead <= steady_lead_max(cap) && lag <= lag_max.max(2.0 * lead_max(cap));
                 faults.extend((!is_even || cap.abs_diff(spent) > (cap / 100).max(1)).then_some(figures));
             }
         }

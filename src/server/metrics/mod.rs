@@ -406,6 +406,7 @@ mod tests {
         metrics.set_catalog_lag(0, Some(0));
         metrics.set_shard_money(0, ShardMoney::default());
         metrics.set_campaign_stranded(&[("c".to_owned(), 1)]);
+        metrics.set_listener_costs(&[SurfaceCost { surface: "radio".into(), ..SurfaceCost::default() }]);
         metrics.set_feed_readers(&BTreeMap::from([("r".to_owned(), [1, 2])]));
         let text = metrics.encode();
         let mut names = std::collections::BTreeSet::new();

@@ -93,7 +93,9 @@ async fn a_request_with_slots_gets_the_finished_slate() {
             assert!(response.slate == ["a", "b", "c"] && Instant::now() < until, "{response:?}");
             tokio::task::yield_now().await;
         } else {
-            assert_eq!((placed, response.slate.concat()), (vec!["d"], "dac".to_owned()));
+            // Its position depends on the boost, which pacing may have lowered by now.
+            let expected = if 0.7 * (1.0 + response.placements[0].score) > 1.0 { "dac" } else { "adc" };
+            assert_eq!((placed, &*response.slate.concat()), (vec!["d"], expected));
             break;
         }
     }

@@ -88,7 +88,7 @@ impl Bidder {
         if now_ms >= self.settings.end_ms {
             return None;
         }
-        self.policy.offer(now_ms, relevance, price_micros)
+        self.policy.offer(relevance, price_micros)
     }
 
     /// Issues a token for a row that the campaign won; `false`: it has none.

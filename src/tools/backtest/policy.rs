@@ -78,10 +78,8 @@ impl Policy {
     }
 
     /// The score offered for an opportunity; `None`: no offer.
-    pub(super) fn offer(&mut self, now_ms: u64, relevance: f64, price_micros: u64) -> Option<f64> {
+    pub(super) fn offer(&mut self, relevance: f64, price_micros: u64) -> Option<f64> {
         match self {
-            // The pacer steps after every row, so there is no win since its latest step.
-            Policy::Andante(_, weights) if !weights.throttle.allows(0, now_ms) => None,
             Policy::Andante(_, weights) => {
                 Some(weights.evaluate(relevance, relevance, price_micros).score()).filter(|s| *s > 0.0)
             }
