@@ -50,7 +50,7 @@ enum With {
     Etcd,
     /// Three and five nodes with one.
     Nodes,
-    /// Offers and claims on the second of `--programs` with requests without offers on the first.
+    /// Offers and claims on the second of `--programs` with those on the first.
     Offers,
     /// Requests with slots on each of `--programs` with the same requests on the first.
     Slots,

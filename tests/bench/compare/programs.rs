@@ -4,7 +4,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use andante_api::v1::{ClaimRequest, ClaimResponse, Offer, ScoreResponse};
+use andante_api::v1::{ClaimRequest, ClaimResponse, Offer, ScoreRequest, ScoreResponse};
 use andante_tools::{bench::Mix, load::Flow};
 use anyhow::ensure;
 use futures::future::try_join_all;
@@ -31,24 +31,27 @@ const SAMPLE: u64 = 32;
 /// A node must give this share of the offers and placements that the requests could get. A node that gives fewer would
 /// look fast.
 const SERVED_SHARE_MIN: f64 = 0.95;
+/// The length of the slates. At least half of their tracks must get an offer.
+const SLATE_LENGTH: u32 = 10;
 
-/// The first program scores in the ways that need no offers, and the second one with offers.
+/// Both programs answer requests for offers. The second one also answers the same requests with a slate length.
 pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
     let (baseline, program) = (&args.programs[0], &args.programs[1]);
-    let large = |flow| Mix { candidates: 500, ..mix(flow) };
+    let large = || Mix { candidates: 500, placements: 0, ..mix(Flow::Offers) };
     let packed = [
-        Side::start(baseline, large(Flow::Preview)).await?,
-        Side::start(program, Mix { placements: 0, ..large(Flow::Offers) }).await?,
+        Side::start(baseline, large()).await?,
+        Side::start(program, large()).await?,
+        Side::with_slates(program, large(), SLATE_LENGTH).await?,
     ];
-    let mut rows = measure(args, &packed, |_| "500 candidates: packed offers beside scores only".into()).await?;
-    let [scores, offers] = [packed[0].sample().await?, packed[1].sample().await?];
-    println!(
-        "a reply for 500 candidates has {:.0} bytes with {:.1} offers, and {:.0} bytes with scores only",
-        offers.reply_bytes, offers.offers, scores.reply_bytes
-    );
+    let name = |side: usize| format!("500 candidates, offers {} a slate length", ["without", "with"][side - 1]);
+    let mut rows = measure(args, &packed, name).await?;
+    for (side, sampled) in packed.iter().enumerate().skip(1) {
+        let Sample { reply_bytes, offers, .. } = sampled.sample().await?;
+        println!("{}: a reply has {reply_bytes:.0} bytes with {offers:.1} offers", name(side));
+    }
     drop(packed);
-    let claiming = [Side::start(baseline, mix(Flow::Slots)).await?, Side::start(program, mix(Flow::Offers)).await?];
-    rows.extend(measure(args, &claiming, |_| "50 candidates: offers and five claims beside five slots".into()).await?);
+    let claiming = [Side::start(baseline, mix(Flow::Offers)).await?, Side::start(program, mix(Flow::Offers)).await?];
+    rows.extend(measure(args, &claiming, |_| "50 candidates, offers and five claims".into()).await?);
     Ok(rows)
 }
 
@@ -103,6 +106,7 @@ async fn round(sides: &[Side], clients: usize, length: Duration) -> anyhow::Resu
 struct Side {
     caller: Arc<Caller>,
     mix: Mix,
+    slate_length: u32,
     pids: Vec<u32>,
     node: Cluster,
 }
@@ -117,12 +121,18 @@ struct Sample {
 
 impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
+        Self::with_slates(program, mix, 0).await
+    }
+
+    async fn with_slates(program: &Path, mix: Mix, slate_length: u32) -> anyhow::Result<Self> {
         let node = turns::node(program);
         let Scored { mut channels, pids } = Scored::with_campaigns(&node).await?;
-        let requests = (0..REQUESTS).map(|number| mix.request(number).encode_to_vec().into()).collect();
+        let requests = (0..REQUESTS)
+            .map(|number| ScoreRequest { slate_length, ..mix.request(number) }.encode_to_vec().into())
+            .collect();
         let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };
         let caller = Arc::new(Caller { channel: channels.swap_remove(0), requests, claims });
-        Ok(Self { caller, mix, pids, node })
+        Ok(Self { caller, mix, slate_length, pids, node })
     }
 
     async fn sample(&self) -> anyhow::Result<Sample> {
@@ -142,7 +152,8 @@ impl Side {
     async fn check(&self) -> anyhow::Result<()> {
         let Sample { offers, placements, .. } = self.sample().await?;
         let Mix { flow, promoted, .. } = self.mix;
-        let all_offers = if flow == Flow::Offers { promoted as f64 } else { 0.0 };
+        let offers_due = if self.slate_length > 0 { f64::from(self.slate_length) / 2.0 } else { promoted as f64 };
+        let all_offers = if flow == Flow::Offers { offers_due } else { 0.0 };
         let all_placements = if flow == Flow::Preview { 0.0 } else { self.mix.placements.into() };
         ensure!(
             offers >= SERVED_SHARE_MIN * all_offers && placements >= SERVED_SHARE_MIN * all_placements,
