@@ -22,6 +22,12 @@ const EPOCH: Date = jiff::civil::date(1970, 1, 1);
 /// The last date that has a day after it in every time zone, as days since 1970.
 const DAY_MAX: u32 = 2_932_890;
 
+/// The only time zone database that the program uses. The library's default is that of the machine, whose rules may
+/// be older.
+pub fn zones() -> &'static TimeZoneDatabase {
+    &ZONES
+}
+
 /// The time zone with this IANA name, in any case. An empty name means UTC.
 ///
 /// # Errors

@@ -37,6 +37,12 @@ const BANS: &[Ban] = &[
         instead: "ask `Env::clock.now_ms()`",
     },
     Ban {
+        name: "the machine's time zones",
+        imports: &["jiff::tz::db"],
+        code: &["tz::db(", "TimeZone::get(", "in_tz(", "to_time_zone()", "parse_zoned_datetime(", "parse_time_zone("],
+        instead: "use `calendar::zone` or `calendar::zones`",
+    },
+    Ban {
         name: "threads",
         imports: &["std::thread::spawn", "std::thread::Builder", "std::thread::scope", "tokio::task::spawn_blocking"],
         code: &["thread::spawn(", "thread::Builder", "thread::scope(", "thread::sleep(", "spawn_blocking("],

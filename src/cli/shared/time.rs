@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use andante_cluster::env::{Clock as _, SystemClock};
 pub(crate) use andante_files::value::length_text as length;
+use andante_server::calendar;
 use jiff::{Span, SpanRelativeTo, Timestamp, fmt::temporal::DateTimeParser, tz::Disambiguation};
 
 /// Times in RFC 3339 and RFC 9557. A local time that comes twice or never is refused, not guessed.
@@ -101,17 +102,19 @@ fn moment(text: &str) -> Result<Timestamp, String> {
              end"
         )));
     }
-    match parts.to_time_zone() {
+    match parts.to_time_zone_with(calendar::zones()) {
         Err(_) => Err(wrong("names an unknown time zone. Write a zone like Europe/Stockholm")),
-        Ok(Some(_)) => TIMES.parse_zoned_datetime(text).map(|time| time.timestamp()).map_err(|_| {
-            wrong(match parts.offset() {
-                Some(_) => "has an offset that does not match its time zone on that date",
-                None => {
-                    "occurs twice or not at all, because the clocks change then. Add the offset, like -05:00, \
+        Ok(Some(_)) => {
+            TIMES.parse_zoned_datetime_with(calendar::zones(), text).map(|time| time.timestamp()).map_err(|_| {
+                wrong(match parts.offset() {
+                    Some(_) => "has an offset that does not match its time zone on that date",
+                    None => {
+                        "occurs twice or not at all, because the clocks change then. Add the offset, like -05:00, \
                          before the zone"
-                }
+                    }
+                })
             })
-        }),
+        }
         Ok(None) if parts.offset().is_none() => {
             Err(wrong(&format!("has no time zone: write {text}Z for UTC, or {text}[Europe/Stockholm]")))
         }
