@@ -400,6 +400,7 @@ async fn update(
         check_owner("spec.owner", &spec.owner, &caller)?;
         let mut warnings =
             [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(api, &spec)].concat();
+        warnings.extend(super::warnings::postponed(old, &spec, now_ms));
         warnings.extend(mask::changes(&given, &merged).iter().filter_map(|kept| {
             let title = settings::named(&kept.field)?.title();
             Some(format!("the {title} changed after the file was exported, and the newer value stays"))

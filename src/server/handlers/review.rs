@@ -58,7 +58,9 @@ pub fn review_update(
     let has_run = campaign.ledger.is_some_and(|ledger| ledger != Default::default());
     let spec = spec::to_wire(&new);
     let changes = mask::changes(&before, &spec);
-    Ok(Review { spec, changes, warnings: warnings::update_warnings(&old, &new, has_run) })
+    let mut warnings = warnings::update_warnings(&old, &new, has_run);
+    warnings.extend(warnings::postponed(&old, &new, now_ms));
+    Ok(Review { spec, changes, warnings })
 }
 
 /// The settings in which two campaigns differ. The order of a list does not count.

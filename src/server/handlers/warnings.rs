@@ -49,6 +49,15 @@ pub(super) fn update_warnings(old: &Spec, new: &Spec, has_run: bool) -> Vec<Stri
     warnings
 }
 
+/// The warning about a change that stops a flight which is under way.
+pub(super) fn postponed(old: &Spec, new: &Spec, now_ms: u64) -> Option<String> {
+    ((old.start_ms..old.end_ms).contains(&now_ms) && new.start_ms > now_ms).then(|| {
+        "this moves the start of a running campaign into the future. Delivery stops until then, and what was spent so \
+         far counts against the new budget. For a new flight, create a campaign with another name"
+            .to_owned()
+    })
+}
+
 /// The warnings about settings in seconds or units of money, also of an incomplete campaign: each is told by itself.
 pub(super) fn wrong_units(spec: &Spec) -> Vec<String> {
     [seconds_of_stream(spec), seconds_of_window(spec), small_amount(spec), odd_track(spec)]
