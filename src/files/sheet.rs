@@ -5,6 +5,7 @@
 //! not do that, and gets an error for every workbook.
 
 mod child;
+mod traits;
 mod workbook;
 
 use std::{
@@ -13,9 +14,13 @@ use std::{
 };
 
 use encoding_rs::WINDOWS_1252;
+use serde::{Deserialize, Serialize};
 
-pub use self::child::run_if_child;
 use self::child::{ChildError, Limits};
+pub use self::{
+    child::run_if_child,
+    traits::{Trait, Traits},
+};
 use crate::text::{self, FileError, Input, LINE_BYTES_MAX, ZIP};
 
 /// The largest workbook, and the largest size of its unpacked parts. That is enough for some 300,000 campaigns.
@@ -35,14 +40,33 @@ pub struct Sheet {
     pub text: String,
     /// What the reader decided about the file, as a sentence for the user.
     pub note: Option<String>,
+    /// What the cells of a workbook show beside their values.
+    pub traits: Traits,
 }
 
-/// Reads a file, or standard input for `-`. `name` selects a workbook's sheet, and the default is its first visible one
-/// with content. `bytes_max` is the limit of the text.
+impl From<String> for Sheet {
+    fn from(text: String) -> Self {
+        Self { text, note: None, traits: Traits::default() }
+    }
+}
+
+/// Which sheet of a workbook to read. Without a name, it is the first visible sheet whose header has a key column and
+/// one of the other columns. That skips cover sheets. If no sheet has such a header, it is the first one with content.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Choice {
+    /// The name of the sheet, in any case.
+    pub name: Option<String>,
+    /// The names that the column with each row's key may have.
+    pub key_columns: Vec<String>,
+    /// The names of further columns.
+    pub other_columns: Vec<String>,
+}
+
+/// Reads a file, or standard input for `-`. `bytes_max` is the limit of the text.
 ///
 /// # Errors
 /// See [`FileError`].
-pub fn read(path: &Path, bytes_max: u64, name: Option<&str>) -> Result<Sheet, FileError> {
+pub fn read(path: &Path, bytes_max: u64, choice: &Choice) -> Result<Sheet, FileError> {
     let limits = Limits {
         text_bytes: bytes_max,
         unpacked_bytes: UNPACKED_BYTES_MAX,
@@ -50,7 +74,7 @@ pub fn read(path: &Path, bytes_max: u64, name: Option<&str>) -> Result<Sheet, Fi
         cpu_s: 900,
         wall_s: 3_600,
     };
-    of_input(path, text::open(path, bytes_max)?, limits, name, &|| false)
+    of_input(path, text::open(path, bytes_max)?, limits, choice, &|| false)
 }
 
 /// Like [`read`], for an upload of a few megabytes to a node. `title` only names it in errors. A workbook has lower
@@ -62,20 +86,20 @@ pub fn decode(
     title: &Path,
     bytes: &[u8],
     bytes_max: u64,
-    name: Option<&str>,
+    choice: &Choice,
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<Sheet, FileError> {
     let head = bytes[..bytes.len().min(ZIP.len())].to_vec();
     let unpacked_bytes = bytes_max.saturating_mul(8);
     let limits = Limits { text_bytes: bytes_max, unpacked_bytes, memory_mib: 256, cpu_s: 30, wall_s: 90 };
-    of_input(title, (head, Box::new(bytes)), limits, name, is_cancelled)
+    of_input(title, (head, Box::new(bytes)), limits, choice, is_cancelled)
 }
 
 fn of_input(
     path: &Path,
     (head, input): (Vec<u8>, Input<'_>),
     limits: Limits,
-    name: Option<&str>,
+    choice: &Choice,
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<Sheet, FileError> {
     let no_text = |detail: String| FileError::NoText { path: path.to_owned(), detail };
@@ -86,7 +110,7 @@ fn of_input(
             let why = format!("the workbook is larger than {PACKED_BYTES_MAX} bytes. Save the sheet as \"CSV UTF-8\"");
             return Err(no_text(why));
         }
-        return child::read(&bytes, name, limits, is_cancelled).map_err(|error| match error {
+        return child::read(&bytes, choice, limits, is_cancelled).map_err(|error| match error {
             ChildError::Refused(why) => no_text(why),
             ChildError::Failed(cause) => unreadable(cause),
         });
@@ -95,16 +119,16 @@ fn of_input(
         let why = "this is an old Excel file or a workbook with a password. Save it as .xlsx without a password";
         return Err(no_text(why.into()));
     }
-    if name.is_some() {
+    if choice.name.is_some() {
         return Err(no_text("this is not a workbook, so it has no sheets to choose from".into()));
     }
     let bytes = lines(path, input, limits.text_bytes)?;
     if str::from_utf8(&bytes).is_ok() || !is_windows_1252(&bytes) {
-        return Ok(Sheet { text: text::text(bytes).map_err(no_text)?, note: None });
+        return text::text(bytes).map(Sheet::from).map_err(no_text);
     }
     let decoded = WINDOWS_1252.decode_without_bom_handling(&bytes).0.into_owned();
     let note = "the file is not UTF-8, so it was read as Windows-1252, the encoding of Excel's plain CSV";
-    Ok(Sheet { text: text::text(decoded.into_bytes()).map_err(no_text)?, note: Some(note.into()) })
+    Ok(Sheet { note: Some(note.into()), ..text::text(decoded.into_bytes()).map_err(no_text)?.into() })
 }
 
 /// Reads the input. A table with an overlong line is refused at that line. JSON may have all its content in one line.
@@ -143,23 +167,23 @@ fn is_windows_1252(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn read_bytes(bytes: &[u8], name: Option<&str>) -> Result<Sheet, String> {
+    fn read_bytes(bytes: &[u8]) -> Result<Sheet, String> {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(&file, bytes).expect("it can be written");
-        read(file.path(), 4 << 20, name).map_err(|error| error.to_string())
+        read(file.path(), 4 << 20, &Choice::default()).map_err(|error| error.to_string())
     }
 
     #[test]
     fn western_text_is_read_with_a_note_and_other_encodings_are_refused() {
-        let sheet = read_bytes(b"name,owner\r\nc,Sj\xf6bris \x80\r\n", None).expect("it is Windows-1252");
+        let sheet = read_bytes(b"name,owner\r\nc,Sj\xf6bris \x80\r\n").expect("it is Windows-1252");
         assert_eq!(sheet.text, "name,owner\nc,Sjöbris €\n");
         assert!(sheet.note.is_some_and(|note| note.contains("Windows-1252")));
-        assert_eq!(read_bytes("name\nSjö\n".as_bytes(), None).map(|sheet| sheet.note), Ok(None));
+        assert_eq!(read_bytes("name\nSjö\n".as_bytes()).map(|sheet| sheet.note), Ok(None));
         // Windows-1251, Shift JIS, and two files with different encodings that were joined.
         for bytes in
             [&b"name\n\xcc\xe5\xeb\xee\xe4\xe8\xff\n"[..], b"name\n\x89\xb9\x8a\x79\x81\x40\n", b"Sj\xc3\xb6\nSj\xf6\n"]
         {
-            let error = read_bytes(bytes, None).expect_err("the encoding is not known");
+            let error = read_bytes(bytes).expect_err("the encoding is not known");
             assert!(error.contains("line 2: the text is neither UTF-8 nor UTF-16"), "{error}");
         }
     }
@@ -169,16 +193,16 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(&file, "name,owner\n").expect("it can be written");
         file.as_file().set_len(2 << 30).expect("it can be extended");
-        assert!(matches!(read(file.path(), 1 << 30, None), Err(FileError::TooLarge { .. })));
+        assert!(matches!(read(file.path(), 1 << 30, &Choice::default()), Err(FileError::TooLarge { .. })));
         let long = "x".repeat(2 * LINE_BYTES_MAX);
-        let error = read_bytes(format!("name\n{long}").as_bytes(), None).expect_err("the line is too long");
+        let error = read_bytes(format!("name\n{long}").as_bytes()).expect_err("the line is too long");
         assert!(error.ends_with("line 2: the line is longer than 1048576 bytes"), "{error}");
-        assert!(read_bytes(format!("\n[\"{long}\"]").as_bytes(), None).is_ok(), "JSON has no limit on lines");
+        assert!(read_bytes(format!("\n[\"{long}\"]").as_bytes()).is_ok(), "JSON has no limit on lines");
     }
 
     #[test]
     fn an_old_excel_file_is_refused_with_the_cause() {
-        let error = read_bytes(b"\xd0\xcf\x11\xe0\xa1\xb1", None).expect_err("it is an .xls file");
+        let error = read_bytes(b"\xd0\xcf\x11\xe0\xa1\xb1").expect_err("it is an .xls file");
         assert!(error.contains("old Excel file"), "{error}");
     }
 }

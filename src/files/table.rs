@@ -17,6 +17,15 @@ use cells::Cells;
 
 /// The most columns of a table. A spreadsheet has no more.
 const COLUMNS_MAX: usize = 16_384;
+/// A reader that allows a title above the header looks for the header among this many lines.
+pub const TITLE_LINES_MAX: usize = 30;
+
+/// The name of a column as [`Table::header`] gives it. A line break counts as a space, also where a workbook's reader
+/// has made a semicolon of it.
+pub fn column_name(header: &str) -> String {
+    let header = header.to_lowercase().replace("; ", " ");
+    header.split_whitespace().collect::<Vec<_>>().join("_").replace('-', "_")
+}
 
 /// Why a table can't be read further.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +74,7 @@ impl Table {
     /// There is no header, or it has too many columns, or it names a column twice.
     pub fn new(input: Box<dyn BufRead + Send>) -> Result<Self, TableError> {
         let mut table = Table { input, separator: ',', header: Vec::new(), line: 0, has_failed: false };
-        let first = loop {
+        let mut first = loop {
             let Some(line) = table.next_line()? else {
                 return Err(table.error("the table is empty. Its first row must name the columns".into()));
             };
@@ -79,12 +88,21 @@ impl Table {
         if matches!(start, "{" | "[") || ["{\"", "[{"].iter().any(|json| start.starts_with(json)) {
             return Err(table.error("this is JSON, but a table with column names in its first row is needed".into()));
         }
+        // If the first name has a line break, the separator comes on a later line.
+        let mut is_open = start.starts_with('"') && !start[1..].contains('"');
+        while is_open
+            && first.len() <= LINE_BYTES_MAX
+            && let Some(next) = table.next_line()?
+        {
+            is_open = !next.contains('"');
+            first.extend(["\n", &next]);
+        }
         table.separator = separator(&first);
         let names = table.row(&first)?.fields;
         if names.len() > COLUMNS_MAX {
             return Err(table.error(format!("the header has more than {COLUMNS_MAX} columns")));
         }
-        table.header = names.iter().map(|name| name.to_lowercase().replace([' ', '-'], "_")).collect();
+        table.header = names.iter().map(|name| column_name(name)).collect();
         let mut seen = HashSet::new();
         for name in &table.header {
             // Numbers are no names: this may be a file without a header.
@@ -205,6 +223,8 @@ mod tests {
             "name\tprice_micros\na\t5\nb, c\t7\n",
             "\"name\",\"price_micros\"\n\"a\",\"5\"\n\"b, c\",\"7\"\n",
             " Name , Price Micros \n a , 5 \n \"b, c\" , 7 \n",
+            "name,\"Price\nmicros\"\na,5\n\"b, c\",7\n",
+            "\"name\n\";\"Price; micros\"\na;5\nb, c;7\n",
             "NAME,Price-Micros\na,5\n\"b, c\",7\n",
             "name,price_micros\na,5,\n\"b, c\",7,,\n",
             "sep=;\nname;price_micros\na;5\nb, c;7\n",

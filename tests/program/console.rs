@@ -4,6 +4,7 @@
 mod cluster;
 mod http;
 mod safety;
+mod uploads;
 #[cfg(target_os = "linux")]
 mod workbooks;
 

@@ -37,6 +37,7 @@ mod released;
 mod runbook;
 #[cfg(target_os = "linux")]
 mod service;
+mod sheets;
 mod tidy;
 #[cfg(unix)]
 mod tour;

@@ -29,3 +29,25 @@ fn on_a_terminal_many_campaigns_end_only_after_a_yes() {
         assert_eq!(desk.json("campaign get b")["campaign"]["state"], state);
     }
 }
+
+#[test]
+fn on_a_terminal_a_running_campaign_moves_into_the_future_only_after_a_yes() {
+    if let Err(why) = succeed(Command::new("script").arg("--version")) {
+        return skip("a question on a terminal", &why);
+    }
+    let desk = Desk::new();
+    let path = desk.path("next.csv");
+    std::fs::write(&path, "name,start\nb,+2d\n").expect("the folder can be written");
+    for (name, line) in
+        [("a", "campaign update a --start +2d".to_owned()), ("b", format!("campaign import {path} --update"))]
+    {
+        desk.run(&format!(
+            "campaign create {name} --owner o --track t --start=-1h --end +9d --budget 1.00 --price 0.02"
+        ));
+        for (answer, code, phase) in [("", 4, "RUNNING"), ("y", 0, "SCHEDULED")] {
+            let (exit, screen) = on_terminal(&desk, &line, answer);
+            assert!(exit == Some(code) && screen.contains("Move the start anyway?"), "{screen}");
+            assert_eq!(desk.json(&format!("campaign get {name}"))["campaign"]["phase"], phase);
+        }
+    }
+}

@@ -243,8 +243,11 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
     }
     let request_id = args.request_id.unwrap_or_else(crate::shared::connect::new_request_id);
     output.note(format_args!("request id {request_id}"));
-    let request = v1::CreateCampaignRequest { request_id, spec: Some(spec.clone()) };
     let client = args.common.client()?;
+    if spec.owner.is_empty() {
+        spec.owner = crate::shared::campaign::import::only_owner(&client).await?;
+    }
+    let request = v1::CreateCampaignRequest { request_id, spec: Some(spec.clone()) };
     say_notes(&client, &settings, output).await?;
     let mut created = client.create_campaign(request).await.map_err(|error| Failure::from(error).worded(&wording))?;
     created.warnings.extend(

@@ -7,9 +7,10 @@ use andante_files::value;
 use crate::shared::{
     campaign::{
         file::{self, tidy},
-        sheet::{Findings, Reading},
+        sheet::{Findings, Reading, read_time},
     },
     failure::Failure,
+    json::Given,
     time, typed,
     wording::FileNames,
 };
@@ -28,7 +29,8 @@ pub(crate) struct SpecArgs {
     /// A name for people, such as "Spring Single". Reports show it beside the name. Default for a new campaign: none.
     #[arg(long, value_name = "TEXT", value_parser = typed::text)]
     display_name: Option<String>,
-    /// Who pays for the campaign, such as a record label. Required for a new campaign.
+    /// Who pays for the campaign, such as a record label. Required for a new campaign, unless your access token is
+    /// bound to one owner.
     #[arg(long, value_parser = typed::text)]
     owner: Option<String>,
     /// Labels for finding and grouping campaigns, such as genre=folk,lang=sv. Default for a new campaign: none.
@@ -44,12 +46,14 @@ pub(crate) struct SpecArgs {
     #[arg(long = "market", value_name = "MARKET,...")]
     pub(super) markets: Vec<String>,
     /// When the campaign starts. Write a time such as 2027-03-01T08:00:00Z or 2027-03-01T08:00[Europe/Stockholm], an
-    /// offset from now such as +2h, or milliseconds since 1970. Default for a new campaign: now.
-    #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
-    start: Option<u64>,
-    /// When the campaign stops, in the same format as --start and at most 366 days later. Required for a new campaign.
-    #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
-    end: Option<u64>,
+    /// offset from now such as +2h, or milliseconds since 1970. A plain date such as 2027-03-01 needs --time-zone for a
+    /// new campaign, and otherwise is in the campaign's zone. Default for a new campaign: now.
+    #[arg(long, value_name = "TIME", value_parser = flight_time, allow_hyphen_values = true)]
+    start: Option<String>,
+    /// When the campaign stops, in the same format as --start and at most 366 days later. A plain date is the
+    /// last day. Required for a new campaign.
+    #[arg(long, value_name = "TIME", value_parser = flight_time, allow_hyphen_values = true)]
+    end: Option<String>,
     /// The total budget, such as 500.00. Required for a new campaign, unless it has --goal-plays.
     #[arg(long, value_name = "AMOUNT", value_parser = typed::money, conflicts_with = "budget_micros")]
     budget: Option<u64>,
@@ -132,12 +136,55 @@ pub(crate) struct Settings {
     pub(super) has_spent: bool,
     /// What was skipped or interpreted in the file.
     pub(super) findings: Findings,
+    /// A start and an end that need a time zone. They are not in `spec` yet.
+    pub(super) local: LocalTimes,
+}
+
+/// Checks the form of a start or an end. Its value may depend on a time zone that is known only later.
+fn flight_time(text: &str) -> Result<String, String> {
+    read_time(text, Ok("UTC"), false, time::command_ms()).map(|_| text.to_owned())
+}
+
+/// A start and an end as they were typed, without a time zone.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LocalTimes([Option<String>; 2]);
+
+impl LocalTimes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0 == [None, None]
+    }
+
+    /// Sets the times in a zone. An error in place of the zone says how to give one.
+    pub(super) fn apply(&self, zone: Result<&str, &str>, spec: &mut CampaignSpec) -> Result<(), Failure> {
+        let times = [("--start", false, &mut spec.start_ms), ("--end", true, &mut spec.end_ms)];
+        for (text, (flag, is_end, at_ms)) in self.0.iter().zip(times) {
+            let Some(text) = text else { continue };
+            let read = read_time(text, zone, is_end, time::command_ms());
+            *at_ms = read.map_err(|why| Failure::usage(format!("{flag}: {why}")))?;
+        }
+        Ok(())
+    }
 }
 
 impl SpecArgs {
-    /// The settings.
+    /// The settings of a new campaign.
     pub(crate) fn read(self) -> anyhow::Result<Settings> {
-        let Settings { mut spec, mut fields, state, file_names, mut base, has_spent, findings } = match &self.file {
+        let mut settings = self.read_for_update()?;
+        let zone = settings.spec.time_zone.clone();
+        let zone = Some(zone.as_str()).filter(|zone| !zone.is_empty());
+        let zone = zone.ok_or("Add --time-zone, such as --time-zone Europe/Stockholm");
+        std::mem::take(&mut settings.local).apply(zone, &mut settings.spec)?;
+        Ok(settings)
+    }
+
+    /// The settings for existing campaigns, each of which may have another time zone.
+    pub(super) fn read_for_update(self) -> anyhow::Result<Settings> {
+        let absolute = |text: &String, is_end| read_time(text, Err(""), is_end, time::command_ms()).ok();
+        let [start_ms, end_ms] = [(&self.start, false), (&self.end, true)]
+            .map(|(text, is_end)| text.as_ref().map(|text| absolute(text, is_end)));
+        let local =
+            LocalTimes([self.start.filter(|_| start_ms == Some(None)), self.end.filter(|_| end_ms == Some(None))]);
+        let Settings { mut spec, mut fields, state, file_names, mut base, has_spent, findings, .. } = match &self.file {
             Some(path) => read_file(path, &Reading { time_zone: self.time_zone.clone(), ..Reading::default() })?,
             None => Settings::default(),
         };
@@ -161,8 +208,8 @@ impl SpecArgs {
             track_ids = typed::list("--track", &self.tracks)?;
             surfaces = typed::list("--surface", &self.surfaces)?;
             markets = typed::list("--market", &self.markets)?;
-            start_ms = self.start;
-            end_ms = self.end;
+            start_ms = start_ms.map(Option::unwrap_or_default);
+            end_ms = end_ms.map(Option::unwrap_or_default);
             budget_micros = self.budget.or(self.budget_micros);
             price_micros = self.price.or(self.price_micros);
             billable = self.billable.map(BillableKind::into);
@@ -180,7 +227,7 @@ impl SpecArgs {
         fields.retain(|field| field != "name");
         fields.sort();
         fields.dedup();
-        Ok(Settings { spec, fields, state, file_names, base, has_spent, findings })
+        Ok(Settings { spec, fields, state, file_names, base, has_spent, findings, local })
     }
 }
 
@@ -190,6 +237,7 @@ fn read_file(path: &Path, reading: &Reading) -> anyhow::Result<Settings> {
     let mut file_names = findings.file_names.clone();
     let count = campaigns.len();
     match campaigns.pop().filter(|_| count == 1) {
+        Some(Given { refusal: Some(why), .. }) => Err(Failure::usage(format!("{}: {why}", path.display())).into()),
         Some(given) => {
             file_names.retain(|(field, _)| given.fields.contains(field));
             let has_spent = given.spent()[0] > 0;
@@ -201,6 +249,7 @@ fn read_file(path: &Path, reading: &Reading) -> anyhow::Result<Settings> {
                 base: given.base,
                 has_spent,
                 findings,
+                local: LocalTimes::default(),
             })
         }
         None => Err(Failure::usage(format!(
@@ -296,6 +345,8 @@ mod tests {
             (&["--market", ""], "--market is empty"),
             (&["--end", "1803859200"], "In milliseconds it is 1803859200000"),
             (&["--end", "2026-05-01 08:00"], "has no time zone"),
+            (&["--end", "2026-05-01"], "--end: \"2026-05-01\" has no time zone. Add --time-zone"),
+            (&["--end", "01/05/2026", "--time-zone", "UTC"], "could mean 2026-05-01 or 2026-01-05"),
             (&["--end", "tomorrow"], "is not a time like"),
             (&["--hold-ms", "long"], "long"),
             (&["--frequency-cap", "5000000000"], "too large"),

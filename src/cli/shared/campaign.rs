@@ -6,6 +6,7 @@ pub(crate) mod file;
 pub(crate) mod import;
 pub(crate) mod list;
 pub(crate) mod older;
+pub(crate) mod postponed;
 pub(crate) mod sheet;
 
 use super::json;

@@ -47,6 +47,8 @@ pub(crate) struct Given {
     pub(crate) settled_micros: u64,
     /// The deliveries that the file shows as billed.
     pub(crate) billed: u64,
+    /// Why the campaign must not be sent, although the rest of the file can be.
+    pub(crate) refusal: Option<String>,
 }
 
 impl Given {

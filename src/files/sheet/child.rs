@@ -24,7 +24,7 @@ use std::{
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 
-use super::{Sheet, workbook};
+use super::{Choice, Sheet, Traits, workbook};
 
 /// The only argument of the child.
 const ARGUMENT: &str = "--read-workbook";
@@ -35,14 +35,14 @@ const ENVIRONMENT: [(&str, &str); 1] = [("MIMALLOC_ARENA_RESERVE", "0")];
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A note or an error is cut after this many characters. It may quote names of any length from the file.
 const MESSAGE_CHARS_MAX: usize = 2_000;
-/// The longest [`Answer`]. JSON needs up to six bytes for a character.
+/// The longest [`Answer`] without its traits, which count as a part of the table. JSON needs up to six bytes for a character.
 const ANSWER_BYTES_MAX: u64 = 8 * MESSAGE_CHARS_MAX as u64;
 const SAVE_AGAIN: &str = "Open it in a spreadsheet program and save it again, or save the sheet as \"CSV UTF-8\"";
 
 /// What reading one workbook may take.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Limits {
-    /// The size of the resulting table.
+    /// The size of the resulting table with its traits.
     pub(super) text_bytes: u64,
     /// The size of the workbook's unpacked parts.
     pub(super) unpacked_bytes: u64,
@@ -56,11 +56,11 @@ pub(super) struct Limits {
 struct Request {
     parent_id: u32,
     limits: Limits,
-    sheet_name: Option<String>,
+    choice: Choice,
 }
 
-/// The sheet's note, or why the workbook is refused.
-type Answer = Result<Option<String>, String>;
+/// The sheet's note and traits, or why the workbook is refused.
+type Answer = Result<(Option<String>, Traits), String>;
 
 /// Why the child gave no sheet.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl From<io::Error> for ChildError {
 /// Reads a sheet in a child process. The child is killed as soon as `is_cancelled` returns true.
 pub(super) fn read(
     bytes: &[u8],
-    sheet_name: Option<&str>,
+    choice: &Choice,
     limits: Limits,
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<Sheet, ChildError> {
@@ -88,7 +88,7 @@ pub(super) fn read(
     let program = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { env::current_exe()? };
     let mut command = Command::new(program);
     command.arg0("andante").arg(ARGUMENT);
-    let request = Request { parent_id: process::id(), limits, sheet_name: sheet_name.map(str::to_owned) };
+    let request = Request { parent_id: process::id(), limits, choice: choice.clone() };
     run(command, &request, bytes, is_cancelled)
 }
 
@@ -187,9 +187,9 @@ fn is_closed(error: &io::Error) -> bool {
 fn sheet_of(mut output: Vec<u8>) -> Result<Sheet, ChildError> {
     let answer_bytes = output.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let answer: Answer = serde_json::from_slice(&output[..answer_bytes]).map_err(io::Error::from)?;
-    let note = answer.map_err(ChildError::Refused)?;
+    let (note, traits) = answer.map_err(ChildError::Refused)?;
     output.drain(..answer_bytes);
-    Ok(Sheet { text: String::from_utf8(output).map_err(io::Error::other)?, note })
+    Ok(Sheet { text: String::from_utf8(output).map_err(io::Error::other)?, note, traits })
 }
 
 fn error_of(status: ExitStatus, limits: Limits) -> ChildError {
@@ -220,11 +220,11 @@ fn serve() -> io::Result<()> {
     restrict(&request)?;
     input.read_to_end(&mut bytes)?;
 
-    let Request { limits, sheet_name, .. } = request;
-    let read = || workbook::read(bytes, limits.text_bytes, limits.unpacked_bytes, sheet_name.as_deref());
+    let Request { limits, choice, .. } = request;
+    let read = || workbook::read(&bytes, limits.text_bytes, limits.unpacked_bytes, &choice);
     let cut = |message: String| message.chars().take(MESSAGE_CHARS_MAX).collect();
     let (answer, text): (Answer, String) = match catch_unwind(read) {
-        Ok(Ok(Sheet { text, note })) => (Ok(note.map(cut)), text),
+        Ok(Ok(Sheet { text, note, traits })) => (Ok((note.map(cut), traits)), text),
         Ok(Err(why)) => (Err(cut(why)), String::new()),
         Err(_) => (Err(format!("the workbook is damaged. {SAVE_AGAIN}")), String::new()),
     };
@@ -277,7 +277,7 @@ mod tests {
     fn read_with(script: &str, limits: Limits, is_cancelled: &dyn Fn() -> bool) -> Result<Sheet, String> {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", &format!("ulimit -c 0; {script}")]).env("ANDANTE_TOKEN", "secret");
-        let request = Request { parent_id: process::id(), limits, sheet_name: None };
+        let request = Request { parent_id: process::id(), limits, choice: Choice::default() };
         run(shell, &request, &vec![0; 4 << 20], is_cancelled).map_err(|error| match error {
             ChildError::Refused(why) => format!("refused: {why}"),
             ChildError::Failed(error) => format!("failed: {error}"),
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn the_child_gets_the_whole_workbook_and_no_secret() {
-        let script = r#"read request; echo '{"Ok": "a note"}'; echo "$ANDANTE_TOKEN$CARGO,"$(wc -c)"#;
+        let script = r#"read request; echo '{"Ok": ["a note", []]}'; echo "$ANDANTE_TOKEN$CARGO,"$(wc -c)"#;
         let sheet = read_with(script, LIMITS, &|| false).expect("the child answers");
         assert_eq!((sheet.text.replace(' ', ""), sheet.note), (",4194304\n".to_owned(), Some("a note".to_owned())));
     }
@@ -297,7 +297,7 @@ mod tests {
             (r#"echo '{"Err": "it has no sheet"}'"#, "refused: it has no sheet"),
             ("kill -s ABRT $$", "refused: reading the workbook takes more than 64 MiB of memory"),
             ("kill -s XCPU $$", "refused: reading the workbook takes more than 5 seconds of CPU time"),
-            (r#"echo '{"Ok": null}'; echo half; kill -s KILL $$"#, "failed: it ended with signal: 9"),
+            (r#"echo '{"Ok": [null, []]}'; echo half; kill -s KILL $$"#, "failed: it ended with signal: 9"),
             ("exit 3", "failed: it ended with exit status: 3"),
             ("true", "failed: EOF while parsing"),
             ("cat > /dev/null; exec yes", "failed: it wrote more than 17000 bytes"),

@@ -1,75 +1,72 @@
 //! Turns one sheet of an `.xlsx` workbook into a CSV table. This code runs only in the process that
 //! [`child`](super::child) starts.
+//!
+//! The library reads the values. `parts` reads the styles and the layout, `format` applies a style to a number, and
+//! `grid` holds the cells.
 
-use std::io::{self, BufRead as _, BufReader, Cursor, Read as _};
+mod format;
+mod grid;
+mod parts;
 
-use calamine::{DataRef, ExcelDateTime, Reader as _, SheetVisible, Xlsx};
+use std::io::{self, Cursor, Read as _};
+
+use calamine::{DataRef, Reader as _, SheetType, SheetVisible, Xlsx, XlsxError};
 use zip::ZipArchive;
 
-use super::Sheet;
+use self::{
+    format::Format,
+    grid::{Cell, Grid},
+    parts::{Layout, Parts, Style},
+};
+use super::{Choice, Sheet, Trait};
 
-/// The rows that a sheet can have, and the columns that are read of it.
-const ROWS_MAX: u32 = 1 << 20;
-const COLUMNS_MAX: u32 = 256;
-/// A spreadsheet keeps this many digits of a number. Further digits of a double are rounding noise.
-const DIGITS: usize = 15;
+type Workbook<'a> = Xlsx<Cursor<&'a [u8]>>;
 
-type Workbook = Xlsx<Cursor<Vec<u8>>>;
-
-pub(super) fn read(
-    bytes: Vec<u8>,
-    bytes_max: u64,
-    unpacked_bytes_max: u64,
-    wanted: Option<&str>,
-) -> Result<Sheet, String> {
-    if !unpacks_within(&bytes, unpacked_bytes_max).map_err(unreadable)? {
+pub(super) fn read(bytes: &[u8], bytes_max: u64, unpacked_bytes_max: u64, choice: &Choice) -> Result<Sheet, String> {
+    if !unpacks_within(bytes, unpacked_bytes_max).map_err(unreadable)? {
         return Err(format!(
             "the workbook is larger than {unpacked_bytes_max} bytes when it is unpacked. Save the sheet as \"CSV UTF-8\""
         ));
     }
-    let hides_rows = hides_rows(&bytes).map_err(unreadable)?;
-    let mut workbook: Workbook = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
-    let sheets = workbook.sheets_metadata().iter().map(|sheet| (sheet.name.clone(), sheet.visible));
+    let mut workbook: Workbook<'_> = Xlsx::new(Cursor::new(bytes)).map_err(unreadable)?;
+    let mut parts = Parts::new(bytes).map_err(unreadable)?;
+    let (all, wanted) = (workbook.sheets_metadata().to_vec(), choice.name.as_deref());
+    let is_wanted = |name: &str| wanted.is_some_and(|wanted| wanted.to_lowercase() == name.to_lowercase());
+    let (tables, charts): (Vec<_>, Vec<_>) = all.iter().zip(0..).partition(|(one, _)| one.typ == SheetType::WorkSheet);
     let (sheets, hidden): (Vec<_>, Vec<_>) =
-        sheets.partition(|(_, visible)| wanted.is_some() || *visible == SheetVisible::Visible);
-    let [names, hidden] = [sheets, hidden].map(|sheets| sheets.into_iter().map(|(name, _)| name).collect::<Vec<_>>());
-    let mut chosen =
-        names.iter().filter(|name| wanted.is_none_or(|wanted| wanted.to_lowercase() == name.to_lowercase()));
-    let mut tables = chosen.by_ref().map(|name| table(&mut workbook, name, bytes_max).map(|text| (name, text)));
-    let Some((name, text)) = tables.find(|table| !matches!(table, Ok((_, text)) if text.is_empty())).transpose()?
-    else {
+        tables.into_iter().partition(|(one, _)| wanted.is_some() || one.visible == SheetVisible::Visible);
+    let [names, hidden, charts] =
+        [&sheets, &hidden, &charts].map(|sheets| Vec::from_iter(sheets.iter().map(|(one, _)| one.name.as_str())));
+    if let Some(chart) = charts.iter().find(|name| is_wanted(name)) {
+        return Err(format!("the sheet {chart:?} is a chart. The sheets with cells are {names:?}"));
+    }
+
+    let mut chosen = None;
+    for (sheet, position) in sheets.iter().filter(|(one, _)| wanted.is_none() || is_wanted(&one.name)) {
+        let layout = parts.layout(*position).map_err(unreadable)?;
+        let grid = grid(&mut workbook, &parts, &layout, Grid::new(&sheet.name, bytes_max))?;
+        let is_match = !grid.is_empty() && (choice.key_columns.is_empty() || grid.has_header(choice));
+        if is_match || (chosen.is_none() && !grid.is_empty()) {
+            chosen = Some((grid, layout.hides_rows));
+        }
+        if is_match {
+            break;
+        }
+    }
+    let Some((grid, hides_rows)) = chosen else {
         let sheet = wanted.map_or("sheet".to_owned(), |wanted| format!("sheet {wanted:?}"));
         return Err(format!("the workbook has no {sheet} with content. Its sheets are {names:?}"));
     };
+    let name = grid.name;
     let notes = [
         (wanted.is_none() && names.len() > 1).then(|| {
             format!("of the workbook's sheets {names:?}, only {name:?} was read. Name another sheet to read that one")
         }),
         (!hidden.is_empty()).then(|| format!("the hidden sheets {hidden:?} were not read")),
-        hides_rows.then(|| "the workbook has hidden or filtered rows, which are read like all others".to_owned()),
+        hides_rows.then(|| "the sheet has hidden or filtered rows, which are read like all others".to_owned()),
     ];
-    Ok(Sheet { text, note: notes.into_iter().flatten().reduce(|first, next| format!("{first}; {next}")) })
-}
-
-/// Whether any sheet has a hidden row. The reader of the cells does not say so.
-fn hides_rows(bytes: &[u8]) -> io::Result<bool> {
-    let mut archive = ZipArchive::new(Cursor::new(bytes))?;
-    let mut tag = Vec::new();
-    for position in 0..archive.len() {
-        let part = archive.by_index(position)?;
-        if !part.name().starts_with("xl/worksheets/") {
-            continue;
-        }
-        let mut part = BufReader::new(part);
-        while part.read_until(b'<', &mut tag)? > 0 {
-            let is_hidden = |word: &[u8]| word.starts_with(b"hidden=\"1\"") || word.starts_with(b"hidden=\"true\"");
-            if tag.starts_with(b"row ") && tag.split(u8::is_ascii_whitespace).any(is_hidden) {
-                return Ok(true);
-            }
-            tag.clear();
-        }
-    }
-    Ok(false)
+    let note = notes.into_iter().flatten().reduce(|first, next| format!("{first}; {next}"));
+    Ok(Sheet { note, ..grid.into_sheet()? })
 }
 
 fn unreadable(error: impl ToString) -> String {
@@ -92,90 +89,73 @@ fn unpacks_within(bytes: &[u8], bytes_max: u64) -> io::Result<bool> {
     Ok(left > 0)
 }
 
-/// The sheet as CSV. It is empty if the sheet has no content.
-fn table(workbook: &mut Workbook, name: &str, bytes_max: u64) -> Result<String, String> {
-    let mut cells = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
-    // Each row so far, with the column in which it ends.
-    let (mut rows, mut bytes): (Vec<(String, u32)>, u64) = (Vec::new(), 0);
-    let too_large = || format!("the sheet {name:?} is larger than {bytes_max} bytes as a CSV table");
-    while let Some(cell) = cells.next_cell_with_formula().map_err(unreadable)? {
-        // A program may have written a formula without its result. Such a cell must not count as empty.
-        let formula = cell.formula.filter(|_| cell.value == DataRef::Empty);
-        let ((row, column), text) =
-            (cell.pos, formula.map_or_else(|| text(&cell.value), |formula| format!("={formula}")));
-        if text.is_empty() {
-            continue;
-        }
-        if row >= ROWS_MAX || column >= COLUMNS_MAX {
-            return Err(format!(
-                "row {}: the sheet has content beyond its first {COLUMNS_MAX} columns",
-                u64::from(row) + 1
-            ));
-        }
-        rows.resize(rows.len().max(row as usize + 1), Default::default());
-        let (line, ends) = &mut rows[row as usize];
-        let bytes_before = line.len();
-        let gap = column.checked_sub(*ends).filter(|gap| *gap > 0 || line.is_empty());
-        line.extend(std::iter::repeat_n(',', gap.ok_or_else(|| unreadable("its cells are out of order"))? as usize));
+/// Fills a grid with the cells of its sheet.
+fn grid<'a>(
+    workbook: &mut Workbook<'_>,
+    parts: &Parts<'_>,
+    layout: &Layout,
+    mut grid: Grid<'a>,
+) -> Result<Grid<'a>, String> {
+    let (is_1904, plain) = (workbook.has_1904_epoch(), Style::default());
+    let mut values = workbook.worksheet_cells_reader(grid.name).map_err(unreadable)?;
+    let mut cells = layout.cells.iter();
+    loop {
+        let (value, formula) = match values.next_cell_with_formula() {
+            Ok(Some(cell)) => (cell.value, cell.formula),
+            Ok(None) => break,
+            // The library does not know newer errors such as `#SPILL!`, but it can go on with the next cell.
+            Err(XlsxError::CellError(error)) => (DataRef::String(error), Some(String::new())),
+            Err(error) => return Err(unreadable(error)),
+        };
+        let (place, style) = cells.next().ok_or_else(|| unreadable("it has cells outside its sheet's data"))?;
+        let style = parts.styles.get(*style as usize).unwrap_or(&plain);
+        let mut cell = match &formula {
+            Some(formula) if lacks_result(&value, parts.needs_calculation) => {
+                Cell { text: format!("={formula}"), traits: vec![Trait::Uncalculated] }
+            }
+            _ => cell(&value, &style.format, is_1904),
+        };
         // A line break separates the entries of a list, and a semicolon does the same without shifting the line
         // numbers.
-        line.push_str(&format!("\"{}\"", text.trim().replace('"', "\"\"").replace('\r', "").replace('\n', "; ")));
-        *ends = column;
-        bytes += (line.len() - bytes_before) as u64;
-        if bytes > bytes_max {
-            return Err(too_large());
+        cell.text = cell.text.trim().replace('\r', "").replace('\n', "; ");
+        if !cell.text.is_empty() {
+            cell.traits.extend(formula.map(|_| Trait::Formula));
+            cell.traits.extend(style.is_struck.then_some(Trait::Struck));
+            grid.set(*place, cell)?;
         }
     }
-    let last = rows.iter().map(|(_, ends)| *ends).max().unwrap_or(0);
-    let padding = |(line, ends): &(String, u32)| if line.is_empty() { 0 } else { (last - ends) as usize };
-    // One far cell makes every row wide.
-    bytes += rows.iter().map(|row| padding(row) as u64 + 1).sum::<u64>();
-    if bytes > bytes_max {
-        return Err(too_large());
-    }
-    let mut table = String::with_capacity(bytes as usize);
-    for row in rows {
-        table.extend([&row.0, &",".repeat(padding(&row)), "\n"]);
-    }
-    Ok(table)
+    grid.merge(&layout.merged)?;
+    Ok(grid)
 }
 
-/// A cell's value, written so that it can be read in only one way.
-fn text(value: &DataRef<'_>) -> String {
+/// Whether this value of a formula is only a placeholder. A program that cannot calculate writes either no value or 0.
+fn lacks_result(value: &DataRef<'_>, needs_calculation: bool) -> bool {
+    *value == DataRef::Empty || (needs_calculation && number(value) == Some(0.0))
+}
+
+fn number(value: &DataRef<'_>) -> Option<f64> {
     match value {
-        DataRef::Empty => String::new(),
-        DataRef::String(text) | DataRef::DurationIso(text) => text.clone(),
-        DataRef::SharedString(text) => (*text).to_owned(),
-        DataRef::DateTimeIso(text) => text.trim_end_matches("T00:00:00").replace('T', " "),
-        DataRef::Bool(truth) => truth.to_string(),
-        DataRef::Int(number) => number.to_string(),
-        DataRef::Float(number) => decimal(*number),
-        DataRef::DateTime(time) => moment(time),
-        DataRef::Error(error) => error.to_string(),
+        DataRef::Int(number) => Some(*number as f64),
+        DataRef::Float(number) => Some(*number),
+        DataRef::DateTime(time) => Some(time.as_f64()),
+        _ => None,
     }
 }
 
-fn decimal(number: f64) -> String {
-    if number.abs() >= 10_f64.powi(DIGITS as i32) {
-        // Readers know this form as a number whose last digits are lost.
-        return format!("{number:E}").replace('E', "E+");
-    }
-    let text = format!("{number:.*e}", DIGITS - 1).parse().unwrap_or(number).to_string();
-    // With exactly three decimals, the point could be read as a separator of thousands.
-    if text.split_once('.').is_some_and(|(_, decimals)| decimals.len() == 3) { text + "0" } else { text }
-}
-
-/// A date, a date with a time, or a length of time in milliseconds.
-fn moment(time: &ExcelDateTime) -> String {
-    if time.is_duration() || time.as_f64() < 1.0 {
-        return format!("{:.0}", time.as_f64() * 86_400_000.0);
-    }
-    match time.to_ymd_hms_milli() {
-        (year, month, day, 0, 0, 0, _) => format!("{year}-{month:02}-{day:02}"),
-        (year, month, day, hour, minute, second, _) => {
-            format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+fn cell(value: &DataRef<'_>, format: &Format, is_1904: bool) -> Cell {
+    let (text, traits) = match value {
+        DataRef::String(text) | DataRef::DurationIso(text) => (text.clone(), Vec::new()),
+        DataRef::SharedString(text) => ((*text).to_owned(), Vec::new()),
+        DataRef::DateTimeIso(text) => {
+            let day = text.split_once("T00:00:00").filter(|(_, rest)| rest.chars().all(|c| matches!(c, '.' | '0')));
+            let day = day.filter(|_| *format != Format::Date { has_clock: true });
+            (day.map_or_else(|| text.replace('T', " "), |(day, _)| day.to_owned()), vec![Trait::Time])
         }
-    }
+        DataRef::Bool(truth) => (truth.to_string(), Vec::new()),
+        DataRef::Error(error) => (error.to_string(), Vec::new()),
+        _ => number(value).map(|number| format.show(number, is_1904)).unwrap_or_default(),
+    };
+    Cell { text, traits }
 }
 
 #[cfg(test)]
@@ -187,7 +167,7 @@ mod tests {
     use super::*;
 
     fn read_bytes(bytes: &[u8], name: Option<&str>) -> Result<Sheet, String> {
-        read(bytes.to_vec(), 1 << 20, 1 << 20, name)
+        read(bytes, 1 << 20, 1 << 20, &Choice { name: name.map(str::to_owned), ..Choice::default() })
     }
 
     /// A workbook with these sheets, each given by its name and its rows in XML. Style 1 is a date, and a sheet
@@ -240,9 +220,17 @@ mod tests {
         ];
         assert_eq!(sheet.text.lines().collect::<Vec<_>>(), expected);
         assert!(sheet.note.is_some_and(|note| note.contains("only \"Plan\" was read")));
-        assert_eq!(read_bytes(&bytes, Some("other")), Ok(Sheet { text: "\"7\"\n".into(), note: None }));
+        assert_eq!(read_bytes(&bytes, Some("other")), Ok(Sheet::from("\"7\"\n".to_owned())));
         let error = read_bytes(&bytes, Some("March")).expect_err("there is no such sheet");
         assert!(error.contains(r#"Its sheets are ["Empty", "Plan", "Other"]"#), "{error}");
+    }
+
+    #[test]
+    fn the_cells_after_an_error_that_the_library_does_not_know_keep_their_places() {
+        let rows = r#"<row><c t="e"><f>A2:A9</f><v>#SPILL!</v></c><c s="1"><v>46477</v></c></row>"#;
+        let sheet = read_bytes(&workbook(&[("Plan", rows)]), None).expect("it is a workbook");
+        assert_eq!(sheet.text, "\"#SPILL!\",\"2027-03-31\"\n");
+        assert_eq!(sheet.traits.0, [(1, 0, Trait::Formula), (1, 1, Trait::Time)]);
     }
 
     #[test]
@@ -261,7 +249,8 @@ mod tests {
     #[test]
     fn a_workbook_that_unpacks_to_too_much_is_refused() {
         let rows = format!(r#"<row r="1"><c r="A1"><v>7</v></c></row>{}"#, " ".repeat(10_000));
-        let read = |unpacked_bytes_max| read(workbook(&[("Plan", &rows)]), 1_000, unpacked_bytes_max, None);
+        let read =
+            |unpacked_bytes_max| read(&workbook(&[("Plan", &rows)]), 1_000, unpacked_bytes_max, &Choice::default());
         assert_eq!(read(16_000).expect("it is small enough").text, "\"7\"\n");
         let error = read(8_000).expect_err("it unpacks to more");
         assert!(error.contains("8000 bytes when it is unpacked"), "{error}");
@@ -272,8 +261,9 @@ mod tests {
         let (near, far) = (r#"<c r="A1"><v>7</v></c>"#, r#"<c r="IV900"><v>7</v></c>"#);
         let bytes = workbook(&[("Plan", &format!(r#"<row r="1">{near}</row><row r="900">{far}</row>"#))]);
         let text_bytes = 2 * ("\"7\"".len() + 255) + 900;
-        let read =
-            |bytes_max: usize| read(bytes.clone(), bytes_max as u64, 1 << 20, None).map(|sheet| sheet.text.len());
+        let read = |bytes_max: usize| {
+            read(&bytes, bytes_max as u64, 1 << 20, &Choice::default()).map(|sheet| sheet.text.len())
+        };
         assert_eq!(read(text_bytes), Ok(text_bytes));
         assert_eq!(read(text_bytes - 1), Err("the sheet \"Plan\" is larger than 1415 bytes as a CSV table".into()));
     }

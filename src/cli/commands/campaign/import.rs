@@ -7,6 +7,7 @@ use crate::shared::{
     campaign::{
         file,
         import::{Checked, Imported, Options, Remark, carry_out},
+        postponed,
     },
     connect::Common,
     exit_code::{PARTLY_DONE, REFUSED},
@@ -25,18 +26,24 @@ pub(super) struct Args {
     /// Show what would happen without changing anything.
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask on a terminal before moving the start of a running campaign into the future.
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     pub(super) common: Common,
 }
 
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
     let (given, read) = (args.clone(), bar(args.common.json, None, "{spinner} {pos} campaigns read"));
-    let checked = tokio::task::spawn_blocking(move || Checked::read(&given.file, &given.options, &read)).await??;
+    let mut checked = tokio::task::spawn_blocking(move || Checked::read(&given.file, &given.options, &read)).await??;
     let (wording, lines) = (wording.with_file(&checked.findings.file_names), checked.lines.clone());
     if checked.is_cut {
         file::warn_of_cut(lines.len(), output);
     }
-    let imported = carry_out(&args.common.client()?, checked, args.dry_run, output).await?;
+    let client = args.common.client()?;
+    let warning = checked.warn_of_postponed(&client).await?;
+    postponed::confirm(warning.filter(|_| !args.yes && !args.dry_run), output).await?;
+    let imported = carry_out(&client, checked, args.dry_run, output).await?;
     warn(output, &imported.warnings);
     output.result(&imported, |imported| describe(imported, &lines, &wording))?;
     let changed = if args.dry_run { 0 } else { imported.result.created + imported.result.updated };

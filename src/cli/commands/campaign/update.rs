@@ -15,10 +15,11 @@ use super::{
 use crate::{
     commands::spec_args::{Settings, SpecArgs},
     shared::{
-        campaign::{changes, import, older},
+        campaign::{bulk::each, changes, import, older, postponed},
         connect::Common,
         failure::{Failure, REFUSED},
         output::Output,
+        time,
         wording::Wording,
     },
 };
@@ -43,6 +44,9 @@ pub(super) struct Args {
     /// this option, only the values that you edited are applied.
     #[arg(long, requires = "file")]
     overwrite: bool,
+    /// Do not ask on a terminal before moving the start of a running campaign into the future.
+    #[arg(long, short)]
+    yes: bool,
     #[command(flatten)]
     pub(super) common: Common,
 }
@@ -58,11 +62,11 @@ struct Change {
 }
 
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
-    let Args { targets, spec, lists, overwrite, common } = args;
+    let Args { targets, spec, lists, overwrite, yes, common } = args;
     let names = targets.named()?;
     let is_one = names.len() < 2 && !targets.has_selector();
     lists.check(&spec)?;
-    let mut settings = spec.read()?;
+    let mut settings = spec.read_for_update()?;
     lists.clear(&mut settings);
     settings.base.take_if(|_| overwrite);
     let wording = wording.with_file(&settings.file_names);
@@ -89,6 +93,9 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     if !file_names.is_empty() {
         older::omit_defaults(older::level(&client).await?, spec, fields);
     }
+    if output.can_ask() && !yes && !targets.dry_run {
+        postponed::confirm(postponed::warning(&change.postponed(&client, &names, output).await?), output).await?;
+    }
     if is_one && !targets.dry_run {
         let (updated, notes) = change.make(&client, &names[0]).await?;
         warn(output, &notes);
@@ -110,7 +117,9 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
             } else {
                 change.make(&client, &name).await?.0.changes
             };
-            let lines = changes::lines(&changes, &change.wording);
+            let mut lines = changes::lines(&changes, &change.wording);
+            let is_postponed = postponed::is_postponed(&changes, time::now_ms());
+            lines.extend(is_postponed.then(|| "warning: the running campaign stops until its new start".to_owned()));
             let result = if lines.is_empty() { "unchanged".to_owned() } else { lines.join("; ") };
             anyhow::Ok(Done { result, is_change: !lines.is_empty() })
         }
@@ -145,7 +154,7 @@ fn of_no_other(in_file: &str) -> Result<(), Failure> {
 impl Change {
     /// The request for a campaign, and what is to be removed from its lists but is not there.
     async fn request(&self, client: &Client, name: &str) -> anyhow::Result<(v1::UpdateCampaignRequest, Vec<String>)> {
-        let Settings { mut spec, fields: mut paths, base, .. } = self.settings.clone();
+        let Settings { mut spec, fields: mut paths, base, local, .. } = self.settings.clone();
         let (mut etag, mut notes) = (self.etag.clone(), Vec::new());
         if !self.edits.is_empty() {
             let campaign = client.get_campaign(name).await?;
@@ -154,6 +163,13 @@ impl Change {
             if etag.is_empty() {
                 etag = campaign.etag;
             }
+        }
+        if !local.is_empty() {
+            let zone = match paths.iter().any(|path| path == "time_zone") {
+                true => spec.time_zone.clone(),
+                false => client.get_campaign(name).await?.spec.unwrap_or_default().time_zone,
+            };
+            local.apply(Ok(if zone.is_empty() { "UTC" } else { &zone }), &mut spec)?;
         }
         spec.name = name.to_owned();
         let update_mask = Some(prost_types::FieldMask { paths });
@@ -173,6 +189,25 @@ impl Change {
                 answered => return Ok((answered.map_err(|error| Failure::from(error).worded(&self.wording))?, notes)),
             }
         }
+    }
+
+    /// The running campaigns whose start it would move into the future. A campaign that cannot be checked is left out,
+    /// because the change itself reports why.
+    async fn postponed(&self, client: &Client, names: &[String], output: Output) -> anyhow::Result<Vec<String>> {
+        if !self.settings.fields.iter().any(|field| field == "start_ms") {
+            return Ok(Vec::new());
+        }
+        let check = |name: String| {
+            let (client, change) = (client.clone(), self.clone());
+            async move { anyhow::Ok(postponed::is_postponed(&change.check(&client, &name).await?, time::now_ms())) }
+        };
+        let found = each(names, output, check).await?;
+        Ok(names
+            .iter()
+            .zip(found)
+            .filter(|(_, found)| matches!(found, Ok(true)))
+            .map(|(name, _)| name.clone())
+            .collect())
     }
 
     /// What it would change.

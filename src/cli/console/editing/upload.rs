@@ -73,7 +73,7 @@ type Versions = BTreeMap<String, Option<BaseVersion>>;
 struct Page<'a> {
     sent: &'a Sent,
     errors: Errors,
-    controls: [Control; 3],
+    controls: [Control; 4],
     outcome: Option<Outcome>,
     limits: String,
 }
@@ -127,7 +127,7 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
             errors.add("file", &in_form(&format!("the file is larger than {limit} MiB. {USE_THE_COMMAND}")));
         }
         (None, _) => errors.add("file", "choose a file"),
-        (_, Err(why)) => errors.add("time-zone", &format!("Time zone: {why}")),
+        (_, Err((input, why))) => errors.add(input, &why),
         (Some(file), Ok(options)) => match import(&visit, &sent, file, options).await {
             Ok((outcome, imported)) => return show(&visit, &sent, errors, Some(outcome), &imported),
             Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
@@ -146,7 +146,8 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
 fn show(visit: &Visit, sent: &Sent, errors: Errors, outcome: Option<Outcome>, data: &impl serde::Serialize) -> Answer {
     let controls = [
         ("time-zone", "Time zone", "For dates without a zone and for new campaigns, such as Europe/Stockholm."),
-        ("sheet", "Sheet", "The sheet of a workbook. Empty means the first one."),
+        ("sheet", "Sheet", "The sheet of a workbook. Empty means the first one with campaigns."),
+        ("map-column", "Columns with other names", "Say what they hold, such as Spend=budget, Label=owner."),
         ("ignore-column", "Columns to leave out", "Separate them with commas. Notes are left out anyway."),
     ]
     .map(|(name, label, hint)| {
@@ -178,6 +179,7 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
         checked.add(campaign, &options, now_ms, |request| pin(request, version))?;
     }
     let (lines, is_cut) = (checked.lines.clone(), checked.is_cut);
+    checked.warn_of_postponed(&visit.client).await?;
     let mut imported = carry_out(&visit.client, checked, !is_applied, Output::new(true)).await?;
     imported.warnings.extend(is_cut.then(|| file::why_cut(lines.len())));
 
@@ -239,8 +241,7 @@ async fn read(
     let _request = dropped.clone().drop_guard();
     let read = move || {
         let (title, reading) = (Path::new("the file"), &Reading { is_form: true, ..options.reading });
-        let sheet =
-            sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, reading.sheet.as_deref(), &|| dropped.is_cancelled());
+        let sheet = sheet::decode(title, &file.bytes, TEXT_BYTES_MAX, &reading.choice(), &|| dropped.is_cancelled());
         let mut campaigns = Vec::new();
         let take = |campaign| campaigns.push(campaign);
         let findings =

@@ -7,7 +7,11 @@ use andante_api::{
     v1::CampaignSpec,
 };
 use andante_client::Client;
-use andante_files::{json::Document, sheet::Sheet, value};
+use andante_files::{
+    json::Document,
+    sheet::{Choice, Sheet},
+    value,
+};
 
 use super::sheet::{self, Findings, Reading};
 use crate::shared::{
@@ -31,21 +35,21 @@ pub(crate) fn each(
     reading: &Reading,
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
-    let sheet = andante_files::sheet::read(path, bytes_max, reading.sheet.as_deref()).map_err(unread)?;
+    let sheet = andante_files::sheet::read(path, bytes_max, &reading.choice()).map_err(unread)?;
     each_of(sheet, path, reading, time::command_ms(), usize::MAX, take)
 }
 
 /// Like [`each`], for a file that has been read. `path` only names it in errors, and may be empty. Offsets count from
 /// `now_ms`. Reading stops after `records_max` records.
 pub(crate) fn each_of(
-    Sheet { text, note }: Sheet,
+    sheet: Sheet,
     path: &Path,
     reading: &Reading,
     now_ms: u64,
     records_max: usize,
     take: impl FnMut(Given),
 ) -> anyhow::Result<Findings> {
-    let mut findings = Findings::default();
+    let (mut findings, note) = (Findings::default(), sheet.note.clone());
     note.iter().for_each(|note| findings.note("file", 0, || note.clone()));
     let tidied = |campaign: Result<Given, String>| {
         let mut campaign = campaign?;
@@ -55,12 +59,12 @@ pub(crate) fn each_of(
         }
         Ok(campaign)
     };
-    let read = if is_table(&text) {
-        sheet::campaigns(text, reading, now_ms, &mut findings)
+    let read = if is_table(&sheet.text) {
+        sheet::campaigns(sheet, reading, now_ms, &mut findings)
             .and_then(|campaigns| json::each(campaigns.take(records_max).map(tidied), take))
     } else {
         findings.file_names = json::setting_names();
-        let document = Document::new(&text);
+        let document = Document::new(&sheet.text);
         json::campaigns(&document, now_ms)
             .and_then(|campaigns| json::each(campaigns.take(records_max).map(tidied), take))
     };
@@ -127,16 +131,17 @@ pub(crate) fn why_cut(campaigns: usize) -> String {
 
 /// The names of campaigns in a file: one a line, or those of a file with campaigns. Each once, at least one.
 pub(crate) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> {
-    let text = andante_files::sheet::read(path, NAMES_BYTES_MAX, None).map_err(unread)?.text;
-    let read = if !is_table(&text) {
-        json::read_campaigns(&text).map(|campaigns| {
+    let sheet = andante_files::sheet::read(path, NAMES_BYTES_MAX, &Choice::default()).map_err(unread)?;
+    let text = &sheet.text;
+    let read = if !is_table(text) {
+        json::read_campaigns(text).map(|campaigns| {
             if campaigns.iter().any(|campaign| campaign.is_cut) {
                 warn_of_cut(campaigns.len(), output);
             }
             campaigns.into_iter().map(|campaign| campaign.spec.name).collect()
         })
     } else if text.contains([',', ';', '\t', '"']) {
-        sheet::names(text)
+        sheet::names(sheet)
     } else {
         let lines = text.lines().enumerate().filter(|(i, line)| *i > 0 || !sheet::is_header_of_names(line));
         Ok(lines.map(|(_, line)| value::clean(line)).collect())
@@ -196,7 +201,7 @@ pub(crate) mod tests {
     #[test]
     fn offsets_count_from_the_time_that_the_caller_gives() {
         for text in ["name,end\nc,+1s\n", r#"{"name": "c", "end_ms": "+1s"}"#] {
-            let (sheet, mut ends_ms) = (Sheet { text: text.into(), note: None }, Vec::new());
+            let (sheet, mut ends_ms) = (Sheet::from(text.to_owned()), Vec::new());
             each_of(sheet, Path::new("f"), &Reading::default(), 5_000, 1, |given| ends_ms.push(given.spec.end_ms))
                 .expect("reads");
             assert_eq!(ends_ms, [6_000], "{text}");
@@ -223,7 +228,7 @@ pub(crate) mod tests {
     }
 
     fn of_text(text: &str) -> Result<Vec<Given>, String> {
-        let (sheet, mut campaigns) = (Sheet { text: text.into(), note: None }, Vec::new());
+        let (sheet, mut campaigns) = (Sheet::from(text.to_owned()), Vec::new());
         let read = each_of(sheet, Path::new("f"), &Reading::default(), 5_000, usize::MAX, |one| campaigns.push(one));
         read.map(|_| campaigns).map_err(|error| error.to_string())
     }

@@ -201,12 +201,15 @@ async fn send(client: &Client, mut parts: Parts, bar: &ProgressBar, imported: &m
     let dry_run = imported.dry_run;
     let limits = if dry_run { CHECKED_AT_ONCE } else { SENT_AT_ONCE };
     let (mut next, mut done) = (parts.next(limits)?, 0);
-    let level = older::level(client).await?;
+    let (level, owner) = (older::level(client).await?, only_owner(client).await?);
     loop {
         let Part { indexes, mut requests } = next;
         for ImportCampaignsRequest { spec, given, .. } in &mut requests {
             if let (Some(spec), Some(given)) = (spec, given) {
                 older::omit_defaults(level, spec, &mut given.paths);
+                if spec.owner.is_empty() {
+                    spec.owner.clone_from(&owner);
+                }
             }
         }
         let exported = kept::exported(&indexes, &requests);
@@ -230,6 +233,11 @@ async fn send(client: &Client, mut parts: Parts, bar: &ProgressBar, imported: &m
             return Ok(());
         }
     }
+}
+
+/// The default owner of new campaigns. It is empty unless the access token is bound to exactly one owner.
+pub(crate) async fn only_owner(client: &Client) -> Result<String, CallError> {
+    Ok(<[String; 1]>::try_from(client.server_info().await?.owners).map(|[only]| only).unwrap_or_default())
 }
 
 /// What an import of these campaigns would do.

@@ -4,23 +4,28 @@
 //! market or surface, `none` for no labels.
 //!
 //! `write` makes the rows of an export, and `read` reads the tables of people and programs. `column` knows the headers,
-//! and `cell`, `amount`, `date` and `list` know the values.
+//! and `cell`, `amount`, `date` and `list` know the values. `shown` applies a workbook's formats, `filler` finds the rows
+//! that are not campaigns, and `tracks` joins the rows of one campaign.
 
 mod amount;
 pub(crate) mod cell;
 mod column;
 mod date;
+mod filler;
 mod list;
 mod read;
+mod shown;
 #[cfg(test)]
 mod tests;
+mod tracks;
 mod write;
 
 use std::collections::BTreeMap;
 
 pub(crate) use self::{
     amount::may_be_same,
-    read::{campaigns, id_of, is_header_of_names, names, read_setting},
+    column::mapping,
+    read::{campaigns, id_of, is_header_of_names, names, read_setting, read_time},
     write::{header, row, setting_text},
 };
 use crate::shared::{typed, wording::FileNames};
@@ -35,7 +40,10 @@ pub(crate) struct Reading {
     /// Columns of a table to leave out. Columns for notes and comments are left out anyway.
     #[arg(long = "ignore-column", value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) ignored: Vec<String>,
-    /// The sheet of a workbook to read. Default: the first one.
+    /// Say which settings the columns with other names hold, such as "Spend=budget,Label=owner".
+    #[arg(long = "map-column", value_name = "HEADER=COLUMN,...", value_delimiter = ',', value_parser = mapping)]
+    pub(crate) mapped: Vec<(String, String)>,
+    /// The sheet of a workbook to read. Default: the first one. Charts and cover sheets are skipped.
     #[arg(long, value_name = "NAME")]
     pub(crate) sheet: Option<String>,
     /// Whether these options come from the console's form, so that errors name its inputs.

@@ -15,7 +15,10 @@ use multer::{Field, Multipart};
 use crate::{
     console::{editing::command::option, fields::Fields, problem::Problem},
     shared::{
-        campaign::{import::Options, sheet::Reading},
+        campaign::{
+            import::Options,
+            sheet::{Reading, mapping},
+        },
         typed,
     },
 };
@@ -121,11 +124,16 @@ impl Sent {
         !self.fields.get(name).is_empty()
     }
 
-    /// The options of the import. An error is about the time zone.
-    pub(super) fn options(&self) -> Result<Options, String> {
+    /// The options of the import. An error comes with the name of its input.
+    pub(super) fn options(&self) -> Result<Options, (&'static str, String)> {
         let filled = |name: &str| Some(self.fields.get(name)).filter(|value| !value.is_empty());
+        let mapped: Result<_, _> = filled("map-column").iter().flat_map(|all| all.split(',')).map(mapping).collect();
         let reading = Reading {
-            time_zone: filled("time-zone").map(typed::time_zone).transpose()?,
+            time_zone: filled("time-zone")
+                .map(typed::time_zone)
+                .transpose()
+                .map_err(|why| ("time-zone", format!("Time zone: {why}")))?,
+            mapped: mapped.map_err(|why| ("map-column", format!("Columns with other names: {why}")))?,
             ignored: filled("ignore-column").iter().flat_map(|names| names.split(',')).map(str::to_owned).collect(),
             sheet: filled("sheet").map(str::to_owned),
             ..Reading::default()
@@ -151,9 +159,12 @@ pub(super) fn arguments(title: &str, options: &Options) -> Vec<String> {
     let mut arguments = vec!["campaign".to_owned(), "import".to_owned(), path];
     arguments.extend(options.update.then(|| "--update".to_owned()));
     arguments.extend(options.overwrite.then(|| "--overwrite".to_owned()));
-    let Reading { time_zone, ignored, sheet, .. } = &options.reading;
+    let Reading { time_zone, ignored, mapped, sheet, .. } = &options.reading;
     let ignored = (!ignored.is_empty()).then(|| ignored.join(","));
-    for (name, value) in [("time-zone", time_zone), ("sheet", sheet), ("ignore-column", &ignored)] {
+    let mapped = mapped.iter().map(|(from, to)| format!("{from}={to}")).reduce(|all, next| format!("{all},{next}"));
+    for (name, value) in
+        [("time-zone", time_zone), ("sheet", sheet), ("ignore-column", &ignored), ("map-column", &mapped)]
+    {
         arguments.extend(value.iter().flat_map(|value| option(name, value)));
     }
     arguments
@@ -219,6 +230,7 @@ mod tests {
             options: Options,
         }
         let fields = Fields::parse(b"update=on&overwrite=on&time-zone=europe/oslo&sheet=-March+2&ignore-column=a,b+c");
+        let fields = fields.with("map-column", "Net spend=budget, Label=owner");
         for fields in [fields, Fields::parse(b"overwrite=on")] {
             let options = Sent { fields, ..Sent::default() }.options().unwrap();
             let arguments = arguments("-", &options);

@@ -1,21 +1,29 @@
 //! The file of an import, read and checked as a whole before anything is sent.
 
 use std::{
-    collections::{HashMap, hash_map::Entry},
+    collections::{HashMap, HashSet, hash_map::Entry},
     hash::{BuildHasher as _, RandomState},
     path::Path,
 };
 
 use indicatif::ProgressBar;
 use prost::Message as _;
+use tonic::Code;
 
-use super::{Imported, Options, Skipped, WARNINGS_MAX, fail, spool::Spool};
+use super::{
+    Imported, Options, Skipped, TOLD_MAX, WARNINGS_MAX, fail,
+    spool::{Limits, Spool},
+};
 use crate::shared::{
-    campaign::{file, sheet::Findings},
+    campaign::{file, postponed, sheet::Findings},
     json::{self, Given},
     time,
 };
-use andante_api::v1::{CampaignState, ImportCampaignsRequest, ImportFailure};
+use andante_api::{
+    MESSAGE_BYTES_MAX,
+    v1::{CampaignSpec, CampaignState, CheckImportRequest, ImportCampaignsRequest, ImportFailure},
+};
+use andante_client::{CallError, Client};
 use andante_server::handlers;
 
 /// Largest file: a million campaigns with some tracks.
@@ -37,6 +45,8 @@ pub(crate) struct Checked {
     pub(super) imported: Imported,
     /// The others.
     pub(super) spool: Spool,
+    /// Those of them that may move the start of an existing campaign into the future.
+    future: Spool,
     /// The line of each.
     pub(crate) lines: Vec<u64>,
     /// Position and name of those to send whose past matters if they do not exist.
@@ -81,6 +91,10 @@ impl Checked {
             self.imported.skipped.push(Skipped { index, name: campaign.spec.name, reason });
             return Ok(());
         }
+        if let Some(reason) = campaign.refusal {
+            self.refuse(index, campaign.spec.name, reason);
+            return Ok(());
+        }
         let (name, settings) = (&campaign.spec.name, self.hasher.hash_one(campaign.spec.encode_to_vec()));
         match self.firsts.entry(self.hasher.hash_one(name)) {
             Entry::Occupied(first) if !name.is_empty() => {
@@ -89,11 +103,7 @@ impl Checked {
                     self.imported.result.unchanged += 1;
                 } else {
                     let reason = format!("line {first_line} has the same name but different settings");
-                    let (name, code) = (campaign.spec.name, andante_api::reason::INVALID_REQUEST.to_owned());
-                    fail(
-                        &mut self.imported.result,
-                        ImportFailure { index, name, reason, code, violations: Vec::new() },
-                    );
+                    self.refuse(index, campaign.spec.name, reason);
                 }
                 return Ok(());
             }
@@ -109,12 +119,49 @@ impl Checked {
         };
         self.pasts.extend(past.map(|past| (index, name.clone(), past)));
         if let room @ 1.. = WARNINGS_MAX - self.doubts.len() {
-            let doubts = handlers::doubts(&campaign.spec, now_ms).into_iter().take(room);
+            // The owner may be left to the access token, and no doubt depends on it.
+            let spec = CampaignSpec { owner: "owner".into(), ..campaign.spec.clone() };
+            let doubts = handlers::doubts(&spec, now_ms).into_iter().take(room);
             self.doubts.extend(doubts.map(|why| format!("line {line}, {name}: {why}")));
         }
         let mut request = request(campaign, options);
         amend(&mut request);
+        if request.update && request.spec.as_ref().is_some_and(|spec| spec.start_ms > now_ms) {
+            self.future.push(index, &request)?;
+        }
         self.spool.push(index, &request)
+    }
+
+    fn refuse(&mut self, index: u64, name: String, reason: String) {
+        let code = andante_api::reason::INVALID_REQUEST.to_owned();
+        fail(&mut self.imported.result, ImportFailure { index, name, reason, code, violations: Vec::new() });
+    }
+
+    /// Finds the running campaigns whose start the import would move into the future. Returns the warning about them,
+    /// which also becomes a part of the import's result.
+    pub(crate) async fn warn_of_postponed(&mut self, client: &Client) -> anyhow::Result<Option<String>> {
+        if self.future.count() == 0 {
+            return Ok(None);
+        }
+        let (mut parts, mut names) = (std::mem::take(&mut self.future).read(HashSet::new())?, Vec::new());
+        let now_ms = client.server_info().await?.now_ms;
+        loop {
+            // An answer lists all changes of that many records.
+            let campaigns = parts.next(Limits { campaigns: TOLD_MAX, bytes: MESSAGE_BYTES_MAX })?.requests;
+            if campaigns.is_empty() {
+                break;
+            }
+            let changes = match client.check_import(CheckImportRequest { campaigns }).await {
+                // A node without this call still imports.
+                Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => break,
+                answer => answer?.result.unwrap_or_default().changes,
+            };
+            let moved = changes.into_iter().filter(|one| postponed::is_postponed(&one.changes, now_ms));
+            names.extend(moved.map(|one| one.name));
+        }
+        let warning = postponed::warning(&names);
+        self.imported.warnings.extend(warning.clone());
+        Ok(warning)
     }
 }
 
@@ -141,10 +188,7 @@ fn request(campaign: Given, options: &Options) -> ImportCampaignsRequest {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
-
     use super::*;
-    use andante_api::v1::CampaignSpec;
 
     fn given(line: u64, name: &str, budget_micros: u64, state: Option<CampaignState>) -> Given {
         let spec = CampaignSpec { name: name.into(), budget_micros, end_ms: 1_000, ..Default::default() };

@@ -1,7 +1,7 @@
 //! Currency signs around the amounts in a table.
 
 /// Signs, each with the currencies that use it.
-const SIGNS: [(&str, &[&str]); 12] = [
+const SIGNS: [(&str, &[&str]); 20] = [
     ("€", &["EUR"]),
     ("£", &["GBP", "EGP"]),
     ("$", &["USD", "CAD", "AUD", "NZD", "SGD", "HKD", "TWD", "MXN", "ARS", "CLP", "COP"]),
@@ -14,6 +14,14 @@ const SIGNS: [(&str, &[&str]); 12] = [
     ("KR", &["SEK", "NOK", "DKK", "ISK"]),
     ("ZŁ", &["PLN"]),
     ("KČ", &["CZK"]),
+    ("￥", &["JPY", "CNY"]),
+    ("円", &["JPY"]),
+    ("元", &["CNY", "TWD"]),
+    ("₽", &["RUB"]),
+    ("₴", &["UAH"]),
+    ("₪", &["ILS"]),
+    ("฿", &["THB"]),
+    ("FT", &["HUF"]),
 ];
 /// Further codes that are recognised. Any three letters would also accept units such as `CPM` or `mio`.
 const CODES: [&str; 12] = ["CHF", "ZAR", "HUF", "RON", "ILS", "AED", "SAR", "IDR", "PHP", "THB", "NGN", "MYR"];
@@ -35,6 +43,17 @@ pub(super) fn split(cell: &str) -> (&str, Option<String>) {
 pub(super) fn currency(text: &str) -> Option<String> {
     let is_known = CODES.contains(&text) || SIGNS.iter().any(|(sign, codes)| *sign == text || codes.contains(&text));
     is_known.then(|| text.to_owned())
+}
+
+/// The known currency among the words of a text, such as `kr. per stream` or `spend_(sek)`.
+pub(super) fn of_unit(text: &str) -> Option<String> {
+    text.to_uppercase().split(|c: char| c.is_whitespace() || "_()[]/.,".contains(c)).find_map(currency)
+}
+
+/// The currency that a cell's format adds to its number. Spreadsheets offer all currencies, so any three capitals count.
+pub(super) fn of_format(unit: &str) -> Option<String> {
+    let is_code = unit.len() == 3 && unit.bytes().all(|byte| byte.is_ascii_uppercase());
+    of_unit(unit).or_else(|| is_code.then(|| unit.to_owned())).or_else(|| unit.ends_with('$').then(|| "$".to_owned()))
 }
 
 /// Whether two signs or codes can mean the same currency.

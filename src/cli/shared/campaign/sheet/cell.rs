@@ -40,7 +40,24 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 /// What spreadsheets show for a formula that fails.
-const ERRORS: [&str; 7] = ["#DIV/0!", "#N/A", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!"];
+const ERRORS: [&str; 16] = [
+    "#BLOCKED!",
+    "#BUSY!",
+    "#CALC!",
+    "#CONNECT!",
+    "#DIV/0!",
+    "#ERROR!",
+    "#FIELD!",
+    "#GETTING_DATA",
+    "#N/A",
+    "#NAME?",
+    "#NULL!",
+    "#NUM!",
+    "#REF!",
+    "#SPILL!",
+    "#UNKNOWN!",
+    "#VALUE!",
+];
 
 /// The text as a cell that spreadsheets leave as it is.
 pub(crate) fn write(text: &str) -> String {
@@ -128,6 +145,14 @@ fn is_shortened(cell: &str) -> bool {
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     cell.split_once('E').is_some_and(|(number, exponent)| {
         is_digits(&number.replace(['.', ','], "")) && exponent.strip_prefix(['+', '-']).is_some_and(is_digits)
+    })
+}
+
+/// Whether a number with an exponent still has its hundredths, as `8.5025E+02` has.
+pub(super) fn is_exact(cell: &str) -> bool {
+    let parts = cell.split_once("E+").and_then(|(number, exponent)| Some((number.split_once(['.', ','])?.1, exponent)));
+    parts.is_some_and(|(decimals, exponent)| {
+        exponent.parse().is_ok_and(|places: u8| decimals.len() >= usize::from(places) + 2)
     })
 }
 

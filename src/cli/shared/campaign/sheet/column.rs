@@ -1,8 +1,7 @@
 //! The columns of a table of campaigns, and the names by which people and programs know them.
 
-use std::collections::HashSet;
-
 use andante_api::settings::{Kind, SETTINGS, Setting};
+use andante_files::{sheet::Choice, table::column_name};
 
 use super::{Reading, amount};
 
@@ -28,6 +27,30 @@ const NOTE_WORDS: [&str; 14] = [
     "contact",
     "manager",
     "release",
+];
+/// Further columns of a record company's plan that are not settings.
+const DESCRIPTIVE: [&str; 12] = [
+    "track_title",
+    "track_name",
+    "song",
+    "song_title",
+    "album",
+    "album_title",
+    "upc",
+    "catalogue_number",
+    "catalog_number",
+    "po",
+    "po_number",
+    "purchase_order",
+];
+/// What record companies call the columns of settings.
+const TRADE_NAMES: [(&str, &[&str]); 6] = [
+    ("track_ids", &["isrc", "isrcs", "isrc_code", "isrc_codes"]),
+    ("markets", &["territory", "territories"]),
+    ("price_micros", &["cost_per_stream", "price_per_stream", "cps"]),
+    ("owner", &["advertiser", "record_label"]),
+    ("start_ms", &["flight_start", "first_day"]),
+    ("end_ms", &["flight_end", "last_day"]),
 ];
 
 /// What a column of a file holds.
@@ -64,7 +87,9 @@ impl Column {
     pub(super) fn of(header: &str) -> Option<Self> {
         // Tables made of JSON name the message, too.
         let name = header.strip_prefix("spec.").unwrap_or(header).replace('_', "");
-        Some(match name.as_str() {
+        // An asterisk refers to a footnote.
+        let name = name.strip_suffix(['*', ':']).filter(|name| !name.is_empty()).unwrap_or(&name);
+        Some(match name {
             "" => Self::Nameless,
             "latedays" => Self::of_setting("latewindowdays")?,
             "state" => Self::State,
@@ -83,7 +108,7 @@ impl Column {
     fn of_setting(name: &str) -> Option<Self> {
         let is = |name: &str, known: &str| known.bytes().filter(|byte| *byte != b'_').eq(name.bytes());
         SETTINGS.iter().find_map(|setting| {
-            let names = |name: &str| is(name, setting.field) || setting.columns.iter().any(|column| is(name, column));
+            let names = |name: &str| headers(setting).any(|known| is(name, known));
             let has_unit = |units: &[&str]| units.iter().filter_map(|unit| name.strip_suffix(unit)).any(names);
             match setting.kind {
                 Kind::Money(_) if is(name, setting.field) => Some(Self::Micros(setting)),
@@ -126,6 +151,53 @@ impl Column {
     }
 }
 
+/// All names of a setting's column.
+fn headers(setting: &'static Setting) -> impl Iterator<Item = &'static str> {
+    let of_trade = TRADE_NAMES.iter().filter(|(field, _)| *field == setting.field).flat_map(|(_, names)| *names);
+    setting.columns.iter().chain(of_trade).copied().chain([setting.field])
+}
+
+/// Reads `HEADER=COLUMN`, which says what a column with an unknown name holds.
+pub(crate) fn mapping(text: &str) -> Result<(String, String), String> {
+    let names = text.rsplit_once('=').map(|(header, column)| (column_name(header), column_name(column)));
+    match names.filter(|(header, _)| !header.is_empty()) {
+        Some((header, column)) if Column::of(&column).and_then(Column::setting).is_some() => Ok((header, column)),
+        Some((_, column)) => {
+            Err(format!("{column:?} is not the column of a setting. These are: {}", known().join(", ")))
+        }
+        None => Err(format!("write {:?} as HEADER=COLUMN, such as Spend=budget", text.trim())),
+    }
+}
+
+fn known() -> Vec<&'static str> {
+    exported().map(|setting| setting.columns[0]).collect()
+}
+
+impl Reading {
+    /// The column with this header, and the currency that the header names.
+    pub(super) fn column(&self, header: &str) -> Option<(Column, Option<String>)> {
+        let mapped = self.mapped.iter().find(|(from, _)| from == header);
+        Column::with_currency(mapped.map_or(header, |(_, to)| to))
+    }
+
+    /// The advice to give a [`mapping`], as the end of a sentence.
+    pub(super) fn how_to_map(&self, mapping: &str) -> String {
+        match self.is_form {
+            true => format!("enter {mapping} under “Columns with other names”"),
+            false => format!("import the file with --map-column {mapping}"),
+        }
+    }
+
+    /// The sheet of a workbook that has the campaigns.
+    pub(crate) fn choice(&self) -> Choice {
+        let mapped = self.mapped.iter().map(|(from, _)| from.as_str());
+        let known = SETTINGS.iter().flat_map(headers).map(str::to_owned).chain(mapped.map(str::to_owned));
+        let (key_columns, other_columns) =
+            known.partition(|header| self.column(header).is_some_and(|(column, _)| column.holds("name")));
+        Choice { name: self.sheet.clone(), key_columns, other_columns }
+    }
+}
+
 /// The settings in the order of an export's columns.
 pub(super) fn exported() -> impl Iterator<Item = &'static Setting> {
     let mut settings = Vec::from_iter(SETTINGS);
@@ -136,33 +208,43 @@ pub(super) fn exported() -> impl Iterator<Item = &'static Setting> {
 /// The columns of a header. A column that is neither known nor meant for remarks is refused, because a misspelt
 /// `markets` would otherwise promote in every country.
 pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column>, String> {
-    let ignored: HashSet<String> =
-        reading.ignored.iter().map(|name| name.trim().to_lowercase().replace([' ', '-'], "_")).collect();
+    let ignored: Vec<String> = reading.ignored.iter().map(|name| column_name(name)).collect();
+    if let Some((from, _)) = reading.mapped.iter().find(|(from, _)| !header.contains(from)) {
+        return Err(format!("the header has no column {from:?} to map. Its columns are {header:?}"));
+    }
     let column = |name: &String| {
         let is_ignored = ignored.contains(name);
-        let is_note = || name.split(|c: char| !c.is_alphabetic()).any(|word| NOTE_WORDS.contains(&word));
-        let known = Column::with_currency(name).map(|(column, _)| column).filter(|_| !is_ignored);
+        let is_note = || {
+            DESCRIPTIVE.contains(&name.as_str())
+                || name.split(|c: char| !c.is_alphabetic()).any(|word| NOTE_WORDS.contains(&word))
+        };
+        let known = reading.column(name).map(|(column, _)| column).filter(|_| !is_ignored);
         known.or_else(|| (is_ignored || is_note()).then_some(Column::Skipped))
+    };
+    let advice = match reading.is_form {
+        true => "You can enter it under “Columns to leave out”",
+        false => "`campaign import` leaves a column out with --ignore-column",
     };
     let unknown: Vec<&String> = header.iter().filter(|name| column(name).is_none()).collect();
     if !unknown.is_empty() {
         let quoted: Vec<String> = unknown.iter().map(|name| format!("{name:?}")).collect();
-        let known: Vec<&str> = exported().map(|setting| setting.columns[0]).chain(TOLD).collect();
+        let known = [known(), TOLD.to_vec()].concat();
         let (columns, are) = if unknown.len() == 1 { ("column", "is") } else { ("columns", "are") };
-        let advice = match reading.is_form {
-            true => "You can enter it under “Columns to leave out”",
-            false => "`campaign import` leaves a column out with --ignore-column",
-        };
         return Err(format!(
-            "the {columns} {} {are} unknown. {advice}. The header may contain these columns: {}",
+            "the {columns} {} {are} unknown. {advice}. If a column holds a setting, {}. The header may contain these \
+             columns: {}",
             quoted.join(", "),
+            reading.how_to_map("HEADER=COLUMN"),
             known.join(", ")
         ));
     }
     let mut columns: Vec<Column> = Vec::with_capacity(header.len());
     for (name, column) in header.iter().filter_map(|name| Some((name, column(name)?))) {
         if let Some(first) = column.setting().and_then(|setting| columns.iter().position(|c| c.holds(setting.field))) {
-            return Err(format!("the columns {:?} and {name:?} set the same thing. Remove one of them", header[first]));
+            return Err(format!(
+                "the columns {:?} and {name:?} set the same thing. Remove one of them. {advice}",
+                header[first]
+            ));
         }
         columns.push(column);
     }

@@ -69,7 +69,7 @@ pub(super) fn read(
     };
     let is_day = clock.is_empty();
     let clock = if is_day { "00:00".to_owned() } else { hours(clock.trim()).ok_or(&*why_none)? };
-    let zone = zone.map_err(|advice| format!("{cell:?} has no time zone. {advice}, or add a column time_zone"))?;
+    let zone = zone.map_err(|advice| format!("{cell:?} has no time zone. {advice}"))?;
     let at_ms = if is_day {
         let days = calendar::period(&day, 0).map_err(|_| format!("{cell:?} is not a date"))?;
         calendar::start_ms(&calendar::zone(zone)?, days.start() + u32::from(is_end))

@@ -3,7 +3,7 @@
 //! Everything that is skipped or interpreted goes into the [`Findings`]. A value that could mean two things is refused,
 //! unless other cells of its column show which one the writer means.
 
-use std::{cell::OnceCell, io::Cursor, sync::Arc};
+use std::{cell::OnceCell, collections::BTreeMap, io::Cursor, sync::Arc};
 
 use andante_api::{
     settings::{Kind, Presence, SETTINGS, Setting},
@@ -15,7 +15,8 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_files::{
-    table::{Row, Table},
+    sheet::{Sheet, Trait, Traits},
+    table::{Row, TITLE_LINES_MAX, Table, column_name},
     value,
 };
 use clap::ValueEnum;
@@ -23,19 +24,15 @@ use clap::ValueEnum;
 use super::{
     Findings, Reading, amount, cell,
     column::{Column, columns},
-    date, list,
+    date,
+    filler::{DASHES, Filler, is_total},
+    list, shown,
+    tracks::Joiner,
 };
 use crate::shared::{json::Given, look::money, time, typed};
 
-/// The header is looked for among this many lines.
-const TITLE_LINES_MAX: usize = 30;
 /// A longer line is not the header. It could take long to compare its cells with the names of the columns.
 const HEADER_BYTES_MAX: usize = 16 << 10;
-/// The first word of a row with sums, in the languages of the largest music markets.
-const TOTAL_WORDS: [&str; 12] =
-    ["total", "totals", "subtotal", "grand", "sum", "summa", "summe", "gesamt", "totale", "totaal", "totalt", "合計"];
-/// What people write into a cell to say that it has no value.
-const DASHES: [&str; 4] = ["-", "–", "—", "n/a"];
 
 /// A text that several readers share.
 #[derive(Clone)]
@@ -63,6 +60,9 @@ struct Notation {
 
 struct Reader<'a> {
     text: Shared,
+    traits: Arc<Traits>,
+    /// The line and the name of the last row that was a campaign.
+    previous: Option<(u64, String)>,
     reading: &'a Reading,
     /// The time from which `now` and offsets such as `+30d` count.
     now_ms: u64,
@@ -76,12 +76,12 @@ struct Reader<'a> {
 
 /// The campaigns of a table. An error names the line and the column.
 pub(crate) fn campaigns<'a>(
-    text: String,
+    Sheet { text, traits, .. }: Sheet,
     reading: &'a Reading,
     now_ms: u64,
     findings: &'a mut Findings,
 ) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
-    let text = Shared(Arc::new(without_title(text, findings)));
+    let text = Shared(Arc::new(without_title(text, reading, findings)));
     let table = text.table()?;
     let columns = columns(table.header(), reading)?;
     let shown = |(name, at): (&String, usize)| if name.is_empty() { format!("column {at}") } else { name.clone() };
@@ -95,11 +95,29 @@ pub(crate) fn campaigns<'a>(
     if !skipped.is_empty() {
         findings.note("columns", 0, || format!("the columns {skipped:?} were left out"));
     }
-    let mut reader = Reader { text, reading, now_ms, columns, names, notation: OnceCell::new(), findings };
-    for sign in table.header().iter().filter_map(|name| Column::with_currency(name)?.1) {
-        reader.expect_currency(sign)?;
+    let mut joiner = match columns.iter().any(|column| column.holds("track_ids")) {
+        true => Joiner::new(
+            text.table()?.flatten().filter_map(|row| Some((name(&row, &columns, &traits).ok()??, row.line))),
+        ),
+        false => Joiner::default(),
+    };
+    let (traits, notation) = (Arc::new(traits), OnceCell::new());
+    let mut reader = Reader { text, traits, previous: None, reading, now_ms, columns, names, notation, findings };
+    for (at, name) in table.header().iter().enumerate() {
+        let of_mapped = || amount::of_unit(name).filter(|_| reader.columns[at].is_amount());
+        let sign = reading.column(name).and_then(|(_, sign)| sign.or_else(of_mapped));
+        sign.map(|sign| reader.expect_currency(sign)).transpose()?;
     }
-    Ok(table.filter_map(move |row| row.map_err(|error| error.to_string()).and_then(|row| reader.row(&row)).transpose()))
+    Ok(table.map(Some).chain([None]).flat_map(move |row| {
+        let rest = if row.is_none() { joiner.rest(reader.findings) } else { Vec::new() };
+        let given =
+            row.and_then(|row| row.map_err(|error| error.to_string()).and_then(|row| reader.row(&row)).transpose());
+        let (complete, error) = match given.map(|given| joiner.add(given?, reader.findings)).transpose() {
+            Ok(complete) => (complete, None),
+            Err(why) => (None, Some(Err(why))),
+        };
+        complete.into_iter().flatten().chain(rest).map(Ok).chain(error)
+    }))
 }
 
 /// Reads one setting like a cell that has no neighbours. Dates are in the time zone of `spec`. Returns the sign or code
@@ -113,6 +131,8 @@ pub(crate) fn read_setting(
     let mut findings = Findings::default();
     let mut reader = Reader {
         text: Shared(Arc::default()),
+        traits: Arc::default(),
+        previous: None,
         reading: &Reading { is_form: true, ..Reading::default() },
         now_ms,
         columns: vec![Column::Setting(setting)],
@@ -123,36 +143,55 @@ pub(crate) fn read_setting(
     reader.setting(0, 0, setting, text, spec).map(|()| findings.currency)
 }
 
+/// Reads the start or the end of a flight like a cell that has no neighbours. `zone` applies if the text names none, or
+/// says how to give one.
+pub(crate) fn read_time(text: &str, zone: Result<&str, &str>, is_end: bool, now_ms: u64) -> Result<u64, String> {
+    date::read(text.trim(), zone, is_end, now_ms, || None).map(|read| read.at_ms)
+}
+
 /// The names in a table; what else it holds is not looked at.
-pub(crate) fn names(text: String) -> Result<Vec<String>, String> {
-    let table = Shared(Arc::new(without_title(text, &mut Findings::default()))).table()?;
-    let is_name = |header: &String| Column::of(header).is_some_and(|column| column.holds("name"));
-    let missing = "the table has no column \"name\". Add one, or write one name per line";
-    let at = table.header().iter().position(is_name).ok_or(missing)?;
+pub(crate) fn names(Sheet { text, traits, .. }: Sheet) -> Result<Vec<String>, String> {
+    let table = Shared(Arc::new(without_title(text, &Reading::default(), &mut Findings::default()))).table()?;
     let columns: Vec<Column> = table.header().iter().map(|name| Column::of(name).unwrap_or(Column::Skipped)).collect();
+    if !columns.iter().any(|column| column.holds("name")) {
+        return Err("the table has no column \"name\". Add one, or write one name per line".into());
+    }
     let rows: Vec<Row> = table.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
-    let named = rows.iter().filter(|row| !row.fields[at].is_empty() && !is_total(row, &columns));
+    let named = rows.iter().filter(|row| !is_total(row, &columns));
     named
-        .map(|row| Ok(id_of(&cell::read(&row.fields[at]).map_err(|why| format!("line {}: {why}", row.line))?)))
+        .filter_map(|row| name(row, &columns, &traits).map_err(|why| format!("line {}: {why}", row.line)).transpose())
         .collect()
+}
+
+/// The name of a row's campaign, if the row has one.
+fn name(row: &Row, columns: &[Column], traits: &Traits) -> Result<Option<String>, String> {
+    let at = columns.iter().position(|column| column.holds("name")).filter(|at| !row.fields[*at].is_empty());
+    let Some(at) = at else { return Ok(None) };
+    let text = shown::text(&row.fields[at], traits.of(row.line, at), columns[at], row.line, &mut Findings::default())?;
+    Ok(Some(id_of(&cell::read(&text)?)))
 }
 
 /// Whether a line is the header of a table with names alone.
 pub(crate) fn is_header_of_names(line: &str) -> bool {
-    Column::of(&line.trim().to_lowercase().replace([' ', '-'], "_")).is_some_and(|column| column.holds("name"))
+    Column::of(&column_name(line)).is_some_and(|column| column.holds("name"))
 }
 
 /// Empties the lines above the header, which is the line with the most known columns. The line numbers stay the same.
-fn without_title(mut text: String, findings: &mut Findings) -> String {
-    let known = |line: &str| {
-        let line = Some(line).filter(|line| line.len() <= HEADER_BYTES_MAX)?;
-        let table = Table::new(Box::new(Cursor::new(line.to_owned()))).ok()?;
-        let known = table.header().iter().filter_map(|name| Column::with_currency(name)?.0.setting());
-        Some(known.count()).filter(|count| *count > 1)
-    };
+fn without_title(mut text: String, reading: &Reading, findings: &mut Findings) -> String {
     let lines: Vec<&str> = text.split_inclusive('\n').take(TITLE_LINES_MAX).collect();
-    let header = (0..lines.len()).rev().max_by_key(|at| known(lines[*at])).unwrap_or(0);
     let is_title = |line: &&str| line.contains(char::is_alphanumeric) && !line.to_lowercase().contains("sep=");
+    let known = |at: usize| {
+        // The header goes on in the next lines if a name has a line break.
+        let mut bytes = 0;
+        let fitting = lines[at..].iter().copied().take_while(|line| {
+            bytes += line.len();
+            bytes <= HEADER_BYTES_MAX
+        });
+        let table = Table::new(Box::new(Cursor::new(fitting.collect::<String>()))).ok()?;
+        let known = table.header().iter().filter_map(|name| reading.column(name)?.0.setting());
+        Some(known.count()).filter(|count| *count > 1 && is_title(&lines[at]))
+    };
+    let header = (0..lines.len()).rev().max_by_key(|at| known(*at)).unwrap_or(0);
     if lines[..header].iter().any(is_title) {
         let title_bytes: usize = lines[..header].iter().map(|line| line.len()).sum();
         findings
@@ -160,19 +199,6 @@ fn without_title(mut text: String, findings: &mut Findings) -> String {
         text.replace_range(..title_bytes, &"\n".repeat(header));
     }
     text
-}
-
-/// Whether a row holds sums. It begins with a word such as `Total`, and has nothing that only a campaign has. In a
-/// table without tracks, `Total Recall` could be a campaign, so the cell must have no other words.
-fn is_total(row: &Row, columns: &[Column]) -> bool {
-    let mut cells =
-        row.fields.iter().zip(columns).filter(|(cell, _)| !cell.is_empty() && !DASHES.contains(&cell.as_str()));
-    let first = cells.next().map(|(cell, _)| cell.to_lowercase()).unwrap_or_default();
-    let is_of_campaign = |column: Column| column.is_time() || column.holds("track_ids") || column == Column::Version;
-    let mut words = first.split([' ', ':']).filter(|word| !word.is_empty()).map(|word| TOTAL_WORDS.contains(&word));
-    words.next() == Some(true)
-        && (columns.iter().any(|column| column.holds("track_ids")) || words.all(|is_total| is_total))
-        && !cells.any(|(_, column)| is_of_campaign(*column))
 }
 
 /// The name of a campaign that a table calls by this name or title. A hash keeps titles apart that a name cannot spell.
@@ -190,10 +216,12 @@ pub(crate) fn id_of(title: &str) -> String {
 }
 
 impl Reader<'_> {
-    /// The campaign of a row, or `None` for a row with sums.
+    /// The campaign of a row, or `None` for a row that is skipped.
     fn row(&mut self, row: &Row) -> Result<Option<Given>, String> {
-        if is_total(row, &self.columns) {
-            self.findings.note("totals", row.line, || "the row with totals was skipped".into());
+        let (traits, is_set_apart) =
+            (Arc::clone(&self.traits), self.previous.as_ref().is_some_and(|(line, _)| line + 1 < row.line));
+        if let Some(filler) = Filler::of(row, &self.columns, &traits, is_set_apart) {
+            filler.note().into_iter().for_each(|note| self.findings.note(note, row.line, || note.into()));
             return Ok(None);
         }
         let mut given = Given { line: row.line, ..Given::default() };
@@ -201,18 +229,34 @@ impl Reader<'_> {
         // The time zone comes first, because the dates depend on it.
         let mut order: Vec<usize> = (0..self.columns.len()).filter(|at| self.columns[*at] != Column::Skipped).collect();
         order.sort_by_key(|at| !self.columns[*at].holds("time_zone"));
-        for at in order.into_iter().filter(|at| !row.fields[*at].is_empty()) {
+        for at in order {
+            let placed = |why: String, names: &[String]| format!("line {}, {}: {why}", row.line, names[at]);
+            let text = shown::text(&row.fields[at], traits.of(row.line, at), self.columns[at], row.line, self.findings)
+                .map_err(|why| placed(why, &self.names))?;
+            if text.is_empty() {
+                continue;
+            }
             if DASHES.contains(&row.fields[at].to_lowercase().as_str()) {
                 self.findings.note("dash", row.line, || format!("{:?} was read as an empty cell", row.fields[at]));
                 continue;
             }
-            let taken = cell::read(&row.fields[at]).and_then(|cell| self.take(at, &cell, &mut given));
-            taken.map_err(|why| format!("line {}, {}: {why}", row.line, self.names[at]))?;
+            let cell = if self.columns[at].is_amount() && cell::is_exact(&text) {
+                Ok(text.clone())
+            } else {
+                cell::read(&text)
+            };
+            cell.and_then(|cell| self.take(at, &cell, &mut given)).map_err(|why| placed(why, &self.names))?;
             given.fields.extend(self.columns[at].setting().map(|setting| setting.field.to_owned()));
         }
         let title = std::mem::take(&mut given.spec.name);
         match title.len() {
-            0 => return Err(format!("line {}, name: the value is missing. Every row needs a name", row.line)),
+            0 => {
+                let advice = match given.fields == ["track_ids"] {
+                    true => "To add a track to a campaign, repeat its name or merge the cells of the name",
+                    false => "Every row needs a name",
+                };
+                return Err(format!("line {}, name: the value is missing. {advice}", row.line));
+            }
             1..=DISPLAY_NAME_BYTES_MAX => given.spec.name = id_of(&title),
             _ => return Err(format!("line {}, name: must be at most {DISPLAY_NAME_BYTES_MAX} bytes long", row.line)),
         }
@@ -224,7 +268,24 @@ impl Reader<'_> {
             }
         }
         given.fields.sort();
-        Ok(Some(given))
+        let previous = self.previous.replace((row.line, given.spec.name.clone()));
+        match previous.filter(|(_, name)| *name != given.spec.name).and(self.merged_budget(row)) {
+            Some(at) => Err(format!(
+                "line {}, {}: the cell is merged over several campaigns, but campaigns cannot share a budget or a goal. \
+                 Unmerge it and give each campaign its own",
+                row.line, self.names[at]
+            )),
+            None => Ok(Some(given)),
+        }
+    }
+
+    /// The position of a budget or a goal that is merged with the row above.
+    fn merged_budget(&self, row: &Row) -> Option<usize> {
+        (0..self.columns.len()).find(|at| {
+            (self.columns[*at].holds("budget_micros") || self.columns[*at].holds("goal_plays"))
+                && row.fields[*at].contains(|c: char| c.is_ascii_digit())
+                && self.traits.has(row.line, *at, &Trait::MergedUp)
+        })
     }
 
     /// Takes the cell of the column at this position into a campaign.
@@ -271,7 +332,7 @@ impl Reader<'_> {
             (Kind::TimeZone(field), _) => *field.of_mut(spec) = typed::time_zone(cell)?,
             (Kind::Tracks(field), _) => *field.of_mut(spec) = self.tracks(line, cell)?,
             (Kind::Targets(field), _) => *field.of_mut(spec) = self.targets(line, cell)?,
-            (Kind::Labels(field), _) => *field.of_mut(spec) = list::labels(cell)?,
+            (Kind::Labels(field), _) => *field.of_mut(spec) = self.labels(line, at, cell)?,
             (Kind::Start(field), _) => *field.of_mut(spec) = self.time(line, cell, zone, false)?,
             (Kind::End(field), _) => *field.of_mut(spec) = self.time(line, cell, zone, true)?,
             (Kind::Money(field), Column::Micros(_)) => *field.of_mut(spec) = value::micros(cell)?,
@@ -303,6 +364,16 @@ impl Reader<'_> {
         Ok(tracks)
     }
 
+    /// In a record company's sheet, the column `Label` usually names the owner.
+    fn labels(&mut self, line: u64, at: usize, cell: &str) -> Result<BTreeMap<String, String>, String> {
+        let labels = list::labels(cell)?;
+        if self.names[at] == "label" && !cell.contains('=') && !labels.is_empty() {
+            let advice = self.reading.how_to_map("label=owner");
+            self.findings.note("label", line, || format!("{cell:?} was read as a tag. If it is the owner, {advice}"));
+        }
+        Ok(labels)
+    }
+
     /// The markets or the surfaces of a cell.
     fn targets(&mut self, line: u64, cell: &str) -> Result<Vec<String>, String> {
         if list::means_all(cell) {
@@ -314,8 +385,10 @@ impl Reader<'_> {
 
     fn time(&mut self, line: u64, cell: &str, zone: &str, is_end: bool) -> Result<u64, String> {
         let zone = match (zone, self.reading.is_form) {
-            ("", true) => Err("Enter a time zone below, such as Europe/Stockholm"),
-            ("", false) => Err("Import the file with --time-zone, such as --time-zone Europe/Stockholm"),
+            ("", true) => Err("Enter a time zone below, such as Europe/Stockholm, or add a column time_zone"),
+            ("", false) => {
+                Err("Import the file with --time-zone, such as --time-zone Europe/Stockholm, or add a column time_zone")
+            }
             _ => Ok(zone),
         };
         let read = date::read(cell, zone, is_end, self.now_ms, || self.notation().is_day_first)?;
@@ -333,7 +406,12 @@ impl Reader<'_> {
 
     fn money(&mut self, line: u64, at: usize, cell: &str) -> Result<u64, String> {
         let (number, sign) = amount::split(cell);
-        sign.map(|sign| self.expect_currency(sign)).transpose()?;
+        let unit = self.traits.of(line, at).find_map(|one| if let Trait::Unit(unit) = one { Some(unit) } else { None });
+        let of_format = unit.and_then(|unit| amount::of_format(unit));
+        if let (Some(unit), None) = (unit, &of_format) {
+            self.findings.note("unit", line, || format!("the format of {cell} adds {unit:?}, which was ignored"));
+        }
+        sign.or(of_format).map(|sign| self.expect_currency(sign)).transpose()?;
         typed::money(&self.unambiguous(line, at, number))
     }
 

@@ -51,7 +51,7 @@ fn campaign() -> Campaign {
 }
 
 fn read(text: String) -> Result<Vec<Given>, String> {
-    json::all(campaigns(text, &Reading::default(), crate::shared::time::command_ms(), &mut Findings::default())?)
+    json::all(campaigns(text.into(), &Reading::default(), crate::shared::time::command_ms(), &mut Findings::default())?)
 }
 
 fn read_one(text: &str) -> Given {
@@ -215,8 +215,8 @@ fn a_campaign_whose_name_begins_like_a_total_is_not_skipped() {
 #[test]
 fn names_are_found_in_any_table() {
     let table = "Remark;Campaign\r\nlate;a\r\n;b\r\n";
-    assert_eq!(names(table.to_owned()), Ok(vec!["a".to_owned(), "b".to_owned()]));
-    assert!(names("a,b\nc,d\n".to_owned()).is_err());
+    assert_eq!(names(table.to_owned().into()), Ok(vec!["a".to_owned(), "b".to_owned()]));
+    assert!(names("a,b\nc,d\n".to_owned().into()).is_err());
     assert!(is_header_of_names("Campaign name") && !is_header_of_names("spring-ep"));
 }
 
@@ -230,7 +230,7 @@ fn a_plan_as_a_label_keeps_it_is_read_and_every_interpretation_is_said() {
     let reading =
         Reading { time_zone: Some("Europe/Paris".into()), ignored: vec!["Channel".into()], ..Reading::default() };
     let mut findings = Findings::default();
-    let read = json::all(campaigns(text.to_owned(), &reading, 0, &mut findings).expect("the header is found"));
+    let read = json::all(campaigns(text.to_owned().into(), &reading, 0, &mut findings).expect("the header is found"));
     let [first, second] = &read.expect("the rows are read")[..] else { panic!("there are two campaigns") };
     let expected = CampaignSpec {
         name: "ete-a-paris".into(),
@@ -274,5 +274,61 @@ fn no_separator_turns_exported_text_into_a_formula() {
             assert!(!piece.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']), "{text} became {written}");
         }
         assert_eq!(cell::read(&written).as_deref(), Ok(text));
+    }
+}
+
+#[test]
+fn rows_that_differ_only_in_their_tracks_become_one_campaign() {
+    let tracks = |rows: &str| -> Vec<String> {
+        let read = read(format!("Campaign,ISRC,Track title,Budget\n{rows}")).expect("the rows are read");
+        read.iter().map(|one| format!("{} {} {}", one.line, one.spec.name, one.spec.track_ids.join("+"))).collect()
+    };
+    assert_eq!(tracks("a,t1,One,5\na,t2,Two,5\na,t3,,\n"), ["2 a t1+t2+t3"]);
+    assert_eq!(tracks("a,,,5\nb,t2,,6\na,t1,,\nb,t2,,6\nb,t3,,6\n"), ["2 a t1", "3 b t2+t3"]);
+    assert_eq!(tracks("a,t1,,5\na,t1,,5\n").len(), 2, "an import counts a repeated row as unchanged");
+    assert_eq!(tracks("a,t1,,5\na,t1,,6\n"), ["2 a t1", "3 a t1"], "an import refuses the second budget");
+    let rows: String = (0..=500).map(|track| format!("a,t{track}\n")).collect();
+    let error = read(format!("name,tracks\n{rows}")).expect_err("there are too many");
+    assert!(error.starts_with("line 502, tracks: the rows of a have more than 500 tracks"), "{error}");
+    let error = read("name,tracks\na,t1\n,t2\n".to_owned()).expect_err("the name may have been forgotten");
+    assert!(error.contains("repeat its name"), "{error}");
+}
+
+#[test]
+fn footnotes_are_skipped_and_a_lone_title_is_not() {
+    for footnote in
+        ["* net,,", "Prices are net.,,", ",,\nAgreed with Anna,,", ",All amounts are without any tax,", ",,ask"]
+    {
+        assert_eq!(read_one(&format!("name,budget,notes\na,5,\n{footnote}\n")).spec.name, "a");
+    }
+    assert_eq!(read("name,budget\na,5\nSummer Rain,\n".to_owned()).map(|read| read.len()), Ok(2));
+}
+
+#[test]
+fn the_headers_of_a_record_company_are_known_or_can_be_mapped() {
+    let given =
+        read_one("Campaign,ISRC,Territories,\"Cost per\nstream\",Budget*,PO number\nc,t1,SE,0.02,8.5025E+02,7\n");
+    assert_eq!(given.fields, ["budget_micros", "markets", "name", "price_micros", "track_ids"]);
+    assert_eq!(given.spec.budget_micros, 850_250_000);
+
+    let with = |mappings: &[&str]| {
+        let mapped = mappings.iter().map(|one| mapping(one)).collect::<Result<_, _>>()?;
+        let (reading, mut findings) = (Reading { mapped, ..Reading::default() }, Findings::default());
+        let text = "Our plan\nProject,Label,Spend (SEK)\nc,north,5\n".to_owned();
+        let spec = json::all(campaigns(text.into(), &reading, 0, &mut findings)?)?.remove(0).spec;
+        Ok::<_, String>((spec.owner, spec.budget_micros, findings.notes().concat(), findings.currency))
+    };
+    let (owner, budget_micros, _, currency) =
+        with(&["Project=name", "Label=Owner", "Spend (SEK)=budget"]).expect("reads");
+    assert_eq!((owner.as_str(), budget_micros, currency.as_deref()), ("north", 5_000_000, Some("SEK")));
+    let (.., notes, _) = with(&["Project=name", "Spend (SEK)=budget"]).expect("reads");
+    assert!(notes.contains("If it is the owner, import the file with --map-column label=owner"), "{notes}");
+    for (wrong, expected) in [
+        ("Lable=owner", "no column \"lable\" to map"),
+        ("Label=payer", "not the column of a setting"),
+        ("Label", "HEADER="),
+    ] {
+        let error = with(&["Project=name", wrong]).expect_err(wrong);
+        assert!(error.contains(expected), "{error}");
     }
 }
