@@ -83,7 +83,7 @@ impl Router {
         let left = deadline.saturating_duration_since(now);
         let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
         let mut placing = match found {
-            Found::Winners(placing) => placing,
+            Found::Winners(placing) => *placing,
             Found::Offers(offers) => {
                 let for_takes =
                     if has_slots { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };

@@ -42,7 +42,7 @@ pub(super) enum Found {
     /// The bids of this node. Other nodes score some of the shards.
     Offers(Vec<Offer>),
     /// The winners so far. Some of them need a token from their leader.
-    Winners(Placing),
+    Winners(Box<Placing>),
 }
 
 /// A request's surface.
@@ -253,7 +253,7 @@ impl Router {
         let mut placing = Placing::new(&scoring, offers);
         placing.take_here(self, &scoring, |_| false);
         if placing.waits_for_leaders() {
-            return scoring.partial(Found::Winners(placing));
+            return scoring.partial(Found::Winners(Box::new(placing)));
         }
         placing.count_here(&scoring, |_| false);
         LocalScore::Complete(self.response(&scoring, placing))
