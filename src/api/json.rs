@@ -77,6 +77,11 @@ pub(crate) fn message<M: Clone + Default + Serialize, S: Serializer>(
     message.clone().unwrap_or_default().serialize(serializer)
 }
 
+/// For a field with an enum that is left out while it is not set.
+pub(crate) fn is_unspecified(number: &i32) -> bool {
+    *number == 0
+}
+
 /// For a node's `error`: whether it answered, and why not.
 pub(crate) fn up_or_error<S: Serializer>(error: &str, serializer: S) -> Result<S::Ok, S::Error> {
     #[derive(Serialize)]

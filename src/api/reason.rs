@@ -50,9 +50,12 @@ reasons! {
     /// The new budget is lower than the money that is billed or reserved. Use at least the amount in the metadata
     /// `lowest_budget_micros`, or try again when more outcomes are known.
     BUDGET_TOO_LOW: FailedPrecondition;
-    /// The campaign has been ended or is being deleted, so it cannot be changed in this way. The metadata `state` has
-    /// its state. Do not retry.
+    /// The campaign has been ended, is being deleted or was paused by the operator, so it cannot be changed in this
+    /// way. The metadata `state` has its state. Do not retry.
     WRONG_STATE: FailedPrecondition;
+    /// The owner is suspended, or the change would exceed its credit limit or its quota of campaigns. Nothing was
+    /// changed. The message says what helps.
+    OWNER_LIMIT: FailedPrecondition;
     /// The shard that this name maps to has reached its limit of campaigns. Delete campaigns that you no longer need.
     SHARD_FULL: FailedPrecondition;
     /// The node has reached its limit of campaigns, or its disk is nearly full. Delete campaigns that you no longer
@@ -78,8 +81,8 @@ reasons! {
     ROLE_NEEDED: PermissionDenied;
     /// The access token is bound to owners, and the call concerns the whole cluster. Use a token that is not bound.
     TOKEN_BOUND: PermissionDenied;
-    /// The cluster has reached its limit of access tokens, token keys or blocked tracks, or a report would have too
-    /// many rows. The message says what helps.
+    /// The cluster has reached its limit of access tokens, token keys, owners or blocked tracks, or a report would
+    /// have too many rows. The message says what helps.
     TOO_MANY: FailedPrecondition;
     /// This is the last valid token with the operator role. Create another one before you revoke it.
     LAST_OPERATOR: FailedPrecondition;

@@ -11,12 +11,13 @@ use crate::{
     manifest::{FORMAT, cluster_id_text},
     stopped_book::StoppedBook,
 };
+use andante_api::json::token_to_text;
 use andante_cluster::{
     ShardId,
     env::Env,
     host::offline::{OfflineError, ReplayLimit, Survivors},
 };
-use andante_server::{blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, node::cluster_settings_of};
+use andante_server::{blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, node::cluster_settings_of, owners};
 
 /// Describes how much of a shard could be read from a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -68,6 +69,7 @@ pub fn create_offline(
         begun_ms: env.clock.now_ms(),
         settings: BackupSettings::new(settings.into(), cluster.feature_level),
         blocked_tracks: blocked_tracks_of(directory).into_iter().map(Into::into).collect(),
+        owners: owners::backup_of(directory).iter().map(|owner| token_to_text(owner)).collect(),
         campaigns: 0,
         digest: String::new(),
         shards: Vec::new(),

@@ -36,6 +36,9 @@ pub struct Manifest {
     /// The tracks that no campaign may promote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_tracks: Vec<BackupBlock>,
+    /// The terms and the credit of owners, each as the base64 of what `DescribeCluster` returned.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owners: Vec<String>,
     /// Number of campaigns.
     pub campaigns: u64,
     /// The digest of the ledgers of all campaigns. It does not depend on the number of shards.
@@ -54,17 +57,19 @@ pub struct BackupBlock {
     reason: String,
     author: String,
     blocked_ms: u64,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    owner: String,
 }
 
 impl From<v1::BlockedTrack> for BackupBlock {
-    fn from(v1::BlockedTrack { track_id, reason, author, blocked_ms }: v1::BlockedTrack) -> Self {
-        Self { track_id, reason, author, blocked_ms }
+    fn from(v1::BlockedTrack { track_id, reason, author, blocked_ms, owner }: v1::BlockedTrack) -> Self {
+        Self { track_id, reason, author, blocked_ms, owner }
     }
 }
 
 impl From<BackupBlock> for v1::BlockedTrack {
-    fn from(BackupBlock { track_id, reason, author, blocked_ms }: BackupBlock) -> Self {
-        Self { track_id, reason, author, blocked_ms }
+    fn from(BackupBlock { track_id, reason, author, blocked_ms, owner }: BackupBlock) -> Self {
+        Self { track_id, reason, author, blocked_ms, owner }
     }
 }
 

@@ -12,13 +12,17 @@ use crate::{
     files::{self, ShardReader},
     verify,
 };
-use andante_api::v1::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreCampaignsRequest};
+use andante_api::{
+    json::token_from_text,
+    v1::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreCampaignsRequest},
+};
 use andante_campaign::{
     backup::{self, LedgersDigest},
     book::hold_back_backups,
     proto::{CampaignBackup, State},
 };
 use andante_client::Client;
+use andante_server::feature::OWNER_TERMS;
 
 /// The maximum size of a batch. Only a batch with a single campaign may be larger.
 const BATCH_BYTES: usize = 1 << 20;
@@ -75,7 +79,9 @@ pub async fn restore(
     // Each choice writes different campaigns, so the cluster must see it as a different backup.
     let mut backup_id = manifest.id().to_vec();
     backup_id[0] ^= later_spend as u8;
+    let owners: Result<_, _> = manifest.owners.iter().map(|owner| token_from_text(owner)).collect();
     let begin = BeginRestoreRequest {
+        owners: owners.map_err(|_| BackupError::Damaged(vec!["an owner in the manifest is not base64".to_owned()]))?,
         backup_id: backup_id.clone(),
         incarnation: manifest.incarnation,
         feature_level: manifest.feature_level,
@@ -93,7 +99,8 @@ pub async fn restore(
 
     let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
     let (dir, manifest) = (dir.to_owned(), restored.manifest.clone());
-    let reader = Reader { dir, later_spend, backup_ms: manifest.begun_ms, batches, totals: Totals::default() };
+    let (backup_ms, locks_pauses) = (manifest.begun_ms, manifest.feature_level >= OWNER_TERMS);
+    let reader = Reader { dir, later_spend, backup_ms, locks_pauses, batches, totals: Totals::default() };
     let reading = spawn_blocking(move || reader.read(&manifest));
     let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
     let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |batch: RestoreCampaignsRequest| {
@@ -132,6 +139,8 @@ struct Reader {
     dir: PathBuf,
     later_spend: LaterSpend,
     backup_ms: u64,
+    /// Whether the backup's feature level knows locked pauses.
+    locks_pauses: bool,
     batches: mpsc::Sender<RestoreCampaignsRequest>,
     totals: Totals,
 }
@@ -175,6 +184,7 @@ impl Reader {
                 let ledgers = changed.iter_mut().filter_map(|backup| backup.campaign.as_mut());
                 for campaign in ledgers.filter(|campaign| campaign.state() == State::Active) {
                     campaign.set_state(State::Paused);
+                    campaign.pause_locked = self.locks_pauses;
                     totals.paused += 1;
                 }
                 encoded(changed)

@@ -19,6 +19,7 @@ pub(crate) mod market;
 pub(crate) mod node;
 mod operation;
 pub(crate) mod outcome;
+pub(crate) mod owner;
 mod progress;
 mod recover;
 pub(crate) mod replay;

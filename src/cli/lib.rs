@@ -15,7 +15,7 @@ pub use self::shared::exit_code;
 use self::{
     commands::{
         access, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, lift, man, market,
-        node, outcome, replay, report, reverse, score, server, track,
+        node, outcome, owner, replay, report, reverse, score, server, track,
     },
     shared::{failure::Failure, output::Output, version, wording::Wording},
 };
@@ -54,6 +54,8 @@ enum Command {
     Lift(lift::Args),
     /// Block a track in all campaigns, or lift a block.
     Track(track::Args),
+    /// Set the terms and the credit of owners, record their payments, or suspend them.
+    Owner(owner::Args),
     /// Request promotion scores for a listener's candidate tracks.
     ///
     /// With --offers, campaigns bid for the candidates, and you take the offers that you use to `andante claim`. With
@@ -197,6 +199,7 @@ impl Command {
             Command::Report(args) => Box::pin(report::run(args)).await,
             Command::Lift(args) => Box::pin(lift::run(args)).await,
             Command::Track(args) => Box::pin(track::run(args)).await,
+            Command::Owner(args) => Box::pin(owner::run(args)).await,
             Command::Score(args) => Box::pin(score::run(args, wording.clone())).await,
             Command::Claim(args) => Box::pin(claim::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
@@ -225,6 +228,7 @@ impl Command {
             Command::Report(args) => args.json(),
             Command::Lift(args) => args.common.json,
             Command::Track(args) => args.common().json,
+            Command::Owner(args) => args.common().json,
             Command::Score(args) => args.common.json,
             Command::Claim(args) => args.common.json,
             Command::Outcome(args) => args.common.json,

@@ -13,6 +13,7 @@ pub(crate) mod output;
 pub(crate) mod report;
 pub(crate) mod score;
 pub(crate) mod status;
+pub(crate) mod terms;
 pub(crate) mod threads;
 pub(crate) mod time;
 pub(crate) mod typed;

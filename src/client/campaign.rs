@@ -10,7 +10,8 @@ use super::{Client, attempts::Attempts, channel::Service, error::CallError, retr
 use andante_api::v1::{
     self, Campaign, CampaignSpec, access_service_client::AccessServiceClient as Access,
     campaign_service_client::CampaignServiceClient as Campaigns,
-    cluster_service_client::ClusterServiceClient as Cluster, server_service_client::ServerServiceClient as Server,
+    cluster_service_client::ClusterServiceClient as Cluster, owner_service_client::OwnerServiceClient as Owners,
+    server_service_client::ServerServiceClient as Server,
 };
 
 /// Writes that a request id makes idempotent.
@@ -310,6 +311,21 @@ impl Client {
         }
         let send = |service, request| async move { Cluster::new(service).start_operation(request).await };
         self.call(Kind::Write, self.deadlines.campaigns, &request, send).await
+    }
+
+    calls! { Owners:
+        /// An owner's terms and credit. The cluster must use feature level 5 or later for all calls about owners.
+        get_owner(Read, GetOwnerRequest) -> GetOwnerResponse;
+        /// The default terms, and the owners that have terms, a credit limit or a suspension.
+        list_owners(Read, ListOwnersRequest) -> ListOwnersResponse;
+        /// Replaces or removes terms, and lists the campaigns that do not fit.
+        set_terms(Write, SetTermsRequest) -> SetTermsResponse;
+        /// Sets or removes an owner's credit limit.
+        set_credit_limit(Write, SetCreditLimitRequest) -> SetCreditLimitResponse;
+        /// Raises an owner's credit limit by a payment. A repeated reference counts once.
+        record_payment(Write, RecordPaymentRequest) -> RecordPaymentResponse;
+        /// Suspends an owner, or ends the suspension.
+        set_suspension(Write, SetSuspensionRequest) -> SetSuspensionResponse;
     }
 
     calls! { Access:

@@ -12,6 +12,9 @@ pub mod ranker {}
 #[doc = include_str!("campaigns.md")]
 pub mod campaigns {}
 
+#[doc = include_str!("owners.md")]
+pub mod owners {}
+
 #[doc = include_str!("console.md")]
 pub mod console {}
 

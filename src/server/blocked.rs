@@ -1,10 +1,11 @@
-//! The tracks that no campaign may promote. The directory holds them, and every node keeps their hashes for the score
-//! path.
+//! The tracks that no campaign may promote, those that one owner's campaigns may not, and the suspended owners. The
+//! directory holds them, and every node keeps their hashes for the score path.
 //!
-//! The setting `blocked_tracks/N` is an encoded `ListBlockedTracksResponse` with the tracks whose hash modulo 48 is N.
+//! Each setting `blocked_tracks/N` is an encoded `ListBlockedTracksResponse`. The three kinds of blocks have separate
+//! settings, so that owners cannot use up the operator's room.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -14,26 +15,58 @@ use andante_cluster::{
     directory::{Directory, MAX_SETTING_BYTES},
     host::{Host, SettingError},
 };
-use arc_swap::{ArcSwap, Guard};
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{task::AbortHandle, time::Instant};
 
-use crate::directory_setting;
+use crate::{directory_setting, owners};
 
 /// The number of settings over which the tracks are spread. Together they hold about 30,000 tracks with short reasons,
 /// and their list fits into one gRPC message.
 const PARTS: u64 = 48;
+/// The number of further settings for the blocks of owners. They hold about 10,000 blocks.
+const OWNER_PARTS: u64 = 12;
+/// The last setting, which has the suspensions.
+const SUSPENSIONS_PART: u64 = PARTS + OWNER_PARTS;
+/// The track id of a block that suspends its owner.
+pub(crate) const SUSPENSION: &str = "";
 /// The longest reason, in bytes.
 pub(crate) const REASON_BYTES_MAX: usize = 200;
 
 /// The hashes of the blocked tracks.
 pub(crate) type TrackSet = HashSet<u64, KeyState>;
 
+/// The blocks of single owners.
+#[derive(Debug, Default)]
+pub(crate) struct OwnerBlocks {
+    suspended: HashSet<String>,
+    /// The owners that have blocked each track, by its hash.
+    by_track: HashMap<u64, Vec<String>, KeyState>,
+}
+
+impl OwnerBlocks {
+    /// Whether the campaigns of this owner may not promote the track with this hash.
+    pub(crate) fn stops(&self, owner: &str, track: u64) -> bool {
+        let owner = &*owners::normal(owner);
+        self.suspended.contains(owner)
+            || self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| one == owner))
+    }
+
+    /// Whether any owner may not promote this track. It spares the score path from reading a campaign's owner.
+    #[inline]
+    pub(crate) fn concern(&self, track: u64) -> bool {
+        !self.suspended.is_empty() || self.by_track.contains_key(&track)
+    }
+}
+
 /// Why a block was not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlockError {
-    #[error("the list of blocked tracks is full. It holds about 30,000 tracks. Unblock tracks that no campaign has")]
+    #[error(
+        "the list is full. It holds about 30,000 blocked tracks, 10,000 blocks of owners and 1,000 suspensions. Lift \
+         those that no campaign needs"
+    )]
     Full,
     #[error("the track is not blocked")]
     NotBlocked,
@@ -44,6 +77,8 @@ pub(crate) enum BlockError {
 #[derive(Default)]
 struct Known {
     tracks: ArcSwap<TrackSet>,
+    /// `None` if no owner has a block.
+    of_owners: ArcSwapOption<OwnerBlocks>,
     /// The sum of the revisions of the settings that `tracks` reflects. It grows with every change.
     revisions: Mutex<u64>,
 }
@@ -82,22 +117,50 @@ impl Blocked {
         self.known.tracks.load()
     }
 
-    /// The block of a track, if it has one.
-    pub(crate) fn get(&self, track_id: &str) -> Option<BlockedTrack> {
-        let hash = Some(track_key(track_id)).filter(|hash| self.hashes().contains(hash))?;
-        part(&self.host.directory().borrow(), hash % PARTS).into_iter().find(|track| track.track_id == track_id)
+    /// The blocks of single owners, if there are any. Reading them takes no lock.
+    #[inline]
+    pub(crate) fn of_owners(&self) -> Guard<Option<Arc<OwnerBlocks>>> {
+        self.known.of_owners.load()
+    }
+
+    /// Whether a block of this owner or its suspension stops the track with this hash.
+    pub(crate) fn stops(&self, owner: &str, track: u64) -> bool {
+        self.of_owners().as_ref().is_some_and(|blocks| blocks.stops(owner, track))
+    }
+
+    /// Whether this owner is suspended.
+    pub(crate) fn is_suspended(&self, owner: &str) -> bool {
+        self.of_owners().as_ref().is_some_and(|blocks| blocks.suspended.contains(&*owners::normal(owner)))
+    }
+
+    /// The suspension of an owner, if it has one.
+    pub(crate) fn suspension(&self, owner: &str) -> Option<BlockedTrack> {
+        self.find(&owners::normal(owner), SUSPENSION)
+    }
+
+    /// The block that keeps a track out of this owner's campaigns, if there is one. A block for all campaigns comes first.
+    pub(crate) fn get(&self, owner: &str, track_id: &str) -> Option<BlockedTrack> {
+        let hash = track_key(track_id);
+        let for_all = self.hashes().contains(&hash).then(|| self.find("", track_id)).flatten();
+        let is_blocked = || self.of_owners().as_ref().is_some_and(|blocks| blocks.by_track.contains_key(&hash));
+        for_all.or_else(|| is_blocked().then(|| self.find(&owners::normal(owner), track_id)).flatten())
+    }
+
+    fn find(&self, owner: &str, track_id: &str) -> Option<BlockedTrack> {
+        let blocks = part(&self.host.directory().borrow(), part_of(owner, track_id));
+        blocks.into_iter().find(|block| key(block) == (owner, track_id))
     }
 
     /// Blocks tracks, or replaces their blocks. This node obeys when the call returns, and the others as soon as the
     /// change reaches them.
     pub(crate) async fn block(&self, tracks: &[BlockedTrack], deadline: Instant) -> Result<(), BlockError> {
-        let mut parts: BTreeMap<u64, BTreeMap<&str, &BlockedTrack>> = BTreeMap::new();
+        let mut parts: BTreeMap<u64, BTreeMap<(&str, &str), &BlockedTrack>> = BTreeMap::new();
         for track in tracks {
-            parts.entry(track_key(&track.track_id) % PARTS).or_default().insert(&track.track_id, track);
+            parts.entry(part_of(&track.owner, &track.track_id)).or_default().insert(key(track), track);
         }
         for (number, added) in parts {
             let add = |tracks: &mut Vec<BlockedTrack>| {
-                tracks.retain(|track| !added.contains_key(track.track_id.as_str()));
+                tracks.retain(|track| !added.contains_key(&key(track)));
                 tracks.extend(added.values().copied().cloned());
                 Ok(())
             };
@@ -106,14 +169,17 @@ impl Blocked {
         Ok(())
     }
 
-    /// Removes the block of a track and returns it.
-    pub(crate) async fn unblock(&self, track_id: &str, deadline: Instant) -> Result<BlockedTrack, BlockError> {
-        // This node may not have learned of a recent block yet.
-        self.host.read_directory(deadline).await.map_err(SettingError::from)?;
+    /// Removes a block and returns it. The caller must have brought this node's copy of the directory up to date.
+    pub(crate) async fn unblock(
+        &self,
+        owner: &str,
+        track_id: &str,
+        deadline: Instant,
+    ) -> Result<BlockedTrack, BlockError> {
         let remove = |tracks: &mut Vec<BlockedTrack>| {
-            tracks.extract_if(.., |track| track.track_id == track_id).last().ok_or(BlockError::NotBlocked)
+            tracks.extract_if(.., |track| key(track) == (owner, track_id)).last().ok_or(BlockError::NotBlocked)
         };
-        self.change(track_key(track_id) % PARTS, remove, deadline).await
+        self.change(part_of(owner, track_id), remove, deadline).await
     }
 
     async fn change<T>(
@@ -136,23 +202,64 @@ impl Blocked {
     }
 }
 
-/// All blocked tracks in a directory, sorted by id.
+/// All blocks and suspensions in a directory, sorted by track and owner.
 pub fn blocked_tracks_of(directory: &Directory) -> Vec<BlockedTrack> {
-    let mut tracks: Vec<BlockedTrack> = (0..PARTS).flat_map(|number| part(directory, number)).collect();
-    tracks.sort_by(|one, other| one.track_id.cmp(&other.track_id));
+    let mut tracks: Vec<BlockedTrack> = (0..=SUSPENSIONS_PART).flat_map(|number| part(directory, number)).collect();
+    tracks.sort_by(|one, other| (&one.track_id, &one.owner).cmp(&(&other.track_id, &other.owner)));
     tracks
+}
+
+/// The suspensions in a directory.
+pub(crate) fn suspensions_of(directory: &Directory) -> Vec<BlockedTrack> {
+    part(directory, SUSPENSIONS_PART)
+}
+
+/// The tracks that single owners have blocked.
+pub(crate) fn owner_blocks_of(directory: &Directory) -> impl Iterator<Item = BlockedTrack> {
+    (PARTS..SUSPENSIONS_PART).flat_map(|number| part(directory, number))
+}
+
+/// A block in words. Only the operator reads the reason of a block for all campaigns.
+pub(crate) fn describe(block: &BlockedTrack, is_operator: bool) -> String {
+    let BlockedTrack { track_id, reason, .. } = block;
+    match (block.owner.is_empty(), is_operator) {
+        (true, true) => format!("the track {track_id:?} is blocked in all campaigns: {reason:?}"),
+        (true, false) => format!("the track {track_id:?} is blocked in all campaigns"),
+        (false, _) => format!("the track {track_id:?} is blocked in this owner's campaigns: {reason:?}"),
+    }
 }
 
 impl Known {
     fn refresh(&self, directory: &Directory) {
-        let stored = (0..PARTS).filter_map(|number| directory.settings.get(&setting(number)));
+        let stored = (0..=SUSPENSIONS_PART).filter_map(|number| directory.settings.get(&setting(number)));
         let revisions = stored.map(|setting| setting.revision).sum();
         let mut known = self.revisions.lock();
         if revisions > *known {
             *known = revisions;
             let tracks = (0..PARTS).flat_map(|number| part(directory, number));
             self.tracks.store(Arc::new(tracks.map(|track| track_key(&track.track_id)).collect()));
+            let suspended = suspensions_of(directory).into_iter().map(|block| block.owner).collect();
+            let mut blocks = OwnerBlocks { suspended, ..OwnerBlocks::default() };
+            for block in owner_blocks_of(directory) {
+                blocks.by_track.entry(track_key(&block.track_id)).or_default().push(block.owner);
+            }
+            let is_empty = blocks.suspended.is_empty() && blocks.by_track.is_empty();
+            self.of_owners.store((!is_empty).then(|| Arc::new(blocks)));
         }
+    }
+}
+
+/// What distinguishes a block from all others.
+fn key(block: &BlockedTrack) -> (&str, &str) {
+    (&block.owner, &block.track_id)
+}
+
+/// The number of the setting that has a block.
+fn part_of(owner: &str, track_id: &str) -> u64 {
+    match (owner, track_id) {
+        ("", _) => track_key(track_id) % PARTS,
+        (_, SUSPENSION) => SUSPENSIONS_PART,
+        _ => PARTS + track_key(track_id) % OWNER_PARTS,
     }
 }
 

@@ -53,6 +53,8 @@
 //!     token of level 4 keeps the rules of that level.
 //!   - Steady plans ([`STEADY_PLANS`]): only a change of the budget, the daily cap, the start or the end restarts a plan.
 //!     Before, every change of settings or state does.
+//!   - Owners ([`OWNER_TERMS`]): fences for the reservations of credit, locked pauses, and deletions that spare the final
+//!     ledgers of other owners. The directory holds the terms, credit, blocks and suspensions of owners.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -160,6 +162,9 @@ pub const LIFT_BY_SHARE: u32 = 5;
 /// From this level on only money and dates restart a campaign's plan.
 pub const STEADY_PLANS: u32 = 5;
 
+/// From this level on owners can have terms, a credit limit and blocks of their own.
+pub const OWNER_TERMS: u32 = 5;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -250,7 +255,9 @@ pub fn checkpoints(level: u32, checkpoints: impl Iterator<Item = Checkpoint>) ->
 
 /// The caller of a change, if a cluster of this level knows callers. No token is bound to owners before that.
 pub fn caller(level: u32, caller: Option<&Caller>) -> Option<Caller> {
-    caller.filter(|caller| level >= HISTORY || !caller.owners.is_empty()).cloned()
+    let caller = caller.filter(|caller| level >= HISTORY || !caller.owners.is_empty())?.clone();
+    let (is_known, is_bound) = (level >= OWNER_TERMS, !caller.owners.is_empty());
+    Some(Caller { locks_pause: is_known && !is_bound, spares_ledgers: is_known && is_bound, ..caller })
 }
 
 /// A command of an owner in a cluster of this level, with what the owner asked for.

@@ -9,7 +9,7 @@
 //! | [`feature`], [`settings`], [`config`] | The commands that a cluster may use, and what operators configure. |
 //! | [`access`], [`rpc`], [`metrics`], [`telemetry`] | Access tokens, the table of RPCs, counters, logs and traces. |
 //! | [`weeks`], [`clock`], [`calendar`] | The learned weekly traffic of each market, the node's time, and days. |
-//! | [`blocked`], `surface_list` | The directory's lists of blocked tracks and of surfaces. |
+//! | [`owners`], [`blocked`], `surface_list` | The directory's lists of owners, blocked tracks and surfaces. |
 //! | [`cell`] | What the score path reads about one campaign. |
 //! | [`shard`] | The book and the cells of one shard, and the state machine that updates them. |
 //! | [`actor`] | One supervised actor for each active campaign. |
@@ -39,6 +39,7 @@ mod listener_cost;
 pub mod metrics;
 pub mod node;
 pub mod operation;
+pub mod owners;
 pub mod peer;
 mod records;
 pub mod router;

@@ -81,6 +81,10 @@ impl Method {
                 | ListCampaignChanges
                 | GetReport
                 | GetLift
+                | BlockTrack
+                | UnblockTrack
+                | ListBlockedTracks
+                | GetOwner
                 | GetServerInfo
         )
     }
@@ -114,6 +118,14 @@ rpcs! {
         BlockTrack: Some(Role::Campaign), WRITES;
         UnblockTrack: Some(Role::Campaign), WRITES;
         ListBlockedTracks: Some(Role::Reader), READS;
+    }
+    OwnerService {
+        GetOwner: Some(Role::Reader), READS;
+        ListOwners: Some(Role::Operator), READS;
+        SetTerms: Some(Role::Operator), WRITES;
+        SetCreditLimit: Some(Role::Operator), WRITES;
+        RecordPayment: Some(Role::Operator), WRITES;
+        SetSuspension: Some(Role::Operator), WRITES;
     }
     FeedService {
         CreateFeedReader: Some(Role::Feed), WRITES;

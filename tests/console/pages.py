@@ -208,6 +208,30 @@ class Console(unittest.TestCase):
         self.assertNotEqual(list(self.demo_folder.iterdir()), [])
         self.assertEqual((self.demo.stop(), list(self.demo_folder.iterdir())), (0, []))
 
+    def test_7_terms_credit_and_suspension(self) -> None:
+        tab = self.open()
+        tab.page.goto("/terms?name=fjord")
+        tab.enter({"min-price": "0.05", "hold": "2h"})
+        tab.press("Save the terms")
+        self.assertIn("Hold: must be", tab.text())
+        tab.check()
+        tab.enter({"hold": ""})
+        tab.press("Save the terms")
+        tab.enter({"limit": "10.00"})
+        tab.press("Set the limit")
+        tab.enter({"amount": "5.00", "reference": "invoice-1"})
+        tab.press("Record the payment")
+        tab.enter({"reason": "overdue"})
+        tab.press("Suspend the owner")
+        tab.check()
+        owner = andante("owner", "get", "fjord")["owner"]
+        self.assertEqual(
+            (owner["terms"]["min_price_micros"], owner["credit_limit_micros"], owner["suspended"]),
+            (50_000, 15_000_000, True),
+        )
+        tab.press("Reinstate the owner")
+        self.assertFalse(andante("owner", "get", "fjord")["owner"]["suspended"])
+
     def test_8_all_pages_with_a_node_down(self) -> None:
         os.kill(int(os.environ["CONSOLE_LAST_PID"]), signal.SIGKILL)
         # These campaigns lie on all shards, so the command waits until each shard has a leader again.

@@ -112,6 +112,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::ListCampaignChanges
             | Method::GetReport
             | Method::GetLift
+            | Method::GetOwner
             | Method::ListBlockedTracks,
         ) => vec![Role::Campaign, Role::Reader],
         (_, Method::Reverse) => vec![Role::Reversal],

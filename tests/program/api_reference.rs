@@ -17,10 +17,11 @@ use prost_types::{
 const CONTENTS: &str = "## Contents";
 
 /// The chapters in reading order, each with its `.proto` file.
-const CHAPTERS: [(&str, &str); 11] = [
+const CHAPTERS: [(&str, &str); 12] = [
     ("Scores and claims", "score"),
     ("Outcomes", "outcome"),
     ("Campaigns", "campaign"),
+    ("Owners", "owner"),
     ("Reports", "report"),
     ("Lift", "lift"),
     ("The feed and the decision log", "feed"),

@@ -54,7 +54,7 @@ fn an_old_export_applies_only_its_edits_and_the_exit_code_says_whether_anything_
 }
 
 #[test]
-fn reports_changes_and_blocks_survive_a_backup_and_a_used_up_campaign_is_not_imported_again() {
+fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_not_imported_again() {
     let desk = Desk::new();
     desk.run("cluster settings --set currency=EUR");
     for name in ["kept", "gone"] {
@@ -64,6 +64,11 @@ fn reports_changes_and_blocks_survive_a_backup_and_a_used_up_campaign_is_not_imp
     let export = desk.run("campaign export");
     desk.run("campaign delete gone --yes");
     desk.run("track block kept --reason dispute");
+    desk.run("track block kept --owner =o --reason rights");
+    desk.run("owner set-terms --default --set min-price=0.03");
+    desk.run("owner set-credit =o 0");
+    desk.run("owner pay =o 5.00 --reference first");
+    desk.run("owner suspend late-payer --reason overdue");
     let money = |desk: &Desk| {
         let statement = desk.run("report yesterday..today --statement --format csv");
         statement.lines().skip(1).map(|line| line.split(',').take(6).collect::<Vec<_>>().join(",")).collect::<Vec<_>>()
@@ -76,7 +81,11 @@ fn reports_changes_and_blocks_survive_a_backup_and_a_used_up_campaign_is_not_imp
     let restored = Desk::new();
     restored.run(&format!("backup restore {backup}"));
     assert_eq!(money(&restored), money(&desk));
-    for line in ["campaign changes gone", "track blocked"] {
+    restored.run("owner pay =o 5.00 --reference first");
+    let (code, said) =
+        restored.attempt("campaign create new --owner =o --track t --end +1h --budget 6.00 --price 1.00");
+    assert!(code == Some(4) && said.contains("only 5.00 left"), "{said}");
+    for line in ["campaign changes gone", "track blocked", "track blocked --with-owners", "owner list"] {
         assert_eq!(restored.json(line), desk.json(line), "{line}");
     }
     let (code, said) = Desk::new().import(export, &[]);

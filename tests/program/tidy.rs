@@ -102,6 +102,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "records",
             "directory_setting",
             "surface_list",
+            "owners",
             "blocked",
             "calendar",
             "documented",

@@ -89,6 +89,7 @@ mutants! {
     QuoteNeverExpires: "a quote can be claimed after it has expired",
     EditIgnoredByClaim: "a quote can be claimed after its campaign was edited",
     HoldOutBills: "the token of a hold-out bills",
+    RaiseNotReserved: "a higher budget is checked against the owner's credit, but not reserved",
     FinishedPlayForgotten: "a play whose last report does not bill no longer counts for the frequency cap",
 }
 

@@ -56,6 +56,9 @@ pub struct CreateTokenResponse {
     #[prost(message, optional, tag = "2")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub access_token: ::core::option::Option<AccessToken>,
+    /// What the operator should know, such as that an owner of the token has no terms.
+    #[prost(string, repeated, tag = "13")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of ListTokens.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2061,7 +2064,7 @@ pub struct CampaignChange {
     #[prost(message, repeated, tag = "6")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
 }
-/// A track that no campaign may promote.
+/// A track that no campaign may promote, or no campaign of one owner.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlockedTrack {
@@ -2077,6 +2080,9 @@ pub struct BlockedTrack {
     /// When it was blocked, in UTC milliseconds.
     #[prost(uint64, tag = "4")]
     pub blocked_ms: u64,
+    /// The owner whose campaigns the block applies to. Empty means all campaigns.
+    #[prost(string, tag = "15")]
+    pub owner: ::prost::alloc::string::String,
 }
 /// The request of BlockTrack.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2084,9 +2090,12 @@ pub struct BlockTrackRequest {
     /// Required. The id of the track.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// Required. Why the track is blocked, in up to 200 bytes. The owners of campaigns with this track can read it.
+    /// Required. Why the track is blocked, in up to 200 bytes. An owner can read only the reasons of its own blocks.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
+    /// The owner in whose campaigns the track is blocked. Empty means all owners that the caller's token covers.
+    #[prost(string, tag = "13")]
+    pub owner: ::prost::alloc::string::String,
 }
 /// The response of BlockTrack.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2102,6 +2111,9 @@ pub struct UnblockTrackRequest {
     /// Required. The id of the track.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
+    /// The owner, as in the BlockTrackRequest.
+    #[prost(string, tag = "12")]
+    pub owner: ::prost::alloc::string::String,
 }
 /// The response of UnblockTrack.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -2113,7 +2125,12 @@ pub struct UnblockTrackResponse {
 }
 /// The request of ListBlockedTracks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListBlockedTracksRequest {}
+pub struct ListBlockedTracksRequest {
+    /// Whether a token that is not bound to owners also gets the blocks of single owners. A suspension is listed as the
+    /// block of an owner without a track.
+    #[prost(bool, tag = "11")]
+    pub with_owners: bool,
+}
 /// The response of ListBlockedTracks.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3002,7 +3019,8 @@ pub mod campaign_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
-        /// billed. The caller's access token must not be bound to owners. The cluster must use feature level 4 or later.
+        /// billed. A token that is bound to owners blocks the track only in their campaigns. The cluster must use feature level
+        /// 4 or later, and level 5 for the block of an owner.
         ///
         /// Safe to repeat. A repeated call replaces the reason.
         pub async fn block_track(
@@ -3029,7 +3047,7 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "BlockTrack"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lets campaigns promote a blocked track again. The caller's access token must not be bound to owners.
+        /// Lets campaigns promote a blocked track again. A token that is bound to owners can lift only their own blocks.
         ///
         /// Safe to repeat. A repeated call fails with NOT_FOUND.
         pub async fn unblock_track(
@@ -3056,7 +3074,7 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "UnblockTrack"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lists the blocked tracks, sorted by id. The caller's access token must not be bound to owners.
+        /// Lists the blocked tracks, sorted by id. A token that is bound to owners gets only their own blocks.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn list_blocked_tracks(
@@ -3267,7 +3285,8 @@ pub mod campaign_service_server {
             request: tonic::Request<super::GetLiftRequest>,
         ) -> std::result::Result<tonic::Response<super::GetLiftResponse>, tonic::Status>;
         /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
-        /// billed. The caller's access token must not be bound to owners. The cluster must use feature level 4 or later.
+        /// billed. A token that is bound to owners blocks the track only in their campaigns. The cluster must use feature level
+        /// 4 or later, and level 5 for the block of an owner.
         ///
         /// Safe to repeat. A repeated call replaces the reason.
         async fn block_track(
@@ -3277,7 +3296,7 @@ pub mod campaign_service_server {
             tonic::Response<super::BlockTrackResponse>,
             tonic::Status,
         >;
-        /// Lets campaigns promote a blocked track again. The caller's access token must not be bound to owners.
+        /// Lets campaigns promote a blocked track again. A token that is bound to owners can lift only their own blocks.
         ///
         /// Safe to repeat. A repeated call fails with NOT_FOUND.
         async fn unblock_track(
@@ -3287,7 +3306,7 @@ pub mod campaign_service_server {
             tonic::Response<super::UnblockTrackResponse>,
             tonic::Status,
         >;
-        /// Lists the blocked tracks, sorted by id. The caller's access token must not be bound to owners.
+        /// Lists the blocked tracks, sorted by id. A token that is bound to owners gets only their own blocks.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn list_blocked_tracks(
@@ -6306,6 +6325,9 @@ pub struct DescribeClusterResponse {
     /// The time on the clock of the node that answered, in UTC milliseconds.
     #[prost(uint64, tag = "6")]
     pub now_ms: u64,
+    /// The terms and the credit of owners, each as opaque bytes.
+    #[prost(bytes = "vec", repeated, tag = "17")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The request of ReadShard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6371,6 +6393,9 @@ pub struct BeginRestoreRequest {
     /// The tracks that were blocked in the cluster that was backed up. They are blocked before any campaign delivers.
     #[prost(message, repeated, tag = "8")]
     pub blocked_tracks: ::prost::alloc::vec::Vec<BlockedTrack>,
+    /// The owners as DescribeCluster returned them.
+    #[prost(bytes = "vec", repeated, tag = "19")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The response of BeginRestore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7589,7 +7614,7 @@ pub enum DecisionReason {
     HeldBack = 16,
     /// The campaign's frequency cap cannot count another listener.
     ListenerLimit = 17,
-    /// The track is blocked in all campaigns.
+    /// The track is blocked for this campaign, or the campaign's owner is suspended.
     TrackBlocked = 18,
     /// The campaign's daily cap is billed or reserved.
     DailyCap = 19,
@@ -10317,6 +10342,946 @@ pub mod outcome_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "andante.v1.OutcomeService";
     impl<T> tonic::server::NamedService for OutcomeServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// What a token that is bound to an owner may choose. A field that an owner's terms leave unset has the value of the
+/// default terms. If it is unset there too, it has the standard value that its comment names.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OwnerTerms {
+    /// The lowest price in micros. It is also the price of a campaign that names none. The standard is 10,000.
+    #[prost(uint64, optional, tag = "1")]
+    pub min_price_micros: ::core::option::Option<u64>,
+    /// The highest price in micros. The standard is 0, which means no limit.
+    #[prost(uint64, optional, tag = "2")]
+    pub max_price_micros: ::core::option::Option<u64>,
+    /// What the owner pays for. The standard is STREAM.
+    #[prost(enumeration = "BillableKind", tag = "3")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<BillableKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<BillableKind, _>"
+        )
+    )]
+    #[cfg_attr(
+        feature = "serde",
+        serde(skip_serializing_if = "crate::json::is_unspecified")
+    )]
+    pub billable: i32,
+    /// The minimum stream length of every campaign. The standard is 30 seconds.
+    #[prost(uint64, optional, tag = "4")]
+    pub min_stream_ms: ::core::option::Option<u64>,
+    /// The hold time of every campaign. The standard is 45 minutes.
+    #[prost(uint64, optional, tag = "5")]
+    pub hold_ms: ::core::option::Option<u64>,
+    /// The late window of every campaign. The standard is the cluster's setting `late_window_ms`.
+    #[prost(uint64, optional, tag = "6")]
+    pub late_window_ms: ::core::option::Option<u64>,
+    /// The highest boost cap. The standard is 1.
+    #[prost(double, optional, tag = "7")]
+    pub max_boost_cap: ::core::option::Option<f64>,
+    /// The lowest relevance floor. The standard is 0.
+    #[prost(double, optional, tag = "8")]
+    pub min_relevance_floor: ::core::option::Option<f64>,
+    /// The lowest relative floor. The standard is 0.
+    #[prost(double, optional, tag = "9")]
+    pub min_relative_floor: ::core::option::Option<f64>,
+    /// The highest frequency cap. The standard is 0, which means that campaigns need no frequency cap.
+    #[prost(uint32, optional, tag = "10")]
+    pub max_frequency_cap: ::core::option::Option<u32>,
+    /// The shortest frequency window, if campaigns need a frequency cap. The standard is 1 day.
+    #[prost(uint64, optional, tag = "11")]
+    pub min_frequency_window_ms: ::core::option::Option<u64>,
+    /// Whether campaigns may have a goal in plays, which costs nothing. The standard is false.
+    #[prost(bool, optional, tag = "12")]
+    pub allows_goals: ::core::option::Option<bool>,
+    /// The most campaigns that the owner may have, including ended ones. 0 means no limit. The standard is 500.
+    #[prost(uint64, optional, tag = "13")]
+    pub max_campaigns: ::core::option::Option<u64>,
+}
+/// An owner's terms and credit.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Owner {
+    /// The owner's name in its normal form.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The terms in force, with every field set. They are unset if there are neither default terms nor own terms.
+    #[prost(message, optional, tag = "2")]
+    pub terms: ::core::option::Option<OwnerTerms>,
+    /// The terms that were set for this owner alone, if any.
+    #[prost(message, optional, tag = "3")]
+    pub own_terms: ::core::option::Option<OwnerTerms>,
+    /// The most that the owner may have booked, in micros. It includes the payments. Unset means no limit.
+    #[prost(uint64, optional, tag = "4")]
+    pub credit_limit_micros: ::core::option::Option<u64>,
+    /// Whether the owner is suspended.
+    #[prost(bool, tag = "5")]
+    pub suspended: bool,
+    /// Why it is suspended. This is empty for an access token that is bound to owners.
+    #[prost(string, tag = "6")]
+    pub suspension_reason: ::prost::alloc::string::String,
+}
+/// How much of its limits an owner uses.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerUsage {
+    /// The number of its campaigns, including ended ones.
+    #[prost(uint64, tag = "1")]
+    pub campaigns: u64,
+    /// What it has spent since it got a credit limit, plus what its campaigns can still spend, in micros.
+    #[prost(uint64, tag = "2")]
+    pub booked_micros: u64,
+}
+/// The request of GetOwner.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetOwnerRequest {
+    /// Required. The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether to count the owner's campaigns and money, which costs as much as a report.
+    #[prost(bool, tag = "2")]
+    pub with_usage: bool,
+}
+/// The response of GetOwner.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetOwnerResponse {
+    /// The owner.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// Set only if the request has `with_usage`.
+    #[prost(message, optional, tag = "2")]
+    pub usage: ::core::option::Option<OwnerUsage>,
+}
+/// The request of ListOwners.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListOwnersRequest {}
+/// The response of ListOwners.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListOwnersResponse {
+    /// The default terms, as an owner without a name.
+    #[prost(message, optional, tag = "1")]
+    pub defaults: ::core::option::Option<Owner>,
+    /// The owners, sorted by name.
+    #[prost(message, repeated, tag = "2")]
+    pub owners: ::prost::alloc::vec::Vec<Owner>,
+}
+/// The request of SetTerms.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTermsRequest {
+    /// The owner. Empty means the default terms.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The new terms. An empty message sets terms whose values are all inherited. If it is unset, the terms are removed.
+    #[prost(message, optional, tag = "2")]
+    pub terms: ::core::option::Option<OwnerTerms>,
+    /// If true, the call changes nothing.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+}
+/// The response of SetTerms.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTermsResponse {
+    /// The owner with its new terms. For the default terms, it has no name.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// The first 1,000 campaigns that can still deliver and do not fit their terms, sorted by name. For the default terms,
+    /// the campaigns of all owners that an access token is bound to are checked.
+    #[prost(message, repeated, tag = "2")]
+    pub misfits: ::prost::alloc::vec::Vec<MisfitCampaign>,
+    /// The number of all such campaigns.
+    #[prost(uint64, tag = "3")]
+    pub misfit_count: u64,
+}
+/// A campaign that does not fit its owner's terms.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MisfitCampaign {
+    /// The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its owner.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// The settings that do not fit.
+    #[prost(message, repeated, tag = "3")]
+    pub violations: ::prost::alloc::vec::Vec<InvalidField>,
+}
+/// The request of SetCreditLimit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetCreditLimitRequest {
+    /// Required. The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The new limit in micros. It replaces the old one together with its payments. Unset removes the limit.
+    #[prost(uint64, optional, tag = "2")]
+    pub credit_limit_micros: ::core::option::Option<u64>,
+}
+/// The response of SetCreditLimit.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetCreditLimitResponse {
+    /// The owner afterwards.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+}
+/// The request of RecordPayment.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordPaymentRequest {
+    /// Required. The owner, which must have a credit limit.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Required. The amount in micros.
+    #[prost(uint64, tag = "2")]
+    pub amount_micros: u64,
+    /// Required. What identifies the payment, such as an invoice number, in up to 200 bytes.
+    #[prost(string, tag = "3")]
+    pub reference: ::prost::alloc::string::String,
+}
+/// The response of RecordPayment.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordPaymentResponse {
+    /// The owner afterwards.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// Whether this payment had been recorded before, so that nothing changed.
+    #[prost(bool, tag = "2")]
+    pub repeated: bool,
+}
+/// The request of SetSuspension.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSuspensionRequest {
+    /// Required. The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether the owner is suspended from now on.
+    #[prost(bool, tag = "2")]
+    pub suspended: bool,
+    /// Why it is suspended, in up to 200 bytes. A suspension needs a reason. The owner cannot read it.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The response of SetSuspension.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetSuspensionResponse {
+    /// The owner afterwards.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+}
+/// Generated client implementations.
+pub mod owner_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
+    #[derive(Debug, Clone)]
+    pub struct OwnerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> OwnerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OwnerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            OwnerServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns an owner's terms and credit. Every name has an answer, even one that was never used.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_owner(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetOwnerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOwnerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/GetOwner",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "GetOwner"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the default terms, and the owners that have terms of their own, a credit limit or a suspension.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_owners(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListOwnersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOwnersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/ListOwners",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "ListOwners"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
+        /// Campaigns that do not fit the new terms keep running, and the response lists them.
+        ///
+        /// Safe to repeat.
+        pub async fn set_terms(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetTermsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetTermsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/SetTerms",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetTerms"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets or removes an owner's credit limit. It binds every caller, and does not stop campaigns that are already booked.
+        ///
+        /// Safe to repeat, unless a payment was recorded in between.
+        pub async fn set_credit_limit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetCreditLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCreditLimitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/SetCreditLimit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetCreditLimit"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Raises an owner's credit limit by the amount of a payment.
+        ///
+        /// Safe to repeat. The references of an owner's latest 16 payments are remembered.
+        pub async fn record_payment(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordPaymentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordPaymentResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/RecordPayment",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "RecordPayment"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
+        /// bound to it can neither create nor update campaigns. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat.
+        pub async fn set_suspension(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetSuspensionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetSuspensionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/SetSuspension",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetSuspension"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod owner_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with OwnerServiceServer.
+    #[async_trait]
+    pub trait OwnerService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns an owner's terms and credit. Every name has an answer, even one that was never used.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_owner(
+            &self,
+            request: tonic::Request<super::GetOwnerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOwnerResponse>,
+            tonic::Status,
+        >;
+        /// Lists the default terms, and the owners that have terms of their own, a credit limit or a suspension.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_owners(
+            &self,
+            request: tonic::Request<super::ListOwnersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOwnersResponse>,
+            tonic::Status,
+        >;
+        /// Replaces or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
+        /// Campaigns that do not fit the new terms keep running, and the response lists them.
+        ///
+        /// Safe to repeat.
+        async fn set_terms(
+            &self,
+            request: tonic::Request<super::SetTermsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetTermsResponse>,
+            tonic::Status,
+        >;
+        /// Sets or removes an owner's credit limit. It binds every caller, and does not stop campaigns that are already booked.
+        ///
+        /// Safe to repeat, unless a payment was recorded in between.
+        async fn set_credit_limit(
+            &self,
+            request: tonic::Request<super::SetCreditLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCreditLimitResponse>,
+            tonic::Status,
+        >;
+        /// Raises an owner's credit limit by the amount of a payment.
+        ///
+        /// Safe to repeat. The references of an owner's latest 16 payments are remembered.
+        async fn record_payment(
+            &self,
+            request: tonic::Request<super::RecordPaymentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordPaymentResponse>,
+            tonic::Status,
+        >;
+        /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
+        /// bound to it can neither create nor update campaigns. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat.
+        async fn set_suspension(
+            &self,
+            request: tonic::Request<super::SetSuspensionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetSuspensionResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
+    #[derive(Debug)]
+    pub struct OwnerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> OwnerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for OwnerServiceServer<T>
+    where
+        T: OwnerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.OwnerService/GetOwner" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetOwnerSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::GetOwnerRequest>
+                    for GetOwnerSvc<T> {
+                        type Response = super::GetOwnerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetOwnerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::get_owner(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetOwnerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/ListOwners" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListOwnersSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::ListOwnersRequest>
+                    for ListOwnersSvc<T> {
+                        type Response = super::ListOwnersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListOwnersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::list_owners(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListOwnersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/SetTerms" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetTermsSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::SetTermsRequest>
+                    for SetTermsSvc<T> {
+                        type Response = super::SetTermsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetTermsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::set_terms(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetTermsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/SetCreditLimit" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetCreditLimitSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::SetCreditLimitRequest>
+                    for SetCreditLimitSvc<T> {
+                        type Response = super::SetCreditLimitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetCreditLimitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::set_credit_limit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetCreditLimitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/RecordPayment" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordPaymentSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::RecordPaymentRequest>
+                    for RecordPaymentSvc<T> {
+                        type Response = super::RecordPaymentResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordPaymentRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::record_payment(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordPaymentSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/SetSuspension" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetSuspensionSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::SetSuspensionRequest>
+                    for SetSuspensionSvc<T> {
+                        type Response = super::SetSuspensionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetSuspensionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::set_suspension(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetSuspensionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for OwnerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.OwnerService";
+    impl<T> tonic::server::NamedService for OwnerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

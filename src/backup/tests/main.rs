@@ -133,6 +133,7 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
         campaigns: manifest.campaigns,
         dry_run: false,
         blocked_tracks: Vec::new(),
+        owners: Vec::new(),
     };
     client.begin_restore(&begin).await.expect("begins");
     let create = v1::CreateCampaignRequest { request_id: "early".into(), spec: Some(served::spec("early")) };

@@ -14,6 +14,7 @@ use crate::{
         limits::*,
         records::Part,
         request::{Asked, Known},
+        rights::{FENCED, PAUSE_LOCKED},
         safe::check_safe,
         version::Version,
     },
@@ -59,6 +60,7 @@ impl Book {
             Some(Kind::SetState(set)) => self.set_state(set, PLAIN),
             Some(Kind::Tick(tick)) => self.tick(tick),
             Some(Kind::Recall(recall)) => self.recall(recall),
+            Some(Kind::Fence(fence)) => self.raise_fence(fence),
             Some(Kind::Settle(settle)) => self.settle(settle),
             Some(Kind::Reverse(reverse)) => self.reverse(reverse),
             Some(Kind::Feed(command)) => self.change_feed(command),
@@ -107,6 +109,9 @@ impl Book {
                 Reply { campaign, ..refused(Refusal::AlreadyExists, NAME_TAKEN) }
             });
         }
+        if self.is_fenced(asked) {
+            return refused(Refusal::Fenced, FENCED);
+        }
         if let Err(field) = check_safe(spec) {
             return refused(Refusal::Invalid, format!("{field} is invalid"));
         }
@@ -127,6 +132,7 @@ impl Book {
             plan_from_ms: 0,
             plan_from_micros: 0,
             plan_stopped_ms: 0,
+            pause_locked: false,
             ledger: Ledger::new(spec.budget_micros),
             longest_late_window_ms: spec.late_window_ms,
             late_reserve: LateReserve::default(),
@@ -177,6 +183,9 @@ impl Book {
         let state = self.state(at);
         if !matches!(state.state, State::Active | State::Paused) {
             return Err(Refused::new(Refusal::WrongState, "the campaign has been ended or deleted"));
+        }
+        if self.is_fenced(asked) {
+            return Err(Refused::new(Refusal::Fenced, FENCED));
         }
         if spec.billable != state.spec.billable {
             return Err(Refused::new(
@@ -246,6 +255,9 @@ impl Book {
             if !allowed {
                 return Err(Refused::new(Refusal::WrongState, "the campaign has been ended or deleted"));
             }
+            if to == State::Active && book.state(at).is_locked_for(asked) {
+                return Err(Refused::new(Refusal::WrongState, PAUSE_LOCKED));
+            }
             if from != to {
                 let now_ms = book.time(set.now_ms);
                 book.change_indexed(at, |state| {
@@ -268,6 +280,7 @@ impl Book {
                 book.state_mut(at).remember(asked, operation);
                 book.mark(at, Part::Ledger);
             }
+            book.update_pause_lock(at, asked);
             Ok(())
         })
     }

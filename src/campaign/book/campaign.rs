@@ -44,6 +44,8 @@ pub struct CampaignState {
     pub plan_from_micros: u64,
     /// The time at which the plan of a campaign that is not active has stopped. 0 means `updated_ms`.
     pub plan_stopped_ms: u64,
+    /// Whether the operator has paused it, so that an owner under terms cannot resume it.
+    pub pause_locked: bool,
     /// The budget, and the money that is settled and reserved.
     pub ledger: Ledger,
     /// The longest late window that it has ever had.
@@ -237,6 +239,7 @@ impl CampaignState {
             plan_from_ms: self.plan_from_ms,
             plan_from_micros: self.plan_from_micros,
             plan_stopped_ms: self.plan_stopped_ms,
+            pause_locked: self.pause_locked,
             leaves_ledger: self.leaves_ledger,
             deleted_ms: 0,
             recalled_below: self.recalled_below,

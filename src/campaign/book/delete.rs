@@ -37,6 +37,7 @@ impl Book {
     pub(super) fn delete(&mut self, delete: &Delete, asked: Asked<'_>, leaves_ledger: bool) -> Reply {
         let Delete { request_id, name, expected_revision, expected_incarnation, now_ms } = delete;
         let asked = Asked { id: request_id, ..asked };
+        let leaves_ledger = leaves_ledger && !self.would_displace_ledger(name, asked);
         // The request may first have been applied as a SetState, before the feature level was raised.
         let is_retry = |state: &CampaignState| state.knows(asked, Operation::Delete) == Known::Applied;
         let is_retry = self.campaign_by_name(name).is_some_and(is_retry);

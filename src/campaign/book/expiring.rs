@@ -73,6 +73,15 @@ impl<T: Expiring> ExpiringMap<T> {
         self.entries.range(keys).map(|(_, entry)| entry)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns the entry that is removed first.
+    pub(super) fn oldest(&self) -> Option<&T> {
+        self.by_age.first().and_then(|(_, key)| self.entries.get(key)).map(|entry| &**entry)
+    }
+
     /// Returns the time of the oldest entry.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
         self.by_age.first().map(|(time_ms, _)| *time_ms)

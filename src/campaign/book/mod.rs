@@ -22,6 +22,7 @@
 //! | `heard` | Records plays for frequency caps. |
 //! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
 //! | `final_ledgers` | Keeps the ledgers of deleted campaigns. |
+//! | `rights` | Fences the writes of expired reservations, locks pauses, and spares other owners' final ledgers. |
 //! | `expiring` | The bounded map in which deletions and final ledgers expire. |
 //! | `backup` | Exports campaigns for a backup and imports them into another cluster. |
 //! | `hold_back` | Reserves the money that lost replicas may have spent, for a recovery. |
@@ -80,6 +81,7 @@ mod records;
 mod removed;
 pub mod request;
 mod restore;
+mod rights;
 pub(crate) mod safe;
 mod stored;
 mod tails;
@@ -115,6 +117,8 @@ pub struct Book {
     // ---- persisted
     shard_time_ms: u64,
     next_incarnation: u32,
+    /// Writes with a stamp up to this one are refused.
+    fence: u64,
     /// The backup from which the book is being restored, or was restored.
     restoration: Option<Restoration>,
     /// The campaigns. A campaign keeps its position, and a freed position is reused.
@@ -176,6 +180,7 @@ impl Book {
         Self {
             shard_time_ms: 0,
             next_incarnation: 1,
+            fence: 0,
             restoration: None,
             slots: Vec::new(),
             deletions: delete::Deletions::default(),

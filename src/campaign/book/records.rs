@@ -335,6 +335,7 @@ impl Book {
         ShardMeta {
             shard_time_ms: self.shard_time_ms,
             next_incarnation: self.next_incarnation,
+            fence: self.fence,
             format: FORMAT,
             restoration: self.restoration.clone(),
             feed: Some(self.feed.state()).filter(|feed| **feed != Default::default()).cloned(),

@@ -128,6 +128,7 @@ impl Reader {
         let (archive, late) = (Archive::load(self.archived), late.unwrap_or_default());
         let (feed, tails) = (Feed::load(feed.unwrap_or_default(), &archive)?, Tails::load(&archive)?);
         let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, feed, late, tails, ..Book::new() };
+        book.fence = meta.fence;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }
@@ -248,6 +249,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         plan_from_ms: record.plan_from_ms,
         plan_from_micros: record.plan_from_micros,
         plan_stopped_ms: record.plan_stopped_ms,
+        pause_locked: record.pause_locked,
         ledger: ledger.ok_or("it is overspent")?,
         longest_late_window_ms: record.longest_late_window_ms,
         late_reserve: LateReserve {

@@ -131,6 +131,19 @@ pub struct Caller {
     /// The settings that an Update changes.
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+    /// The stamp of the reservation that pays for a Create or an Update. The command is refused unless the stamp is above
+    /// the shard's fence. With 0, it therefore only finds out whether its request was applied before. Feature level 5.
+    #[prost(uint64, optional, tag = "14")]
+    pub stamp: ::core::option::Option<u64>,
+    /// Whether a pause by this caller is locked. Feature level 5.
+    #[prost(bool, tag = "15")]
+    pub locks_pause: bool,
+    /// The owners whose campaigns this caller cannot resume from a locked pause. Feature level 5.
+    #[prost(string, repeated, tag = "16")]
+    pub owners_under_terms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether a deletion leaves no final ledger if that could displace the ledger of another owner. Feature level 5.
+    #[prost(bool, tag = "17")]
+    pub spares_ledgers: bool,
 }
 /// The value of one setting before and after a change. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -168,7 +181,7 @@ pub struct Command {
     /// Exactly one.
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 25"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -219,7 +232,18 @@ pub mod command {
         /// Changes a reader or the limit of the feed. Feature level 4.
         #[prost(message, tag = "14")]
         Feed(super::FeedCommand),
+        /// Shuts out the writes of earlier reservations. Feature level 5.
+        #[prost(message, tag = "25")]
+        Fence(super::Fence),
     }
+}
+/// Raises the shard's fence. Afterwards no Create or Update with a stamp up to the fence is applied, so the credit that
+/// was reserved for such a write can be returned. Feature level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fence {
+    /// The new fence. A lower one than the shard has changes nothing.
+    #[prost(uint64, tag = "1")]
+    pub stamp: u64,
 }
 /// Recalls all allowances that a campaign has, and refuses new grants for three seconds or until its next update. The
 /// holders then return their unissued tokens by Shrink. The command frees no money by itself. Feature level 4.
@@ -790,6 +814,9 @@ pub struct Reply {
     /// The reader after a FeedCommand. Feature level 4.
     #[prost(message, optional, tag = "11")]
     pub reader: ::core::option::Option<FeedReader>,
+    /// The shard's fence after a Fence. Feature level 5.
+    #[prost(uint64, tag = "22")]
+    pub fence: u64,
 }
 /// Why a campaign of a CreateMany was not created.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -894,6 +921,9 @@ pub struct Campaign {
     /// The time at which the plan of a campaign that is not active has stopped. 0 means `updated_ms`. Feature level 5.
     #[prost(uint64, tag = "28")]
     pub plan_stopped_ms: u64,
+    /// Whether a caller with `locks_pause` has paused it since it was last active. Feature level 5.
+    #[prost(bool, tag = "39")]
+    pub pause_locked: bool,
 }
 /// A record of the archive in a backup. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1233,6 +1263,9 @@ pub struct ShardMeta {
     /// How many plays come late, once a campaign with a late window has billed. Feature level 4.
     #[prost(message, optional, tag = "6")]
     pub late: ::core::option::Option<LateCounts>,
+    /// The highest stamp of a Fence. Feature level 5.
+    #[prost(uint64, tag = "17")]
+    pub fence: u64,
 }
 /// The progress of a restore from a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1585,6 +1618,8 @@ pub enum Refusal {
     Restoring = 10,
     /// The request's id belongs to another request that was applied. Feature level 3.
     RequestReused = 11,
+    /// The caller's stamp is not above the shard's fence. Feature level 5.
+    Fenced = 22,
 }
 impl Refusal {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1605,6 +1640,7 @@ impl Refusal {
             Self::UnknownCommand => "REFUSAL_UNKNOWN_COMMAND",
             Self::Restoring => "REFUSAL_RESTORING",
             Self::RequestReused => "REFUSAL_REQUEST_REUSED",
+            Self::Fenced => "REFUSAL_FENCED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1622,6 +1658,7 @@ impl Refusal {
             "REFUSAL_UNKNOWN_COMMAND" => Some(Self::UnknownCommand),
             "REFUSAL_RESTORING" => Some(Self::Restoring),
             "REFUSAL_REQUEST_REUSED" => Some(Self::RequestReused),
+            "REFUSAL_FENCED" => Some(Self::Fenced),
             _ => None,
         }
     }

@@ -15,5 +15,6 @@ mod plays;
 mod properties;
 mod purity;
 mod recorded;
+mod rights;
 mod stage;
 mod stories;

@@ -113,6 +113,7 @@ fn name_of(command: &Command) -> &'static str {
         Kind::Delete(_) => "delete",
         Kind::CreateMany(_) => "create many",
         Kind::Recall(_) => "recall",
+        Kind::Fence(_) => "fence",
         Kind::Reverse(_) => "reverse",
         Kind::Restore(restore) => match restore.step {
             Some(restore::Step::Begin(_)) => "begin restore",

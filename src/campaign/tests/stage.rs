@@ -67,7 +67,7 @@ impl Stage {
     pub(crate) fn ask(&mut self, owners: &[&str], command: owner_command::Command) -> Reply {
         let author = Some(Author { name: "editor".into(), token_id: 7, imports: false });
         let caller =
-            Caller { author, owners: owners.iter().map(|owner| (*owner).into()).collect(), changes: Vec::new() };
+            Caller { author, owners: owners.iter().map(|owner| (*owner).into()).collect(), ..Caller::default() };
         self.apply(command::Kind::Owner(OwnerCommand { content: None, command: Some(command), caller: Some(caller) }))
     }
 

@@ -194,6 +194,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             // The secret alone, so that a script can store it.
             output.result(&created, |created| created.token.clone())?;
             output.note(format_args!("store this token now, because it cannot be shown again"));
+            created.warnings.iter().for_each(|warning| output.note(format_args!("warning: {warning}")));
         }
         Command::Token(Tokens { command: TokenCommand::List(_) }) => {
             let listed = common.client()?.list_tokens(v1::ListTokensRequest {}).await?;

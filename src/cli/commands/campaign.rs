@@ -55,6 +55,7 @@ enum Command {
     /// Create a campaign from options, a file, or both.
     ///
     /// A campaign needs a name, an owner, at least one track, an end, a budget and a price. Options override the file.
+    /// With a token that is bound to one owner, the owner can be left out, and its terms supply the price.
     #[command(
         override_usage = "andante campaign create <NAME> --owner <OWNER> --track <ID,...> --end <TIME> \
                           --budget <AMOUNT> --price <AMOUNT> [OPTIONS]\n       \

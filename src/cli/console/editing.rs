@@ -3,12 +3,14 @@
 //! - [`form`] creates and edits one campaign. [`draft`] decides what its inputs mean, and [`command`] writes the
 //!   same change as a command.
 //! - [`upload`] imports a sheet.
+//! - [`terms`] shows and changes the terms and the credit of owners.
 //! - [`control`] draws inputs and their errors.
 
 pub(super) mod command;
 pub(super) mod control;
 mod draft;
 mod form;
+mod terms;
 mod upload;
 
 use andante_api::v1::{CampaignState, PauseCampaignRequest, ResumeCampaignRequest, Role};
@@ -31,6 +33,7 @@ pub(super) fn routes() -> Routes {
         .route("/campaigns/new", get(form::new).post(form::send_new))
         .route("/campaign/edit", get(form::edit).post(form::send_edit))
         .route("/campaigns/upload", get(upload::ask).post(upload::send))
+        .route("/terms", get(terms::show).post(terms::send))
         .route("/campaign/pause", post(|visit, form| set_state(visit, form, CampaignState::Paused)))
         .route("/campaign/resume", post(|visit, form| set_state(visit, form, CampaignState::Active)))
 }

@@ -7,6 +7,7 @@ use andante_campaign::{
     book::CampaignState,
     day::DAY_MS,
     explain::NO_TRAFFIC_MS,
+    proto::Spec,
     quality::{Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
@@ -32,6 +33,13 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
 
 impl Campaigns {
+    /// Checks whether blocks or a suspension stop a campaign. Only the operator reads the reasons that the operator gave.
+    pub(crate) fn check_blocks(&self, spec: &Spec, is_operator: bool) -> v1::DeliveryCheck {
+        let blocked = &self.topology.blocked;
+        let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
+        checks::of_blocked_tracks(&blocks, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator)
+    }
+
     /// The checklist of a campaign. It is `None` only if no campaign has this name.
     ///
     /// # Errors
@@ -81,12 +89,13 @@ impl Campaigns {
             HolderState::Running | HolderState::Dormant => None,
         };
         let today = crate::calendar::today(&shard.book(), &campaign, now_ms);
+        let tracks_allowed = self.check_blocks(&campaign.spec, true);
         let checks = checks::all(&Facts {
             campaign: &campaign,
             pacing: &pacing,
             is_leader,
             today,
-            blocked: campaign.spec.tracks.iter().filter_map(|track| self.topology.blocked.get(track)).collect(),
+            tracks_allowed: tracks_allowed.clone(),
             trouble,
             diagnosis,
             off_target: cell.off_target(now_ms),
@@ -97,7 +106,7 @@ impl Campaigns {
         let projected_micros = diagnosis
             .map_or(0, |diagnosis| (diagnosis.projected_plays * campaign.spec.price_micros as f64).round() as u64);
         let cap_micros = campaign.spec.daily_cap_micros;
-        let is_blocked = campaign.spec.tracks.iter().all(|track| self.topology.blocked.get(track).is_some());
+        let is_blocked = tracks_allowed.result() == CheckResult::Blocks;
         let projected_micros = if is_blocked { 0 } else { projected_micros };
         let within_caps_micros = today.filter(|_| cap_micros > 0).map_or(u64::MAX, |today| {
             let later_days = campaign.spec.end_ms.saturating_sub(today.day.ends_ms).div_ceil(DAY_MS);

@@ -13,7 +13,7 @@ use andante_campaign::{
 
 use super::{CampaignView, daily_cap::LowCap};
 use crate::{
-    blocked::TrackSet,
+    blocked::Blocked,
     calendar,
     cell::{Cell, HolderState, OffTarget, track_key},
     shard::{Role, Shard},
@@ -61,11 +61,11 @@ pub(super) fn phase_of(
 }
 
 /// Why a campaign does not deliver as planned; empty if it does. `shard` is the campaign's on this node, whose disk may
-/// be full.
+/// be full. `blocked` is the result of [`why_blocked`].
 pub(super) fn explain(
     campaign: &proto::Campaign,
     shard: Option<&Shard>,
-    blocked: &TrackSet,
+    blocked: Option<&'static str>,
     disk_full: bool,
     now_ms: u64,
 ) -> Cow<'static, str> {
@@ -78,7 +78,7 @@ pub(super) fn explain(
         CampaignPhase::Finished => LostReason::Ended.text(),
         CampaignPhase::Exhausted => LostReason::BudgetExhausted.text(),
         CampaignPhase::Running => match shard {
-            _ if is_all_blocked(campaign, blocked) => "all its tracks are blocked",
+            _ if blocked.is_some() => blocked.unwrap_or_default(),
             _ if is_at_daily_cap(campaign, today) => "it has reached its daily cap and continues tomorrow",
             Some(shard) if disk_full && shard.role() == Role::Leading => DISK_FULL,
             Some(shard) => return with_low_cap(explain_running(campaign, shard, now_ms), campaign, today, now_ms),
@@ -89,9 +89,15 @@ pub(super) fn explain(
     known.into()
 }
 
-fn is_all_blocked(campaign: &proto::Campaign, blocked: &TrackSet) -> bool {
-    let mut tracks = campaign.spec.iter().flat_map(|spec| &spec.tracks);
-    !blocked.is_empty() && tracks.all(|track| blocked.contains(&track_key(track)))
+/// Says so if blocks or a suspension stop the whole campaign.
+pub(super) fn why_blocked(spec: &proto::Spec, blocked: &Blocked) -> Option<&'static str> {
+    if blocked.is_suspended(&spec.owner) {
+        return Some("its owner is suspended");
+    }
+    let (for_all, mut tracks) = (blocked.hashes(), spec.tracks.iter().map(track_key));
+    tracks
+        .all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track))
+        .then_some("all its tracks are blocked")
 }
 
 /// The current day of a campaign that has a daily cap.
@@ -210,7 +216,7 @@ mod tests {
             (END_MS, State::Active, 0, LostReason::Ended.text()),
             (START_MS, State::Active, 0, ""),
         ] {
-            let explained = explain(&campaign(state, settled_micros, 0), None, &TrackSet::default(), false, now_ms);
+            let explained = explain(&campaign(state, settled_micros, 0), None, None, false, now_ms);
             assert_eq!(explained, expected, "{state:?} at {now_ms}");
         }
     }

@@ -6,10 +6,12 @@
 //! - `checklist` checks every condition for one campaign's delivery.
 //! - `histories` reads change logs and reports, and `report` turns the history of one campaign into rows.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
+//! - `counts` reads what an owner has booked.
 //! - `backup` reads and restores whole shards.
 
 mod backup;
 mod checklist;
+mod counts;
 mod daily_cap;
 mod explanation;
 mod feed;
@@ -176,6 +178,12 @@ pub enum WriteError {
     /// Surely not applied: a limit is reached. A retry alone does not help.
     #[error("not applied: {reason}")]
     Full {
+        /// The limit, and what helps.
+        reason: String,
+    },
+    /// Surely not applied: the owner is suspended, or has reached its credit limit or its quota.
+    #[error("{reason}")]
+    Limited {
         /// The limit, and what helps.
         reason: String,
     },

@@ -336,8 +336,9 @@ impl Campaigns {
         let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
         let open_allowances = shard.map_or(0, open);
         let (disk_full, now_ms) = (self.topology.host.disk_full(), self.topology.clock.now_ms());
-        let (shard, blocked) = (shard.map(|shard| &**shard), self.topology.blocked.hashes());
-        let explanation = explanation::explain(&campaign, shard, &blocked, disk_full, now_ms).into();
+        let shard = shard.map(|shard| &**shard);
+        let blocked = campaign.spec.as_ref().and_then(|spec| explanation::why_blocked(spec, &self.topology.blocked));
+        let explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms).into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))
         });

@@ -8,11 +8,16 @@ use andante_cluster::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{call::Api, error::ApiError};
+use super::{
+    admission::{record, terms_of},
+    call::Api,
+    error::ApiError,
+};
 use crate::{
     access::{AccessError, Grant, NewToken, Role, Roles, TokenInfo},
     campaigns::WriteError,
     node::RotateError,
+    owners,
     rpc::Method,
 };
 use andante_api::v1;
@@ -36,11 +41,12 @@ impl v1::access_service_server::AccessService for AccessHandler {
             if roles.has(Role::Feed) || roles.has(Role::Reversal) {
                 api.require_level(crate::feature::FEED, "the roles feed and reversal")?;
             }
-            let new = NewToken { name: request.name, roles, owners: request.owners, ttl_ms: request.ttl_ms };
+            let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
+            let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
             let (token, info) = api.node.access().create(new, api.node.agreed_ms(), deadline).await?;
             let (id, name) = (id(info.id), &info.name);
             tracing::info!(%id, %name, roles = ?info.roles, owners = ?info.owners, by = caller(&extensions), "access token created");
-            Ok(v1::CreateTokenResponse { token: token.reveal(), access_token: Some(shown(&info)) })
+            Ok(v1::CreateTokenResponse { token: token.reveal(), access_token: Some(shown(&info)), warnings: without_terms(api, &info) })
         })
         .await
     }
@@ -131,6 +137,17 @@ impl v1::access_service_server::AccessService for AccessHandler {
     }
 }
 
+/// A warning if a token can book campaigns for an owner that has no terms.
+fn without_terms(api: &Api, token: &TokenInfo) -> Vec<String> {
+    let mut owners = token.owners.iter().filter(|_| token.roles.has(Role::Campaign));
+    Vec::from_iter(owners.find(|owner| terms_of(api, &record(api, owner)).is_none()).map(|owner| {
+        format!(
+            "the owner {owner:?} has no terms, so this token can choose any price and promote for free. To set terms \
+             for all owners, run `andante owner set-terms --default`"
+        )
+    }))
+}
+
 fn roles(numbers: &[i32]) -> Result<Roles, ApiError> {
     let role = |(i, number): (usize, &i32)| {
         Role::from_number(*number).ok_or_else(|| ApiError::invalid(format!("roles[{i}]"), "must be a known role"))
@@ -162,8 +179,8 @@ pub(super) fn caller(extensions: &tonic::Extensions) -> String {
 pub(super) fn book_caller(extensions: &tonic::Extensions) -> proto::Caller {
     let token = extensions.get::<Grant>().map(|grant| &*grant.0);
     let author = token.map(|token| proto::Author { name: token.name.clone(), token_id: token.id, imports: false });
-    let owners = token.map(|token| token.owners.clone()).unwrap_or_default();
-    proto::Caller { author: Some(author.unwrap_or_default()), owners, changes: Vec::new() }
+    let owners = token.iter().flat_map(|token| &token.owners).flat_map(|owner| owners::spellings(owner)).collect();
+    proto::Caller { author: Some(author.unwrap_or_default()), owners, ..Default::default() }
 }
 
 impl From<SettingError> for ApiError {

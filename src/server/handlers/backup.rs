@@ -41,6 +41,7 @@ impl v1::backup_service_server::BackupService for BackupHandler {
                 shards: cluster.shards,
                 settings: Some(api.node.cluster_settings().into()),
                 now_ms: api.node.agreed_ms(),
+                owners: crate::owners::backup_of(&host.directory().borrow()),
             })
         })
         .await
@@ -156,8 +157,17 @@ fn backed_up(request: v1::BeginRestoreRequest) -> Result<BackedUp, ApiError> {
     check_id(&request.backup_id)?;
     let settings = request.settings.ok_or_else(|| ApiError::invalid("settings", "is missing"))?;
     let v1::BeginRestoreRequest { backup_id, incarnation, feature_level, next_incarnation, campaigns, .. } = request;
-    let (settings, blocked_tracks) = (settings.into(), request.blocked_tracks);
-    Ok(BackedUp { backup_id, incarnation, feature_level, settings, next_incarnation, campaigns, blocked_tracks })
+    let (settings, blocked_tracks, owners) = (settings.into(), request.blocked_tracks, request.owners);
+    Ok(BackedUp {
+        backup_id,
+        incarnation,
+        feature_level,
+        settings,
+        next_incarnation,
+        campaigns,
+        blocked_tracks,
+        owners,
+    })
 }
 
 fn shown(part: peer::v1::BackUpShardResponse) -> v1::ReadShardResponse {

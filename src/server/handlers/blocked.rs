@@ -1,5 +1,7 @@
 //! `BlockTrack`, `UnblockTrack` and `ListBlockedTracks`.
 
+use std::collections::BTreeSet;
+
 use andante_api::v1::{self, BlockedTrack};
 use andante_campaign::{
     proto::Caller,
@@ -7,66 +9,112 @@ use andante_campaign::{
 };
 use tokio::time::Instant;
 
-use super::{call::Api, error::ApiError};
+use super::{call::Api, campaign::check_owner, error::ApiError, owner};
 use crate::{
-    blocked::{BlockError, REASON_BYTES_MAX, blocked_tracks_of},
+    blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
     campaigns::ReadError,
-    feature,
+    feature, owners,
 };
 
 /// Clients may retry after this time if the directory has no leader.
 const RETRY_AFTER_MS: u64 = 200;
+/// The most blocks that an owner's tokens can make, so that one owner cannot use up the room of all.
+const OWNER_BLOCKS_MAX: usize = 200;
 
 pub(super) async fn block(
     api: &Api,
-    v1::BlockTrackRequest { track_id, reason }: v1::BlockTrackRequest,
+    v1::BlockTrackRequest { track_id, reason, owner }: v1::BlockTrackRequest,
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::BlockTrackResponse, ApiError> {
-    check(api, &track_id)?;
-    if !is_text(&reason, REASON_BYTES_MAX) {
-        let rule = format!("must have 1 to {REASON_BYTES_MAX} bytes and no control characters");
-        return Err(ApiError::invalid("reason", rule));
+    let owners = check(api, &track_id, &owner, &caller)?;
+    check_reason("reason", &reason)?;
+    if !caller.owners.is_empty() {
+        let others: Vec<BlockedTrack> = owner_blocks_of(&api.node.host().directory().borrow().clone()).collect();
+        let count =
+            |owner: &String| others.iter().filter(|one| one.owner == *owner && one.track_id != track_id).count();
+        if let Some(owner) = owners.iter().find(|owner| count(owner) >= OWNER_BLOCKS_MAX) {
+            let why = format!("the owner {owner:?} has blocked {OWNER_BLOCKS_MAX} tracks, which is the limit");
+            return Err(ApiError::TooMany(format!("{why}. Unblock tracks that no campaign has")));
+        }
     }
     let author = caller.author.unwrap_or_default().name;
-    let track = BlockedTrack { track_id, reason, author, blocked_ms: api.node.agreed_ms() };
-    api.node
-        .campaigns()
-        .blocked()
-        .block(std::slice::from_ref(&track), deadline)
-        .await
-        .map_err(|error| refusal(error, &track.track_id))?;
-    tracing::info!(track = track.track_id, reason = track.reason, by = track.author, "track blocked");
-    Ok(v1::BlockTrackResponse { track: Some(track) })
+    let track = BlockedTrack { track_id, reason, author, blocked_ms: api.node.agreed_ms(), owner };
+    let blocks: Vec<_> = owners.iter().map(|owner| BlockedTrack { owner: owner.clone(), ..track.clone() }).collect();
+    api.node.campaigns().blocked().block(&blocks, deadline).await.map_err(|error| refusal(error, &track.track_id))?;
+    tracing::info!(track = track.track_id, ?owners, reason = track.reason, by = track.author, "track blocked");
+    Ok(v1::BlockTrackResponse { track: blocks.into_iter().next() })
 }
 
 pub(super) async fn unblock(
     api: &Api,
-    v1::UnblockTrackRequest { track_id }: v1::UnblockTrackRequest,
+    v1::UnblockTrackRequest { track_id, owner }: v1::UnblockTrackRequest,
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::UnblockTrackResponse, ApiError> {
-    check(api, &track_id)?;
-    let track = api.node.campaigns().blocked().unblock(&track_id, deadline).await;
-    let track = track.map_err(|error| refusal(error, &track_id))?;
-    tracing::info!(track = track_id, by = caller.author.unwrap_or_default().name, "track unblocked");
+    let owners = check(api, &track_id, &owner, &caller)?;
+    read_directory(api, deadline).await?;
+    let mut first = None;
+    for owner in &owners {
+        match api.node.campaigns().blocked().unblock(owner, &track_id, deadline).await {
+            Ok(track) => first = first.or(Some(track)),
+            Err(BlockError::NotBlocked) => {}
+            Err(error) => return Err(refusal(error, &track_id)),
+        }
+    }
+    let track = first.ok_or_else(|| refusal(BlockError::NotBlocked, &track_id))?;
+    tracing::info!(track = track_id, ?owners, by = caller.author.unwrap_or_default().name, "track unblocked");
     Ok(v1::UnblockTrackResponse { track: Some(track) })
 }
 
-pub(super) async fn list(api: &Api, deadline: Instant) -> Result<v1::ListBlockedTracksResponse, ApiError> {
-    let unavailable = |reason| ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS };
-    api.node.host().read_directory(deadline).await.map_err(|error| unavailable(error.to_string()))?;
-    Ok(v1::ListBlockedTracksResponse { tracks: blocked_tracks_of(&api.node.host().directory().borrow().clone()) })
-}
-
-fn check(api: &Api, track_id: &str) -> Result<(), ApiError> {
-    match wrong_track(track_id) {
-        Some(why) => Err(ApiError::invalid("track_id", why)),
-        None => api.require_level(feature::LABEL_ACCESS, "blocked tracks"),
+pub(super) async fn list(
+    api: &Api,
+    request: v1::ListBlockedTracksRequest,
+    caller: Caller,
+    deadline: Instant,
+) -> Result<v1::ListBlockedTracksResponse, ApiError> {
+    read_directory(api, deadline).await?;
+    let mut tracks = blocked_tracks_of(&api.node.host().directory().borrow().clone());
+    if caller.owners.is_empty() {
+        tracks.retain(|track| request.with_owners || track.owner.is_empty());
+    } else {
+        tracks.retain(|track| caller.covers(&track.owner) && track.track_id != SUSPENSION);
     }
+    Ok(v1::ListBlockedTracksResponse { tracks })
 }
 
-fn refusal(error: BlockError, track_id: &str) -> ApiError {
+/// Brings this node's copy of the directory up to date.
+pub(super) async fn read_directory(api: &Api, deadline: Instant) -> Result<(), ApiError> {
+    let unavailable = |reason| ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS };
+    Ok(api.node.host().read_directory(deadline).await.map_err(|error| unavailable(error.to_string()))?)
+}
+
+/// Checks a required text of a person, such as a reason.
+pub(super) fn check_reason(field: &str, text: &str) -> Result<(), ApiError> {
+    if is_text(text, REASON_BYTES_MAX) {
+        return Ok(());
+    }
+    Err(ApiError::invalid(field, format!("must have 1 to {REASON_BYTES_MAX} bytes and no control characters")))
+}
+
+/// Checks a request, and returns the owners that it concerns. An empty name stands for all campaigns.
+fn check(api: &Api, track_id: &str, owner: &str, caller: &Caller) -> Result<BTreeSet<String>, ApiError> {
+    if let Some(why) = wrong_track(track_id) {
+        return Err(ApiError::invalid("track_id", why));
+    }
+    if owner.is_empty() && caller.owners.is_empty() {
+        return api.require_level(feature::LABEL_ACCESS, "blocked tracks").map(|()| [String::new()].into());
+    }
+    api.require_level(feature::OWNER_TERMS, "the blocks of single owners")?;
+    if owner.is_empty() {
+        let names = caller.owners.iter().map(|owner| owners::normal(owner).into_owned());
+        return Ok(names.filter(|name| !name.is_empty()).collect());
+    }
+    let name = owner::name(owner)?;
+    check_owner("owner", &name, caller).map(|()| [name].into())
+}
+
+pub(super) fn refusal(error: BlockError, track_id: &str) -> ApiError {
     match error {
         BlockError::Full => ApiError::TooMany(error.to_string()),
         BlockError::NotBlocked => ApiError::NoSuchSubject(format!("blocked track {track_id:?}")),

@@ -6,14 +6,14 @@ use andante_cluster::{env::Clock, peer::grpc_timeout};
 use futures::FutureExt as _;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit, watch},
+    sync::{Mutex, Semaphore, SemaphorePermit, watch},
     time::{Instant, timeout_at},
 };
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 use tracing::{Instrument as _, Span};
 
 use super::{error::ApiError, shed::Shedding};
-use crate::{node::Node, rpc::Method, settings::Settings, telemetry::CallSpan};
+use crate::{node::Node, owners, rpc::Method, settings::Settings, telemetry::CallSpan};
 
 /// The deadline of a Claim whose caller sets none. The claim may wait some ticks for an allowance.
 const CLAIM_DEADLINE_MS: u64 = 1_000;
@@ -50,6 +50,9 @@ pub(crate) struct Api {
     campaign_reports: Arc<Semaphore>,
     /// The streams of the feed and of the decision log.
     pub(crate) feeds: Arc<Semaphore>,
+    /// One lock for each part of the owners' records. Bookings take turns, so that those of one node neither conflict
+    /// in the directory nor fence each other.
+    pub(super) bookings: [Mutex<()>; owners::PARTS],
     /// True once the server drains.
     pub(crate) draining: watch::Receiver<bool>,
 }
@@ -111,6 +114,7 @@ impl Api {
             reports: Arc::new(Semaphore::new(REPORTS_MAX)),
             campaign_reports: Arc::new(Semaphore::new(CAMPAIGN_REPORTS_MAX)),
             feeds: Arc::new(Semaphore::new(FEEDS_MAX)),
+            bookings: std::array::from_fn(|_| Mutex::new(())),
             draining,
         }
     }
@@ -218,7 +222,9 @@ impl Deadline {
             Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
             Method::ImportCampaigns => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
-            Method::GetReport | Method::GetLift => (REPORT_DEADLINE_MS, DEADLINE_MAX),
+            Method::GetReport | Method::GetLift | Method::GetOwner | Method::SetTerms | Method::SetCreditLimit => {
+                (REPORT_DEADLINE_MS, DEADLINE_MAX)
+            }
             _ => (settings.report_deadline_ms, DEADLINE_MAX),
         };
         let timeout = timeout(metadata)?.unwrap_or(Duration::from_millis(default_ms)).min(max);

@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     access::book_caller,
+    admission::Admission,
     auth::Credential,
     blocked,
     call::Api,
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::{
     campaigns::{CampaignView, ListFilter, ListQuery, WriteError},
-    feature,
+    feature, owners,
     rpc::Method,
 };
 use andante_api::{settings, v1};
@@ -56,11 +57,36 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (request, caller) = (&request, &book_caller(&extensions));
         api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| async move {
             let wire = validate::create(request).map_err(ApiError::Invalid)?;
-            let spec = new_spec(wire, api.node.agreed_ms(), api.node.cluster_settings().late_window_ms)?;
+            let (admission, window_ms) = (Admission::new(api, caller), api.node.cluster_settings().late_window_ms);
+            let spec = &new_spec(&admission.complete(wire, None), api.node.agreed_ms(), window_ms)?;
             check_owner("spec.owner", &spec.owner, caller)?;
-            let warnings = [warnings(&spec), blocked_tracks(api, &spec)].concat();
+            let warnings = [warnings(spec), blocked_tracks(api, spec, caller)].concat();
             let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
-            let view = api.node.campaigns().create(asked, spec, deadline).await?;
+            let create = |stamp| async move {
+                let caller = Caller { stamp, ..caller.clone() };
+                api.node.campaigns().create(Asked { caller: Some(&caller), ..asked }, spec.clone(), deadline).await
+            };
+            let admitted = match admission.check(None, spec) {
+                Ok(()) => match admission.book(admission.booking(None, spec), deadline, create).await {
+                    Err(error @ WriteError::Limited { .. }) => Err(error.into()),
+                    created => Ok(created?),
+                },
+                Err(refusal) => Err(refusal),
+            };
+            let view = match admitted {
+                Ok(view) => view,
+                // This request may have been applied when it still fitted. A write with the stamp 0 only finds that out.
+                Err(refusal) => {
+                    let found = api.node.campaigns().find(&spec.name, deadline).await?.seen_by(caller);
+                    if found.campaign.is_none() && found.deleted.is_none() {
+                        return Err(refusal);
+                    }
+                    match create(Some(0)).await {
+                        Err(WriteError::Refused { refusal: proto::Refusal::Fenced, .. }) => return Err(refusal),
+                        answered => answered?,
+                    }
+                }
+            };
             Ok(v1::CreateCampaignResponse { campaign: Some(shown(api, &view)), warnings })
         })
         .await
@@ -218,8 +244,16 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
             };
             // The campaign may have been deleted or given to another owner meanwhile.
             let found = api.node.campaigns().find(name, deadline).await?.seen_by(&caller);
-            let is_same = found.campaign.map(|view| view.campaign.incarnation) == version;
-            checklist.filter(|_| is_same).ok_or_else(|| missing(name, found.deleted.as_ref()))
+            let current = found.campaign.filter(|view| Some(view.campaign.incarnation) == version);
+            let spec = current.as_ref().and_then(|view| view.campaign.spec.as_ref());
+            let (mut checklist, spec) = checklist.zip(spec).ok_or_else(|| missing(name, found.deleted.as_ref()))?;
+            if !caller.owners.is_empty() {
+                // The leader's finding has the operator's reason for a block.
+                let own = api.node.campaigns().check_blocks(spec, false);
+                let blocks = checklist.checks.iter_mut().find(|check| check.condition == own.condition);
+                blocks.into_iter().for_each(|check| check.finding.clone_from(&own.finding));
+            }
+            Ok(checklist)
         })
         .await
     }
@@ -294,8 +328,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::ListBlockedTracksRequest>,
     ) -> Result<Response<v1::ListBlockedTracksResponse>, Status> {
-        let api = &*self.0;
-        api.answer(Method::ListBlockedTracks, request.metadata(), "", |deadline| blocked::list(api, deadline)).await
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        let caller = book_caller(&extensions);
+        api.answer(Method::ListBlockedTracks, &metadata, "", |deadline| blocked::list(api, request, caller, deadline))
+            .await
     }
 }
 
@@ -312,11 +348,9 @@ pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(
 }
 
 /// A warning if a campaign contains a blocked track.
-fn blocked_tracks(api: &Api, spec: &proto::Spec) -> Vec<String> {
-    let blocked = spec.tracks.iter().find_map(|track| api.node.campaigns().blocked().get(track));
-    Vec::from_iter(
-        blocked.map(|track| format!("the track {:?} is blocked in all campaigns: {:?}", track.track_id, track.reason)),
-    )
+fn blocked_tracks(api: &Api, spec: &proto::Spec, caller: &Caller) -> Vec<String> {
+    let block = spec.tracks.iter().find_map(|track| api.node.campaigns().blocked().get(&spec.owner, track));
+    Vec::from_iter(block.map(|block| crate::blocked::describe(&block, caller.owners.is_empty())))
 }
 
 /// A campaign as it stands now.
@@ -346,11 +380,18 @@ fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
         None if request.label.is_empty() => None,
         None => Some((request.label.clone(), None)),
     };
+    let mut spellings = owners::spellings(&request.owner);
+    spellings.retain(|owner| caller.covers(owner));
+    let (owner, owners) = match &spellings[..] {
+        [] => (request.owner.clone(), caller.owners),
+        [only] => (only.clone(), caller.owners),
+        _ => (String::new(), spellings),
+    };
     ListFilter {
-        owner: Some(request.owner.clone()).filter(|owner| !owner.is_empty()),
+        owner: Some(owner).filter(|owner| !owner.is_empty()),
         label,
         state: spec::state_from_wire(request.state()),
-        owners: caller.owners,
+        owners,
         track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
         search: Some(request.search.to_lowercase()).filter(|search| !search.is_empty()),
         phase: Some(request.phase()).filter(|phase| *phase != v1::CampaignPhase::Unspecified),
@@ -368,7 +409,7 @@ async fn update(
     let (new, expected) = validate::update(request).map_err(ApiError::Invalid)?;
     let paths = mask::campaign_paths(request.update_mask.as_ref()).map_err(ApiError::Invalid)?;
     let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))), caller: Some(&caller) };
-    let mut tries = 0;
+    let (admission, mut tries) = (Admission::new(api, &caller), 0);
     loop {
         tries += 1;
         let found = api.node.campaigns().find(&new.name, deadline).await?.seen_by(&caller);
@@ -391,7 +432,7 @@ async fn update(
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
         let now_ms = api.node.agreed_ms();
         let old_wire = spec::to_wire(old);
-        let mut given = mask::merge(old_wire.clone(), new, paths);
+        let mut given = admission.complete(&mask::merge(old_wire.clone(), new, paths), Some(old));
         given.late_window_ms.get_or_insert(api.node.cluster_settings().late_window_ms);
         let given = spec::to_wire(&spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?);
         let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &view.campaign, &given, deadline)).await?;
@@ -399,7 +440,8 @@ async fn update(
         validate_update(old, &spec, now_ms).map_err(|errors| ApiError::Invalid(spec::violations(errors)))?;
         check_owner("spec.owner", &spec.owner, &caller)?;
         let mut warnings =
-            [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(api, &spec)].concat();
+            [update_warnings(old, &spec, view.campaign.next_allowance > 1), blocked_tracks(api, &spec, &caller)]
+                .concat();
         warnings.extend(super::warnings::postponed(old, &spec, now_ms));
         warnings.extend(mask::changes(&given, &merged).iter().filter_map(|kept| {
             let title = settings::named(&kept.field)?.title();
@@ -407,9 +449,23 @@ async fn update(
         }));
         let changes = mask::changes(&old_wire, &merged);
         let caller = Caller { changes: mask::logged(&old_wire, &merged), ..caller.clone() };
-        let asked = Asked { caller: Some(&caller), ..asked };
-        let from = if expected == Version::ANY { Version::of(&view.campaign) } else { expected };
-        match api.node.campaigns().update(asked, spec, from, deadline).await {
+        let read = Version::of(&view.campaign);
+        let mut same_id = view.campaign.requests.iter().filter(|applied| applied.id == request.request_id);
+        let is_retry =
+            same_id.any(|applied| applied.content.is_some() || applied.operation() == proto::Operation::Update);
+        let (from, booking) = if expected.admits(read) && !is_retry {
+            admission.check(Some(old), &spec)?;
+            (read, admission.booking(Some(&view.campaign), &spec))
+        } else {
+            // Nothing was admitted, so the book may only answer that the request is repeated or stale.
+            (Version { revision: u64::MAX, ..read }, None)
+        };
+        let (caller, spec) = (&caller, &spec);
+        let update = |stamp| async move {
+            let caller = Caller { stamp, ..caller.clone() };
+            api.node.campaigns().update(Asked { caller: Some(&caller), ..asked }, spec.clone(), from, deadline).await
+        };
+        match admission.book(booking, deadline, update).await {
             Ok((view, true)) => return Ok(repeated(api, &view)),
             Ok((view, false)) => {
                 return Ok(v1::UpdateCampaignResponse { campaign: Some(shown(api, &view)), warnings, changes });
@@ -442,9 +498,14 @@ impl Change {
         &self,
         api: &Api,
         metadata: &tonic::metadata::MetadataMap,
-        caller: Caller,
+        mut caller: Caller,
     ) -> Result<Response<Option<v1::Campaign>>, Status> {
         let Change { method, state, name, etag, request_id } = self;
+        if *state == proto::State::Active {
+            let admission = Admission::new(api, &caller);
+            let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some()).cloned().collect();
+            caller.owners_under_terms = under_terms;
+        }
         api.answer(*method, metadata, request_id, |deadline| async move {
             let expected = validate::state_change(name, etag, request_id).map_err(ApiError::Invalid)?;
             // There is nothing more to ask for than the state.

@@ -273,7 +273,9 @@ fn write_status(error: WriteError) -> Status {
                 // Not RESOURCE_EXHAUSTED, which invites a retry.
                 Refusal::ShardFull => (Code::FailedPrecondition, reason::SHARD_FULL, None),
                 Refusal::UnknownCommand => (Code::Unimplemented, reason::UNSUPPORTED, None),
-                Refusal::Restoring => return retry(Code::Unavailable, reason::UNAVAILABLE, detail, UNKNOWN_RETRY_MS),
+                Refusal::Restoring | Refusal::Fenced => {
+                    return retry(Code::Unavailable, reason::UNAVAILABLE, detail, UNKNOWN_RETRY_MS);
+                }
                 // An unspecified refusal is a bug, but the write was not applied.
                 Refusal::Unspecified => (Code::Internal, reason::INTERNAL, None),
             };
@@ -297,6 +299,7 @@ fn write_status(error: WriteError) -> Status {
         }
         // Not RESOURCE_EXHAUSTED, which invites a retry.
         WriteError::Full { .. } => plain(Code::FailedPrecondition, reason::NODE_FULL, text),
+        WriteError::Limited { .. } => plain(Code::FailedPrecondition, reason::OWNER_LIMIT, text),
         WriteError::Overloaded { retry_after_ms } => {
             retry(Code::ResourceExhausted, reason::OVERLOADED, text, retry_after_ms)
         }

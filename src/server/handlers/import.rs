@@ -11,9 +11,10 @@ use tonic_types::StatusExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
+    admission::Admission,
     auth::Credential,
     call::Api,
-    campaign::{check_owner, new_spec},
+    campaign::new_spec,
     changes,
     error::{ApiError, budget_too_low},
     mask, spec, warnings,
@@ -72,10 +73,17 @@ enum Imported {
 /// What applies to all records of an import.
 struct Job<'a> {
     api: &'a Api,
-    caller: Caller,
+    caller: &'a Caller,
+    admission: Admission<'a>,
     /// Whether the import changes anything. Otherwise it is only checked.
     writes: bool,
     deadline: Instant,
+}
+
+impl<'a> Job<'a> {
+    fn new(api: &'a Api, caller: &'a Caller, writes: bool, deadline: Instant) -> Self {
+        Self { api, caller, admission: Admission::new(api, caller), writes, deadline }
+    }
 }
 
 /// What an earlier record of the same import says of the campaign.
@@ -95,7 +103,7 @@ pub(super) async fn run(
     deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
     caller.author.get_or_insert_default().imports = true;
-    let answer = answer(&Job { api, caller, writes: true, deadline }, credential.clone().guard(requests)).await;
+    let answer = answer(&Job::new(api, &caller, true, deadline), credential.clone().guard(requests)).await;
     // A revoked token ends the stream with a read error. In that case the caller is told about the token instead.
     answer.map_err(|error| credential.check().err().unwrap_or(error))
 }
@@ -114,8 +122,7 @@ pub(super) async fn check(
         ));
     }
     let result =
-        answer(&Job { api, caller, writes: false, deadline }, stream::iter(request.campaigns.into_iter().map(Ok)))
-            .await?;
+        answer(&Job::new(api, &caller, false, deadline), stream::iter(request.campaigns.into_iter().map(Ok))).await?;
     Ok(v1::CheckImportResponse { result: Some(result) })
 }
 
@@ -189,9 +196,9 @@ async fn import_part(
 }
 
 /// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody
-/// else created meanwhile have none.
+/// else created meanwhile have none, and neither have those that need a reservation.
 async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadError>]) -> HashMap<usize, Imported> {
-    let Job { api, ref caller, deadline, .. } = *job;
+    let Job { api, caller, ref admission, deadline, .. } = *job;
     let now_ms = api.node.agreed_ms();
     // Each campaign remembers its own requests: one id serves all.
     let request_id = api.node.new_request_id();
@@ -200,12 +207,11 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
         if record.earlier == Earlier::Nothing
             && let Ok(there @ Named { campaign: None, .. }) = there
             && changes::check_not_deleted(record.request.base.as_ref(), there, caller).is_ok()
-            && let Some(Ok(spec)) = record
-                .request
-                .spec
-                .as_ref()
-                .map(|wire| new_spec(wire, now_ms, api.node.cluster_settings().late_window_ms))
-            && caller.covers(&spec.owner)
+            && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| {
+                new_spec(&admission.complete(wire, None), now_ms, api.node.cluster_settings().late_window_ms)
+            })
+            && admission.check(None, &spec).is_ok()
+            && admission.booking(None, &spec).is_none()
         {
             positions.push(position);
             campaigns.push((request_id.clone(), spec));
@@ -316,7 +322,7 @@ async fn try_import(
     request: &v1::ImportCampaignsRequest,
     there: Option<Named>,
 ) -> Result<Option<Imported>, ApiError> {
-    let Job { api, ref caller, writes, deadline } = *job;
+    let Job { api, caller, ref admission, writes, deadline } = *job;
     use proto::Refusal::{AlreadyExists, NotFound, StaleRevision};
     let campaigns = api.node.campaigns();
     let now_ms = api.node.agreed_ms();
@@ -334,15 +340,18 @@ async fn try_import(
     };
     changes::check_not_deleted(request.base.as_ref(), &there, caller)?;
     let Some(there) = there.campaign else {
-        let spec = new_spec(wire, now_ms, api.node.cluster_settings().late_window_ms)?;
-        check_owner("spec.owner", &spec.owner, caller)?;
+        let spec = &new_spec(&admission.complete(wire, None), now_ms, api.node.cluster_settings().late_window_ms)?;
+        admission.check(None, spec)?;
+        let booking = admission.booking(None, spec);
         if !writes {
-            return Ok(Some(Imported::Created));
+            return admission.foresee(booking, deadline).await.map(|()| Some(Imported::Created));
         }
-        let create = |until| {
-            campaigns.create(Asked { id: request_id, content: None, caller: Some(caller) }, spec.clone(), until)
+        let create = |stamp| async move {
+            let caller = Caller { stamp, ..caller.clone() };
+            let asked = Asked { id: request_id, content: None, caller: Some(&caller) };
+            repeat(|until| campaigns.create(asked, spec.clone(), until), wait_to_write_ms, try_for, deadline).await
         };
-        return match repeat(create, wait_to_write_ms, try_for, deadline).await {
+        return match admission.book(booking, deadline, create).await {
             Ok(_) => Ok(Some(Imported::Created)),
             Err(WriteError::Refused { refusal: AlreadyExists, .. }) => Ok(None),
             Err(error) => Err(error.into()),
@@ -361,7 +370,8 @@ async fn try_import(
     if let Some(why) = why_closed(there.phase(now_ms)) {
         return Ok(Some(refused(reason::WRONG_STATE, why)));
     }
-    let given = given_settings(request, wire, &there, now_ms)?;
+    let old = there.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
+    let given = given_settings(request, &admission.complete(wire, Some(old)), &there, now_ms)?;
     let merged = Box::pin(changes::rebase(api, request.base.as_ref(), &there.campaign, &given, deadline)).await?;
     let result = |imported| Some(if merged == given { imported } else { Imported::KeptNewer(Box::new(imported)) });
     let (new, changes) = match compare(request.update, &merged, &there, now_ms)? {
@@ -369,19 +379,23 @@ async fn try_import(
         Compared::Refused(code, why) => return Ok(Some(refused(code, why))),
         Compared::Changed(new, changes) => (new, changes),
     };
-    check_owner("spec.owner", &new.owner, caller)?;
+    admission.check(Some(old), &new)?;
+    let booking = admission.booking(Some(&there.campaign), &new);
     if writes {
-        let from = Version::of(&there.campaign);
-        let old = there.campaign.spec.as_ref().map(spec::to_wire).unwrap_or_default();
-        let caller = &Caller { changes: mask::logged(&old, &merged), ..caller.clone() };
-        let update = |until| {
-            campaigns.update(Asked { id: request_id, content: None, caller: Some(caller) }, (*new).clone(), from, until)
+        let (from, new) = (Version::of(&there.campaign), &*new);
+        let caller = &Caller { changes: mask::logged(&spec::to_wire(old), &merged), ..caller.clone() };
+        let update = |stamp| async move {
+            let caller = Caller { stamp, ..caller.clone() };
+            let asked = Asked { id: request_id, content: None, caller: Some(&caller) };
+            repeat(|until| campaigns.update(asked, new.clone(), from, until), wait_to_write_ms, try_for, deadline).await
         };
-        match repeat(update, wait_to_write_ms, try_for, deadline).await {
+        match admission.book(booking, deadline, update).await {
             Ok(_) => {}
             Err(WriteError::Refused { refusal: StaleRevision | NotFound, .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         }
+    } else {
+        admission.foresee(booking, deadline).await?;
     }
     Ok(result(Imported::Updated(changes)))
 }

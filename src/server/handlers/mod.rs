@@ -10,11 +10,13 @@
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
 //! - `score`, `outcome`, `campaign`, `import`, `watch`, `report`, `lift`, `feed`, `server`, `cluster`, `access`,
-//!   `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
+//!   `owner`, `backup`: the handlers. `operation`: validation and errors of operations, for `cluster`.
+//! - `admission`: holds the writes of campaigns to their owners' terms and credit.
 //! - `codec`: the encoding of `score`'s messages.
 //! - `error`, `details`: errors as gRPC statuses.
 
 mod access;
+mod admission;
 mod auth;
 mod backup;
 mod blocked;
@@ -37,6 +39,7 @@ mod mask;
 mod monitor;
 mod operation;
 mod outcome;
+mod owner;
 mod page;
 mod pages;
 mod report;

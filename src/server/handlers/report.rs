@@ -10,7 +10,7 @@ use super::{call::Api, error::ApiError};
 use crate::{
     calendar,
     campaigns::{ReportError, billable_until_ms},
-    feature,
+    feature, owners,
     peer::v1::{Days, ReadReport},
     settings::SKEW_MARGIN_MAX_MS,
 };
@@ -93,8 +93,9 @@ pub(super) fn query(request: &v1::GetReportRequest, caller: &Caller, now_ms: u64
         return Err(ApiError::invalid("owner", format!("must be at most {OWNER_BYTES_MAX} bytes long")));
     }
     if !owner.is_empty() {
-        super::campaign::check_owner("owner", owner, caller)?;
-        query.owners = vec![owner.clone()];
+        query.owners = owners::spellings(owner);
+        super::campaign::check_owner("owner", &query.owners[0], caller)?;
+        query.owners.retain(|owner| caller.covers(owner));
     }
     Ok(query)
 }

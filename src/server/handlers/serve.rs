@@ -28,6 +28,7 @@ use super::{
     http,
     incoming::{Connection, connections},
     outcome::OutcomeHandler,
+    owner::OwnerHandler,
     pages::{self, Pages},
     score::ScoreLayer,
     server::ServerHandler,
@@ -38,7 +39,8 @@ use andante_api::{
     v1::{
         self, access_service_server::AccessServiceServer, backup_service_server::BackupServiceServer,
         campaign_service_server::CampaignServiceServer, cluster_service_server::ClusterServiceServer,
-        outcome_service_server::OutcomeServiceServer, server_service_server::ServerServiceServer,
+        outcome_service_server::OutcomeServiceServer, owner_service_server::OwnerServiceServer,
+        server_service_server::ServerServiceServer,
     },
 };
 
@@ -170,6 +172,7 @@ pub async fn serve<'a>(
         .layer(ScoreLayer(Arc::clone(&api)))
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
+        .add_service(service!(OwnerServiceServer::new(OwnerHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(FeedHandler(Arc::clone(&api)))
         .add_service(service!(ClusterServiceServer::new(ClusterHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(AccessServiceServer::new(AccessHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))

@@ -319,6 +319,11 @@ impl Node {
         self.clock.agreed_ms()
     }
 
+    /// Like [`Node::agreed_ms`], but without a jump of the clock while the node was down, until an operator confirms it.
+    pub(crate) fn verified_ms(&self) -> u64 {
+        self.clock.agreed_ms().min(self.clock.purge_time_ms())
+    }
+
     /// Confirms the wall clock for an operator, unless it differs from `expected_now_ms` by more than the margin. Sets
     /// back the time of shards that is ahead of it. Safe to repeat.
     ///

@@ -21,6 +21,7 @@ use crate::{
     blocked::BlockError,
     campaigns::{ReadError, WriteError},
     feature,
+    owners::{self, RecordError},
     peer::v1::ShardSummary,
     settings::ClusterSettings,
 };
@@ -50,6 +51,8 @@ pub struct BackedUp {
     pub campaigns: u64,
     /// The tracks that were blocked in that cluster.
     pub blocked_tracks: Vec<andante_api::v1::BlockedTrack>,
+    /// The encoded records of its owners.
+    pub owners: Vec<Vec<u8>>,
 }
 
 /// Why a step of a restore failed. Each step may be repeated.
@@ -165,6 +168,10 @@ impl Node {
         self.change_cluster_settings(apply, None, deadline).await?;
         self.campaigns.blocked().block(&backup.blocked_tracks, deadline).await.map_err(|error| match error {
             BlockError::Setting(error) => RestoreError::Directory(error),
+            other => RestoreError::NotRestorable(other.to_string()),
+        })?;
+        owners::restore(&self.host, &backup.owners, deadline).await.map_err(|error| match error {
+            RecordError::Setting(error) => RestoreError::Directory(error),
             other => RestoreError::NotRestorable(other.to_string()),
         })?;
         let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation });

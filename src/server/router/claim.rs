@@ -191,6 +191,15 @@ impl Router {
             let is_gone = self.topology.shards.scores(shard.id, query.monotonic_ms);
             return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });
         };
+        if self
+            .topology
+            .blocked
+            .of_owners()
+            .as_ref()
+            .is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
+        {
+            return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
+        }
         let awaits_allowance = || {
             shard
                 .book()

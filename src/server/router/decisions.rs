@@ -114,7 +114,7 @@ fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::NoSlot => "candidates with higher scores filled the slots or the promoted share",
         DecisionReason::HeldBack => "the track is held back, because listeners skip it far more often than is usual",
         DecisionReason::ListenerLimit => "the campaign's frequency cap cannot count another listener",
-        DecisionReason::TrackBlocked => "the track is blocked in all campaigns",
+        DecisionReason::TrackBlocked => "the track is blocked, or the owner is suspended",
         DecisionReason::DailyCap => "the campaign has reached its daily cap",
         DecisionReason::Organic => "the listener hears the track without promotion",
         DecisionReason::ListenerCost => "the limit on listener cost lowers the campaign's boost too far",

@@ -2,6 +2,8 @@
 //! lock except a cell's own for an instant. [`super::place`] picks the winners, [`super::fanout`] asks other nodes for
 //! what is not here, and [`super::reply`] makes the response.
 
+use std::sync::Arc;
+
 use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
@@ -14,6 +16,7 @@ use super::{
     slate::{self, Auction},
 };
 use crate::{
+    blocked::OwnerBlocks,
     cell::{Bid, Cell, ScoreQuery, track_key},
     topology::{Entry, Route, TrackEntries},
 };
@@ -74,6 +77,8 @@ pub(super) struct Scoring<'a, L> {
     lists: Vec<Option<L>>,
     /// With `explains`, the position and the campaigns of each blocked candidate.
     pub(super) blocked: Vec<(usize, TrackEntries)>,
+    /// The blocks of single owners, if there are any.
+    owner_blocks: Option<Arc<OwnerBlocks>>,
     pub(super) coverage: ShardCoverage,
     /// With `explains`, the candidate, the campaign and the reason of each bid that a cell did not make.
     pub(super) refusals: Vec<(u32, u64, DecisionReason)>,
@@ -101,10 +106,14 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
             let Some(list) = list else { continue };
             let (track, relevance) = (self.candidates.tracks[i], self.candidates.relevances[i]);
             let excluded = self.why_excluded(i);
+            let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
             for (place, entry) in
                 (0..).zip(list.as_ref()).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
             {
                 let bid = match (excluded, &mut self.auction) {
+                    _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
+                        Err(DecisionReason::TrackBlocked)
+                    }
                     (Some(DecisionReason::Organic), _) => Err(entry.cell.pass_organic(query, track, is_dry_run)),
                     (Some(reason), _) => Err(reason),
                     (None, Some(auction)) => {
@@ -156,6 +165,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             listener_room,
             lists,
             blocked,
+            owner_blocks,
             coverage,
             refusals,
         } = self;
@@ -173,6 +183,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             listener_room,
             lists,
             blocked,
+            owner_blocks,
             coverage,
             refusals,
         };
@@ -239,6 +250,7 @@ impl Router {
             listener_room: listener_room(settings.listener_cap, request.promoted_recently),
             lists,
             blocked,
+            owner_blocks: self.topology.blocked.of_owners().clone(),
             coverage,
             refusals: Vec::new(),
         };

@@ -1,5 +1,7 @@
 //! Access tokens that are bound to owners, or that can only read.
 
+mod terms;
+
 use std::fmt::Debug;
 
 use andante_api::v1::{self, ReportDimension, Role};
@@ -18,6 +20,8 @@ use tonic_types::StatusExt as _;
 const SECRET: &str = "secret";
 /// The name of a campaign of the rival, of one that it has deleted, and of none.
 const NAMES: [&str; 3] = ["name-1", "name-2", "name-3"];
+/// A track that both the operator and the rival have blocked.
+const BLOCKED: &str = "blocked";
 
 struct Caller<'a> {
     served: &'a Served,
@@ -161,6 +165,28 @@ impl<'a> Caller<'a> {
             CheckImport => {
                 self.sees::<v1::CheckImportResponse>(method, v1::CheckImportRequest { campaigns: vec![imported] }).await
             }
+            BlockTrack => {
+                let request = v1::BlockTrackRequest { track_id: name, reason: "own".into(), owner: SECRET.into() };
+                self.sees::<v1::BlockTrackResponse>(method, request).await
+            }
+            UnblockTrack => {
+                let unblock = |owner: &str| {
+                    let request = v1::UnblockTrackRequest { track_id: BLOCKED.into(), owner: owner.into() };
+                    self.sees::<v1::UnblockTrackResponse>(method, request)
+                };
+                unblock("").await + &unblock(SECRET).await
+            }
+            ListBlockedTracks => {
+                let request = v1::ListBlockedTracksRequest { with_owners: true };
+                self.sees::<v1::ListBlockedTracksResponse>(method, request).await
+            }
+            GetOwner => {
+                self.sees::<v1::GetOwnerResponse>(
+                    method,
+                    v1::GetOwnerRequest { owner: SECRET.into(), with_usage: true },
+                )
+                .await
+            }
             GetServerInfo => {
                 let info: v1::GetServerInfoResponse = self.call(method, ()).await.expect("every token may ask");
                 format!("{:?}", v1::GetServerInfoResponse { now_ms: 0, ..info })
@@ -177,9 +203,11 @@ impl<'a> Caller<'a> {
             | AcknowledgeFeed
             | ReserveFeedBatch
             | WatchDecisions
-            | BlockTrack
-            | UnblockTrack
-            | ListBlockedTracks
+            | ListOwners
+            | SetTerms
+            | SetCreditLimit
+            | RecordPayment
+            | SetSuspension
             | ConfirmClock
             | GetClusterStatus
             | GetClusterSettings
@@ -216,6 +244,10 @@ async fn with_rival() -> Served {
     let delete = v1::DeleteCampaignRequest { name: NAMES[1].into(), request_id: "delete".into(), ..Default::default() };
     operator.call::<_, ()>(Method::DeleteCampaign, delete).await.expect("deletes");
     operator.create(rival(NAMES[0])).await;
+    for owner in ["", SECRET] {
+        let block = v1::BlockTrackRequest { track_id: BLOCKED.into(), reason: SECRET.into(), owner: owner.into() };
+        operator.call::<_, ()>(Method::BlockTrack, block).await.expect("blocks");
+    }
     let placement = loop {
         assert!(Instant::now() < deadline, "there was no placement");
         if let Some(placement) = router.score(&score_request(SECRET, 1), deadline).await.placements.pop() {

@@ -154,7 +154,11 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
     create("a").await;
     let quotes = vec![until(1, |reply| !reply.offers.is_empty()).await.offers.remove(0).quote];
     client
-        .block_track(v1::BlockTrackRequest { track_id: "track-a".into(), reason: "dispute".into() })
+        .block_track(v1::BlockTrackRequest {
+            track_id: "track-a".into(),
+            reason: "dispute".into(),
+            owner: String::new(),
+        })
         .await
         .expect("blocks");
     let claim = v1::ClaimRequest { quotes, ..Default::default() };
@@ -167,7 +171,10 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
         .await;
         assert!(reply.offers.is_empty() && reply.scores.iter().all(|score| score.score == 0.0), "{reply:?}");
     }
-    client.unblock_track(v1::UnblockTrackRequest { track_id: "track-a".into() }).await.expect("unblocks");
+    client
+        .unblock_track(v1::UnblockTrackRequest { track_id: "track-a".into(), owner: String::new() })
+        .await
+        .expect("unblocks");
     for node in 0..NODES {
         until(node, |reply| !reply.offers.is_empty()).await;
     }

@@ -43,7 +43,11 @@ pub(crate) async fn measure(size: usize) -> anyhow::Result<Column> {
         };
         let before = try_join_all(clients.iter().map(last_offer)).await?;
         ensure!(before.iter().all(|last| *last > Some(WATCHED / 2)), "a node makes no offers: {before:?}");
-        let block = clients[round % clients.len()].block_track(BlockTrackRequest { track_id, reason: "test".into() });
+        let block = clients[round % clients.len()].block_track(BlockTrackRequest {
+            track_id,
+            reason: "test".into(),
+            owner: String::new(),
+        });
         let (blocked, after) = tokio::join!(block, try_join_all(clients.iter().map(last_offer)));
         blocked?;
         longest = after?.into_iter().flatten().fold(longest, Duration::max);

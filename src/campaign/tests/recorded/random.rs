@@ -5,9 +5,9 @@ use andante_campaign::{
     day::DAY_MS,
     proto::{
         Allowance, Author, Caller, Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete, FeedBatch,
-        FieldChange, Kind as OutcomeKind, Outcome, OwnerCommand, Recall, Restore, RestoreBegin, RestoreCampaigns,
-        RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State, Tick, Update, command::Kind,
-        feed_command::Action, owner_command, restore::Step,
+        Fence, FieldChange, Kind as OutcomeKind, Outcome, OwnerCommand, Recall, Restore, RestoreBegin,
+        RestoreCampaigns, RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State, Tick, Update,
+        command::Kind, feed_command::Action, owner_command, restore::Step,
     },
     token::{TRACK_MASK, campaign_key, track_key},
     traffic::HOUR_MS,
@@ -101,6 +101,7 @@ impl Draw {
                 50..57 if level >= 4 => self.reverse(),
                 57..62 if level >= 4 => self.feed(),
                 62 if level >= 4 => self.recall(),
+                99 if level >= 5 => drop(self.recorder.apply(Kind::Fence(Fence { stamp: self.recorder.now_ms }))),
                 _ => {
                     let settle = self.settle();
                     self.recorder.apply(Kind::Settle(settle));
@@ -216,7 +217,13 @@ impl Draw {
         let owners = if self.one_in(4) { vec![self.pick(&OWNERS).into()] } else { Vec::new() };
         let author = Some(Author { name: "editor".into(), token_id: 7, imports: self.one_in(3) });
         let change = FieldChange { field: "hold_ms".into(), before: "1".into(), after: "2".into(), before_hash: 3 };
-        let caller = self.since(4, Some(Caller { author, owners, changes: vec![change] }));
+        let mut caller = Caller { author, owners, changes: vec![change], ..Caller::default() };
+        if self.level >= 5 {
+            (caller.locks_pause, caller.spares_ledgers) = (caller.owners.is_empty(), !caller.owners.is_empty());
+            caller.owners_under_terms = caller.owners.clone();
+            caller.stamp = self.pick(&[None, None, None, Some(0), Some(self.recorder.now_ms)]);
+        }
+        let caller = self.since(4, Some(caller));
         let (asked_ms, hash) = (self.recorder.now_ms, self.pick(&[1, 1, 2]));
         let content = Content { hash, start_ms: 0, end_ms: asked_ms + self.pick(&[DAY_MS, DAY_MS + 50_000]), asked_ms };
         let kind = match command {

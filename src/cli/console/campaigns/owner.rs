@@ -1,6 +1,6 @@
 //! The list of owners, the page of one owner, and its statement as a file.
 
-use andante_api::v1::{CampaignOrder, GetReportRequest, ListCampaignsRequest, ReportDimension, ReportRow};
+use andante_api::v1::{CampaignOrder, GetReportRequest, ListCampaignsRequest, ReportDimension, ReportRow, Role};
 use andante_campaign::explain::Pace;
 use askama::Template;
 use axum::{
@@ -96,6 +96,7 @@ async fn aside(work: impl FnOnce() -> Response + Send + 'static) -> Answer {
 #[derive(Template)]
 #[template(path = "campaigns/owners.html")]
 struct Owners<'a> {
+    is_operator: bool,
     form: PeriodForm<'a>,
     missing: &'a [String],
     /// The days in words, and the owners.
@@ -124,6 +125,7 @@ pub(super) async fn show_all(visit: Visit) -> Answer {
             (days_of(report), Results::new("Owner", ReportDimension::Owner, &report.rows, unit, OWNERS_SHOWN))
         };
         let page = Owners {
+            is_operator: visit.may(Role::Operator),
             form: PeriodForm::new("/owners", &visit.query, refusal.as_ref()),
             missing: &missing,
             results: report.as_ref().map(results),
@@ -155,6 +157,12 @@ struct Owner<'a> {
     statement: Option<Statement>,
     rows: Option<Vec<Row>>,
     all_link: Option<String>,
+}
+
+impl Owner<'_> {
+    fn terms_link(&self) -> String {
+        link("/terms", &[("name", self.name)])
+    }
 }
 
 struct Statement {

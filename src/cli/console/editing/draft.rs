@@ -6,9 +6,12 @@
 use andante_api::{
     json::{token_from_text, token_to_text},
     settings::{Group, Kind, Presence, SETTINGS, Setting},
-    v1::{Campaign, CampaignSpec},
+    v1::{Campaign, CampaignSpec, OwnerTerms},
 };
-use andante_server::handlers::{Review, review_new, review_update, setting_changes};
+use andante_server::{
+    handlers::{Review, review_new, review_update, setting_changes},
+    owners::terms::complete,
+};
 use prost::Message as _;
 use tonic_types::FieldViolation;
 
@@ -52,6 +55,8 @@ pub(super) struct Context<'a> {
     pub(super) now_ms: u64,
     /// The time from which `now` and `+30d` count. It stays the same from the review to the call.
     pub(super) origin_ms: u64,
+    /// The terms that supply the visitor's defaults.
+    pub(super) terms: Option<OwnerTerms>,
 }
 
 impl Draft {
@@ -126,9 +131,11 @@ impl Draft {
         let touched = self.touched();
         let (given, mut errors) = self.parse(&touched, context);
         let paths: Vec<String> = touched.iter().map(|setting| setting.field.to_owned()).collect();
+        let old = current.and_then(|current| current.spec.as_ref());
+        let completed = context.terms.map_or_else(|| given.clone(), |terms| complete(&terms, &given, old));
         let review = match current {
-            Some(current) => review_update(current, &given, &paths, context.now_ms),
-            None => review_new(&given, context.now_ms),
+            Some(current) => review_update(current, &completed, &paths, context.now_ms),
+            None => review_new(&completed, context.now_ms),
         };
         match review {
             Ok(review) if errors.is_empty() => return Ok(Plan { given, touched, review }),
@@ -155,6 +162,8 @@ impl Draft {
         for setting in self.offered().filter(|setting| self.typed.get(setting.option).is_empty()) {
             if settings::is_required(setting, is_new) {
                 errors.add(setting.option, &format!("{}: this is required", setting.label));
+            } else if setting.field == "price_micros" && context.terms.is_some() {
+                // The terms supply it.
             } else if needs_money && (setting.group, setting.presence) == (Group::Money, Presence::Lasting) {
                 errors.add(setting.option, &format!("{}: this is required without a goal in plays", setting.label));
             }

@@ -140,7 +140,8 @@ async fn proceed(visit: &Visit, form: &Fields, draft: Draft, current: Option<&Ca
     }
     let (is_confirmed, now_ms) = (form.get("step") == "apply", visit.info.now_ms);
     let origin_ms = form.get("reviewed-at").parse().ok().filter(|_| is_confirmed).unwrap_or(now_ms);
-    let plan = match draft.plan(current, Context { currency: &visit.info.currency, now_ms, origin_ms }) {
+    let terms = terms_of(visit, draft.typed.get("owner")).await;
+    let plan = match draft.plan(current, Context { currency: &visit.info.currency, now_ms, origin_ms, terms }) {
         Ok(plan) => plan,
         Err(errors) => return refuse(visit, &draft, errors),
     };
@@ -178,6 +179,13 @@ async fn proceed(visit: &Visit, form: &Fields, draft: Draft, current: Option<&Ca
     let (spec, changes) = (&plan.review.spec, &plan.review.changes);
     let data = json!({"spec": spec, "changes": changes, "warnings": page.warnings, "command": page.command});
     Ok(visit.show(Section::Campaigns, &format!("Review: {}", page.place.title), &page, &data))
+}
+
+/// The terms that bind the visitor for an owner. If they cannot be read, the form supplies no defaults, and the API still
+/// enforces them.
+async fn terms_of(visit: &Visit, owner: &str) -> Option<v1::OwnerTerms> {
+    let owner = visit.info.owners.iter().find(|own| *own == owner)?;
+    crate::shared::terms::read(&visit.client, owner).await.ok()?.terms
 }
 
 /// Asks the cluster for what the settings alone do not show, such as a taken name or a budget below the spend.

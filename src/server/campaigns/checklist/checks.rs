@@ -22,8 +22,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_leader: bool,
     /// The current day, if the campaign has a daily cap or a time zone.
     pub(super) today: Option<Today>,
-    /// The blocks of the campaign's tracks.
-    pub(super) blocked: Vec<andante_api::v1::BlockedTrack>,
+    /// Whether blocks or a suspension stop the campaign.
+    pub(super) tracks_allowed: DeliveryCheck,
     /// Why the cluster cannot run the campaign.
     pub(super) trouble: Option<&'static str>,
     /// The actor's diagnosis, if the campaign is running and has had traffic lately.
@@ -90,7 +90,7 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
             "Raise the budget to deliver more.",
         ),
         of_daily_cap(facts),
-        of_blocked_tracks(facts),
+        facts.tracks_allowed.clone(),
         check(
             Condition::ClusterWorks,
             facts.trouble.is_some(),
@@ -131,11 +131,23 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
     Some(check(Condition::DailyCap, true, finding, &advice))
 }
 
-fn of_blocked_tracks(facts: &Facts) -> DeliveryCheck {
-    let (blocked, tracks) = (facts.blocked.len(), facts.campaign.spec.tracks.len());
-    let finding = facts.blocked.first().map_or("None of its tracks is blocked.".to_owned(), |first| {
+pub(super) fn of_blocked_tracks(
+    blocks: &[andante_api::v1::BlockedTrack],
+    tracks: usize,
+    is_suspended: bool,
+    is_operator: bool,
+) -> DeliveryCheck {
+    if is_suspended {
+        let finding = "Its owner is suspended.".to_owned();
+        return check(Condition::TracksAllowed, true, finding, "Ask the operator to reinstate the owner.");
+    }
+    let blocked = blocks.len();
+    let finding = blocks.first().map_or("None of its tracks is blocked.".to_owned(), |first| {
         let of_all = format!("{blocked} of {}", counted(tracks as u64, "track"));
         let verb = if blocked == 1 { "is" } else { "are" };
+        if first.owner.is_empty() && !is_operator {
+            return format!("{of_all} {verb} blocked. The operator has blocked {:?}.", first.track_id);
+        }
         format!("{of_all} {verb} blocked. The reason for {:?} is {:?}.", first.track_id, first.reason)
     });
     check(

@@ -485,6 +485,89 @@ pub struct MarketWeekWriter {
     #[prost(uint64, tag = "3")]
     pub last_hour: u64,
 }
+/// The value of a setting `owners/N`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OwnerRecords {
+    /// The records, sorted by name.
+    #[prost(message, repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<OwnerRecord>,
+}
+/// One owner.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OwnerRecord {
+    /// Its name in the normal form. The record without a name has the default terms.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its own terms, as an encoded `andante.v1.OwnerTerms`.
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub terms: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// Its credit limit, including the payments.
+    #[prost(uint64, optional, tag = "3")]
+    pub credit_limit_micros: ::core::option::Option<u64>,
+    /// The latest payments, oldest first.
+    #[prost(message, repeated, tag = "4")]
+    pub payments: ::prost::alloc::vec::Vec<Payment>,
+    /// The lowest stamp that the next reservation may have.
+    #[prost(uint64, tag = "5")]
+    pub stamp: u64,
+    /// The money of all reservations that were ever made. The sum wraps around.
+    #[prost(uint64, tag = "6")]
+    pub reserved_micros: u64,
+    /// The campaigns of all reservations that were ever made.
+    #[prost(uint64, tag = "7")]
+    pub reserved_campaigns: u64,
+    /// The latest count.
+    #[prost(message, optional, tag = "8")]
+    pub count: ::core::option::Option<OwnerCount>,
+}
+/// A payment that has raised a credit limit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Payment {
+    /// The hash of its reference.
+    #[prost(fixed64, tag = "1")]
+    pub reference: u64,
+    /// Its amount.
+    #[prost(uint64, tag = "2")]
+    pub micros: u64,
+}
+/// What the shards had of an owner after a fence.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerCount {
+    /// The fence. The count includes every write with a stamp up to this one that is ever applied.
+    #[prost(uint64, tag = "1")]
+    pub fence: u64,
+    /// The time by which campaigns were found to be over. 0 means that the count must be repeated before it is used.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+    /// The record's `reserved_micros` when the count began.
+    #[prost(uint64, tag = "3")]
+    pub reserved_micros: u64,
+    /// The record's `reserved_campaigns` when the count began.
+    #[prost(uint64, tag = "4")]
+    pub reserved_campaigns: u64,
+    /// The number of campaigns.
+    #[prost(uint64, tag = "5")]
+    pub campaigns: u64,
+    /// The money that they could still spend.
+    #[prost(uint64, tag = "6")]
+    pub unspent_micros: u64,
+    /// Unset if the owner had no credit limit.
+    #[prost(message, optional, tag = "7")]
+    pub spend: ::core::option::Option<OwnerSpend>,
+}
+/// What an owner has spent. Histories expire, so each count adds only the growth of the recent days.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerSpend {
+    /// The money that was billed and not credited since the owner got a credit limit.
+    #[prost(sint64, tag = "1")]
+    pub micros: i64,
+    /// The first of the recent days, counted from 1970.
+    #[prost(uint32, tag = "2")]
+    pub from_day: u32,
+    /// What the owner owed for the recent days.
+    #[prost(sint64, tag = "3")]
+    pub recent_micros: i64,
+}
 /// All settings, each within its limits. A change writes all of them. A new field therefore needs a
 /// feature level, so that no older node can drop it.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -135,7 +135,7 @@ impl Showcase {
             Twist::Blocked => {
                 for track_id in release.tracks() {
                     let reason = "the rights are disputed".into();
-                    self.client.block_track(v1::BlockTrackRequest { track_id, reason }).await?;
+                    self.client.block_track(v1::BlockTrackRequest { track_id, reason, owner: String::new() }).await?;
                 }
             }
             _ => {}

@@ -7,7 +7,7 @@ use crate::{commands::spec_args::SpecArgs, shared::campaign::file::tests::VALUE}
 
 /// 2027-01-15T08:00:00Z.
 const NOW_MS: u64 = 1_800_000_000_000;
-const CONTEXT: Context<'static> = Context { currency: "EUR", now_ms: NOW_MS, origin_ms: NOW_MS };
+const CONTEXT: Context<'static> = Context { currency: "EUR", now_ms: NOW_MS, origin_ms: NOW_MS, terms: None };
 const NEW: &str = "display-name=Spring+Single&owner=label&track=t1%0D%0At2&end=%2B30d&budget=500&price=0.02";
 
 /// A campaign whose values would not survive being shown to the minute or the cent.

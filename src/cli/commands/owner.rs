@@ -1,0 +1,249 @@
+//! `andante owner`.
+
+use std::process::ExitCode;
+
+use andante_api::v1::{self, Owner};
+use andante_client::Client;
+use andante_files::value::money_text;
+use clap::Subcommand;
+
+use crate::shared::{
+    connect::Common,
+    failure::Failure,
+    look::{self, counted, in_line},
+    output::Output,
+    terms::{self, TERMS, Term},
+    typed,
+};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show an owner's terms, its credit and what it has booked.
+    #[command(after_help = "Examples:
+  andante owner get northlight")]
+    Get(Named),
+    /// List the owners that have terms, a credit limit or a suspension, and show the default terms.
+    #[command(after_help = "Examples:
+  andante owner list")]
+    List {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Set the default terms or those of one owner, and list the campaigns that do not fit.
+    ///
+    /// Terms limit the access tokens that are bound to owners, and supply their defaults. A term that an owner does not
+    /// have is taken from the default terms, and otherwise has a standard value. Campaigns that do not fit keep running.
+    #[command(after_help = "Examples:
+  andante owner set-terms --default
+  andante owner set-terms northlight --set min-price=0.02 --set max-campaigns=2000")]
+    SetTerms(SetTerms),
+    /// Limit what an owner may book.
+    ///
+    /// The limit covers what the owner spends from now on and what its campaigns can still spend. It binds every
+    /// caller, and stops no campaign that is already booked.
+    #[command(after_help = "Examples:
+  andante owner set-credit northlight 5000.00
+  andante owner set-credit northlight none")]
+    SetCredit {
+        #[command(flatten)]
+        named: Named,
+        /// The limit, such as 5000.00, or `none`. It replaces the earlier limit together with its payments. Required.
+        #[arg(value_name = "AMOUNT", value_parser = limit)]
+        limit: Limit,
+    },
+    /// Record a payment, which raises the owner's credit limit.
+    #[command(after_help = "Examples:
+  andante owner pay northlight 1200.00 --reference invoice-2027-031")]
+    Pay {
+        #[command(flatten)]
+        named: Named,
+        /// The amount, such as 1200.00. Required.
+        #[arg(value_parser = typed::money)]
+        amount: u64,
+        /// What identifies the payment, such as an invoice number. A repeated command counts once. Required.
+        #[arg(long, value_parser = typed::text)]
+        reference: String,
+    },
+    /// Stop all campaigns of an owner, and keep its access tokens from creating and updating campaigns.
+    #[command(after_help = "Examples:
+  andante owner suspend northlight --reason \"invoice overdue\"")]
+    Suspend {
+        #[command(flatten)]
+        named: Named,
+        /// Why the owner is suspended. The owner cannot read it. Required.
+        #[arg(long, value_parser = typed::text)]
+        reason: String,
+    },
+    /// End the suspension of an owner.
+    #[command(after_help = "Examples:
+  andante owner reinstate northlight")]
+    Reinstate(Named),
+}
+
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// The owner, such as a record label. Required.
+    #[arg(value_parser = typed::filter)]
+    owner: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+struct SetTerms {
+    /// The owner, such as a record label. Required unless you give --default.
+    #[arg(value_parser = typed::filter, required_unless_present = "default")]
+    owner: Option<String>,
+    /// Set the default terms, which apply to all owners.
+    #[arg(long, conflicts_with = "owner")]
+    default: bool,
+    /// Set a term, such as min-price=0.02. Without a value, the term is inherited again. Repeat the option for several
+    /// terms. The output names all of them. By default, the terms keep their values.
+    #[arg(long, value_name = "TERM=VALUE", value_parser = assignment)]
+    set: Vec<(&'static Term, String)>,
+    /// Remove the owner's own terms, or with --default the default terms.
+    #[arg(long, conflicts_with = "set")]
+    remove: bool,
+    /// Only show the terms and the campaigns that would not fit.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// A credit limit in micros, if there is one.
+#[derive(Debug, Clone, Copy)]
+struct Limit(Option<u64>);
+
+fn limit(text: &str) -> Result<Limit, String> {
+    Ok(Limit(if text.trim().eq_ignore_ascii_case("none") { None } else { Some(typed::money(text)?) }))
+}
+
+fn assignment(text: &str) -> Result<(&'static Term, String), String> {
+    let (name, value) = text.split_once('=').ok_or("write a term and its value, such as min-price=0.02")?;
+    let names = || TERMS.iter().map(|term| term.name).collect::<Vec<_>>().join(", ");
+    let term = TERMS.iter().find(|term| term.name == name.trim().replace('_', "-"));
+    Ok((term.ok_or_else(|| format!("there is no term {name:?}. The terms are {}", names()))?, value.trim().to_owned()))
+}
+
+impl Args {
+    pub(crate) fn common(&self) -> &Common {
+        match &self.command {
+            Command::List { common } | Command::SetTerms(SetTerms { common, .. }) => common,
+            Command::Get(named)
+            | Command::Reinstate(named)
+            | Command::SetCredit { named, .. }
+            | Command::Pay { named, .. }
+            | Command::Suspend { named, .. } => &named.common,
+        }
+    }
+}
+
+pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let (client, output) = (args.common().client()?, Output::new(args.common().json));
+    match args.command {
+        Command::Get(Named { owner, .. }) => {
+            let got = client.get_owner(v1::GetOwnerRequest { owner, with_usage: true }).await?;
+            let owner = got.owner.clone().unwrap_or_default();
+            output.result(&got, |got| format!("{}\n{}", facts(&owner, got.usage), terms_table(&owner)))?;
+        }
+        Command::List { .. } => output.result(&client.list_owners(v1::ListOwnersRequest {}).await?, list)?,
+        Command::SetTerms(args) => set_terms(&client, args, output).await?,
+        Command::SetCredit { named: Named { owner, .. }, limit: Limit(credit_limit_micros) } => {
+            let set = client.set_credit_limit(v1::SetCreditLimitRequest { owner, credit_limit_micros }).await?;
+            output.result(&set, |set| summary(set.owner.as_ref()))?;
+        }
+        Command::Pay { named: Named { owner, .. }, amount, reference } => {
+            let paid =
+                client.record_payment(v1::RecordPaymentRequest { owner, amount_micros: amount, reference }).await?;
+            if paid.repeated {
+                output.note("this payment was already recorded, so nothing was changed");
+            }
+            output.result(&paid, |paid| summary(paid.owner.as_ref()))?;
+        }
+        Command::Suspend { named: Named { owner, .. }, reason } => {
+            let page = v1::ListCampaignsRequest { owner: owner.clone(), page_size: 1, ..Default::default() };
+            let set = client.set_suspension(v1::SetSuspensionRequest { owner, suspended: true, reason }).await?;
+            output.result(&set, |set| summary(set.owner.as_ref()))?;
+            if client.list_campaigns(page).await.is_ok_and(|page| page.campaigns.is_empty()) {
+                output.note("warning: this owner has no campaigns. Check its name");
+            }
+        }
+        Command::Reinstate(Named { owner, .. }) => {
+            let set = client.set_suspension(v1::SetSuspensionRequest { owner, ..Default::default() }).await?;
+            output.result(&set, |set| summary(set.owner.as_ref()))?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::Result<()> {
+    let owner = args.owner.unwrap_or_default();
+    let mut own = terms::read(client, &owner).await?.own_terms.unwrap_or_default();
+    for (term, value) in &args.set {
+        (term.read)(&mut own, value).map_err(|why| Failure::usage(format!("{}: {why}", term.name)))?;
+    }
+    let request = v1::SetTermsRequest { owner, terms: (!args.remove).then_some(own), dry_run: args.dry_run };
+    let set = client.set_terms(request).await.map_err(|error| {
+        let failure = Failure::from(error);
+        let named = |(path, why): &(String, String)| Some((terms::of_path(path)?.name.to_owned(), why.clone()));
+        let violations: Vec<_> = failure.violations().iter().filter_map(named).collect();
+        if violations.is_empty() { failure } else { Failure::invalid(violations) }
+    })?;
+    output.result(&set, |set| {
+        let mut lines = vec![terms_table(&set.owner.clone().unwrap_or_default())];
+        if set.misfit_count > 0 {
+            let (count, listed) = (counted(set.misfit_count, "campaign"), set.misfits.len());
+            let part = if listed as u64 == set.misfit_count {
+                String::new()
+            } else {
+                format!(", of which the first {listed}")
+            };
+            lines.push(format!("outside these terms, but not stopped: {count}{part}"));
+        }
+        lines.extend(set.misfits.iter().map(|one| format!("  {}: {}", one.name, terms::misfit(one))));
+        lines.join("\n")
+    })?;
+    if args.dry_run {
+        output.note("this was a dry run, so nothing was changed");
+    }
+    Ok(())
+}
+
+fn summary(owner: Option<&Owner>) -> String {
+    owner.map_or_else(String::new, |owner| facts(owner, None))
+}
+
+fn facts(owner: &Owner, usage: Option<v1::OwnerUsage>) -> String {
+    let facts = [("owner", owner.name.clone())].into_iter().chain(terms::facts(owner, usage));
+    facts.map(|(title, value)| format!("{title:<14}{}", in_line(&value))).collect::<Vec<_>>().join("\n")
+}
+
+fn terms_table(owner: &Owner) -> String {
+    let Some(in_force) = owner.terms else {
+        return "no terms are set, so tokens that are bound to owners choose all settings".to_owned();
+    };
+    let (mut table, own) = (look::table(["term", "value", "source"]), owner.own_terms.unwrap_or_default());
+    for term in TERMS {
+        let inherited = if owner.name.is_empty() { "standard" } else { "default" };
+        let source = if (term.text)(&own).is_some() { "set" } else { inherited };
+        table.add_row([term.name, &(term.text)(&in_force).unwrap_or_default(), source]);
+    }
+    table.to_string()
+}
+
+fn list(listed: &v1::ListOwnersResponse) -> String {
+    let mut table = look::table(["owner", "terms", "credit limit", "state"]);
+    for owner in &listed.owners {
+        let terms = owner.own_terms.map(|_| "own").or(owner.terms.map(|_| "default")).unwrap_or("none");
+        let limit = owner.credit_limit_micros.map_or("none".into(), money_text);
+        table.add_row([&*in_line(&owner.name), terms, &limit, if owner.suspended { "suspended" } else { "active" }]);
+    }
+    format!("{table}\ndefault terms:\n{}", terms_table(&listed.defaults.clone().unwrap_or_default()))
+}

@@ -1,0 +1,212 @@
+//! Admits the campaigns of one call to their owners' terms, credit and quota. Every path that creates or updates a
+//! campaign goes through [`Admission`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use andante_api::v1::{CampaignSpec, OwnerTerms};
+use andante_campaign::proto::{Caller, Campaign, Refusal, Spec};
+use andante_cluster::host::SettingError;
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
+
+use super::{call::Api, campaign::check_owner, error::ApiError, spec::to_wire};
+use crate::{
+    campaigns::WriteError,
+    owners::{
+        self, DEFAULTS, RecordError,
+        credit::{Booking, Shortage, Usage},
+        terms,
+    },
+    records::{OwnerCount, OwnerRecord},
+};
+
+/// The attempts to reserve for one write. A count or a fence takes one each.
+const TRIES: u32 = 6;
+/// Clients may retry after this time if the credit could not be checked.
+const RETRY_AFTER_MS: u64 = 200;
+
+pub(super) struct Admission<'a> {
+    api: &'a Api,
+    caller: &'a Caller,
+    /// The owners that this call has counted. An import does not count again for each campaign that does not fit.
+    counted: Mutex<BTreeSet<String>>,
+    /// What each owner would have booked after the campaigns that a dry run has seen.
+    foreseen: tokio::sync::Mutex<BTreeMap<String, Usage>>,
+}
+
+/// Why a step before the write has failed.
+enum Unreserved {
+    Short(Shortage),
+    Failed(WriteError),
+}
+
+impl From<SettingError> for Unreserved {
+    fn from(error: SettingError) -> Self {
+        Self::Failed(unchecked(error))
+    }
+}
+
+impl From<RecordError> for Unreserved {
+    fn from(error: RecordError) -> Self {
+        match error {
+            RecordError::Setting(error) => error.into(),
+            other => Self::Failed(WriteError::Limited { reason: other.to_string() }),
+        }
+    }
+}
+
+impl From<Unreserved> for WriteError {
+    fn from(error: Unreserved) -> Self {
+        match error {
+            Unreserved::Short(Shortage::Exceeds(reason)) => WriteError::Limited { reason },
+            Unreserved::Short(Shortage::Uncounted) => unchecked("it has not been counted yet"),
+            Unreserved::Failed(error) => error,
+        }
+    }
+}
+
+/// The campaign is surely unchanged, even if the result of a reservation is unknown.
+fn unchecked(why: impl std::fmt::Display) -> WriteError {
+    let reason = format!("the owner's credit could not be checked: {why}");
+    WriteError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn new(api: &'a Api, caller: &'a Caller) -> Self {
+        Self { api, caller, counted: Mutex::default(), foreseen: Default::default() }
+    }
+
+    /// The terms that bind the caller for this owner.
+    pub(super) fn terms(&self, owner: &str) -> Option<OwnerTerms> {
+        if self.caller.owners.is_empty() { None } else { terms_of(self.api, &record(self.api, owner)) }
+    }
+
+    /// Brings the owner's name into its normal form, and fills in the defaults of the token and of the terms.
+    pub(super) fn complete(&self, given: &CampaignSpec, old: Option<&Spec>) -> CampaignSpec {
+        let name = owners::normal(&given.owner);
+        let mut bound = self.caller.owners.iter().map(|owner| owners::normal(owner));
+        let owner = match old {
+            // A name that an earlier release has stored in another form stays, or the campaign would change its owner.
+            Some(old) if owners::normal(&old.owner) == name => old.owner.clone(),
+            _ if name.is_empty() => {
+                bound.next().filter(|only| bound.all(|other| other == *only)).unwrap_or(name).into()
+            }
+            _ => name.into(),
+        };
+        let given = CampaignSpec { owner, ..given.clone() };
+        let owner = old.map_or(&given.owner, |old| &old.owner);
+        match self.caller.covers(owner).then(|| self.terms(owner)).flatten() {
+            Some(terms) => terms::complete(&terms, &given, old.map(to_wire).as_ref()),
+            None => given,
+        }
+    }
+
+    /// Checks valid settings against the token's owners, their suspensions and their terms.
+    pub(super) fn check(&self, old: Option<&Spec>, new: &Spec) -> Result<(), ApiError> {
+        check_owner("spec.owner", &new.owner, self.caller)?;
+        if self.caller.owners.is_empty() {
+            return Ok(());
+        }
+        let former = old.map(|old| &old.owner).filter(|former| **former != new.owner);
+        for owner in former.into_iter().chain([&new.owner]) {
+            if self.api.node.campaigns().blocked().is_suspended(owner) {
+                let reason = format!("the owner {owner:?} is suspended. Ask the operator");
+                return Err(WriteError::Limited { reason }.into());
+            }
+            let Some(terms) = self.terms(owner) else { continue };
+            let violations = terms::violations(&terms, &to_wire(new), old.map(to_wire).as_ref());
+            if !violations.is_empty() {
+                return Err(ApiError::Invalid(violations));
+            }
+        }
+        Ok(())
+    }
+
+    /// The booking of a write, if a credit limit or a quota applies to it.
+    pub(super) fn booking<'b>(&self, old: Option<&'b Campaign>, new: &'b Spec) -> Option<Booking<'b>> {
+        let booking = Booking { old, new, quota: self.terms(&new.owner).map_or(0, |terms| terms.max_campaigns()) };
+        booking.is_limited(&record(self.api, &new.owner)).then_some(booking)
+    }
+
+    /// Reserves what a write books, and then makes the write with the stamp of that reservation.
+    pub(super) async fn book<T, F: Future<Output = Result<T, WriteError>>>(
+        &self,
+        booking: Option<Booking<'_>>,
+        deadline: Instant,
+        write: impl Fn(Option<u64>) -> F,
+    ) -> Result<T, WriteError> {
+        let Some(booking) = booking else { return write(None).await };
+        let (node, owner) = (&self.api.node, &*owners::normal(&booking.new.owner));
+        let turn = timeout_at(deadline, self.api.bookings[owners::part_of(owner)].lock()).await;
+        let _turn = turn.map_err(|_| unchecked("too many other writes are waiting"))?;
+        let mut was_fenced = false;
+        for _ in 0..TRIES {
+            let reserve =
+                |record: &mut OwnerRecord| booking.reserve(record, node.verified_ms()).map_err(Unreserved::Short);
+            match Box::pin(owners::change(node.host(), owner, deadline, reserve)).await {
+                Ok(stamp) => match write(Some(stamp)).await {
+                    Err(WriteError::Refused { refusal: Refusal::Fenced, .. }) if was_fenced => {}
+                    // A new stamp usually passes. Otherwise a count learns how high the fences are.
+                    Err(WriteError::Refused { refusal: Refusal::Fenced, .. }) => {
+                        was_fenced = true;
+                        self.counted.lock().remove(owner);
+                        continue;
+                    }
+                    written => return written,
+                },
+                Err(Unreserved::Short(Shortage::Uncounted)) => {}
+                Err(Unreserved::Short(_)) if !self.counted.lock().contains(owner) => {}
+                Err(error) => return Err(error.into()),
+            }
+            Box::pin(recount(self.api, owner, deadline)).await?;
+            self.counted.lock().insert(owner.to_owned());
+        }
+        Err(unchecked("other writes kept interfering"))
+    }
+
+    /// Tells whether a booking would fit after those that this call has foreseen before. It changes nothing.
+    pub(super) async fn foresee(&self, booking: Option<Booking<'_>>, deadline: Instant) -> Result<(), ApiError> {
+        let Some(booking) = booking else { return Ok(()) };
+        let (record, now_ms) = (record(self.api, &booking.new.owner), self.api.node.verified_ms());
+        let mut foreseen = self.foreseen.lock().await;
+        let booked = match foreseen.get(&record.name) {
+            Some(booked) => *booked,
+            None => Box::pin(usage(self.api, &record, deadline)).await?,
+        };
+        let after = booking.add(&record, booked, booking.increase(now_ms, now_ms));
+        foreseen.insert(record.name, *after.as_ref().unwrap_or(&booked));
+        after.map(drop).map_err(|reason| WriteError::Limited { reason }.into())
+    }
+}
+
+/// An owner's record as this node knows it.
+pub(super) fn record(api: &Api, owner: &str) -> OwnerRecord {
+    owners::record(&api.node.host().directory().borrow(), owner)
+}
+
+/// The terms in force for an owner.
+pub(super) fn terms_of(api: &Api, owner: &OwnerRecord) -> Option<OwnerTerms> {
+    terms::in_force(owner.own_terms(), record(api, DEFAULTS).own_terms(), api.node.cluster_settings().late_window_ms)
+}
+
+/// What an owner has booked in the shards, without the writes that are under way.
+pub(super) async fn usage(api: &Api, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
+    let _permit = api.admit_report("")?;
+    let count = OwnerCount { at_ms: api.node.verified_ms(), ..OwnerCount::default() };
+    Ok(api.node.campaigns().count(record, count, deadline).await?.usage())
+}
+
+/// Counts what an owner has booked, and returns the rest of its reservations.
+pub(super) async fn recount(api: &Api, owner: &str, deadline: Instant) -> Result<(), WriteError> {
+    let (host, campaigns) = (api.node.host(), api.node.campaigns());
+    let begin =
+        |record: &mut OwnerRecord| Ok::<_, Unreserved>((record.begin_count(api.node.verified_ms()), record.clone()));
+    let (count, record) = owners::change(host, owner, deadline, begin).await?;
+    let shard_fence = campaigns.raise_fences(count.fence, deadline).await.map_err(unchecked)?;
+    let count = campaigns.count(&record, count, deadline).await.map_err(unchecked)?;
+    let finish = |record: &mut OwnerRecord| {
+        record.finish_count(count, shard_fence);
+        Ok::<_, Unreserved>(())
+    };
+    Ok(owners::change(host, owner, deadline, finish).await?)
+}

@@ -1,0 +1,291 @@
+//! `OwnerService`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use andante_api::v1::{self, BlockedTrack, CampaignPhase};
+use andante_campaign::{
+    limits::{MICROS_MAX, OWNER_BYTES_MAX},
+    spec::is_text,
+};
+use prost::Message as _;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    access::{book_caller, caller},
+    admission::{self, record, terms_of},
+    blocked::{check_reason, read_directory, refusal},
+    call::Api,
+    campaign::check_owner,
+    error::ApiError,
+    spec::to_wire,
+};
+use crate::{
+    blocked::{BlockError, SUSPENSION, suspensions_of},
+    campaigns::{CampaignView, WriteError},
+    feature,
+    owners::{self, DEFAULTS, RecordError, terms},
+    records::{OwnerRecord, Payment},
+    rpc::Method,
+    words,
+};
+
+/// The campaigns that a response lists as not fitting. The others are only counted.
+const MISFITS_LISTED: usize = 1_000;
+/// The payments of an owner that are recognised when they are repeated.
+const PAYMENTS_REMEMBERED: usize = 16;
+
+pub(crate) struct OwnerHandler(pub(crate) Arc<Api>);
+
+#[tonic::async_trait]
+impl v1::owner_service_server::OwnerService for OwnerHandler {
+    async fn get_owner(&self, request: Request<v1::GetOwnerRequest>) -> Result<Response<v1::GetOwnerResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::GetOwner, &metadata, "", |deadline| async move {
+            let (name, caller) = (name(&request.owner)?, book_caller(&extensions));
+            check_owner("owner", &name, &caller)?;
+            begin(api, deadline).await?;
+            let mut owner = shown(api, &name);
+            if !caller.owners.is_empty() {
+                owner.suspension_reason.clear();
+            }
+            let mut response = v1::GetOwnerResponse { owner: Some(owner), usage: None };
+            if request.with_usage {
+                let usage = admission::usage(api, &record(api, &name), deadline).await?;
+                response.usage = Some(v1::OwnerUsage { campaigns: usage.campaigns, booked_micros: usage.micros });
+            }
+            Ok(response)
+        })
+        .await
+    }
+
+    async fn list_owners(
+        &self,
+        request: Request<v1::ListOwnersRequest>,
+    ) -> Result<Response<v1::ListOwnersResponse>, Status> {
+        let api = &*self.0;
+        api.answer(Method::ListOwners, request.metadata(), "", |deadline| async move {
+            begin(api, deadline).await?;
+            let directory = api.node.host().directory().borrow().clone();
+            let is_set = |record: &OwnerRecord| record.terms.is_some() || record.credit_limit_micros.is_some();
+            let names = owners::records(&directory).filter(is_set).map(|record| record.name);
+            let mut names: BTreeSet<String> =
+                names.chain(suspensions_of(&directory).into_iter().map(|block| block.owner)).collect();
+            names.remove(DEFAULTS);
+            let mut owners = Vec::new();
+            for name in names {
+                owners.push(shown(api, &name));
+                tokio::task::yield_now().await;
+            }
+            Ok(v1::ListOwnersResponse { defaults: Some(shown(api, DEFAULTS)), owners })
+        })
+        .await
+    }
+
+    async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Result<Response<v1::SetTermsResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::SetTerms, &metadata, "", |deadline| async move {
+            let name = if request.owner == DEFAULTS { String::new() } else { name(&request.owner)? };
+            begin(api, deadline).await?;
+            let response = review_terms(api, &name, request.terms, deadline).await?;
+            if !request.dry_run {
+                let set = |record: &mut OwnerRecord| {
+                    record.terms = request.terms.map(|terms| terms.encode_to_vec());
+                    Ok::<_, ApiError>(())
+                };
+                owners::change(api.node.host(), &name, deadline, set).await?;
+                tracing::info!(owner = name, terms = ?request.terms, by = caller(&extensions), "terms set");
+            }
+            Ok(response)
+        })
+        .await
+    }
+
+    async fn set_credit_limit(
+        &self,
+        request: Request<v1::SetCreditLimitRequest>,
+    ) -> Result<Response<v1::SetCreditLimitResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::SetCreditLimit, &metadata, "", |deadline| async move {
+            let (name, limit_micros) = (name(&request.owner)?, request.credit_limit_micros);
+            if limit_micros > Some(MICROS_MAX) {
+                let rule = format!("must be at most {}", words::amount(MICROS_MAX));
+                return Err(ApiError::invalid("credit_limit_micros", rule));
+            }
+            begin(api, deadline).await?;
+            let set = |record: &mut OwnerRecord| {
+                if record.credit_limit_micros.is_some() != limit_micros.is_some() {
+                    record.count = None;
+                }
+                record.credit_limit_micros = limit_micros;
+                Ok::<_, ApiError>(())
+            };
+            owners::change(api.node.host(), &name, deadline, set).await?;
+            tracing::info!(owner = name, limit_micros, by = caller(&extensions), "credit limit set");
+            if limit_micros.is_some() {
+                // Spend counts from the first count on. The limit is set, so a failure must not say that nothing changed.
+                admission::recount(api, &name, deadline).await.map_err(|_| WriteError::Unknown)?;
+            }
+            Ok(v1::SetCreditLimitResponse { owner: Some(shown(api, &name)) })
+        })
+        .await
+    }
+
+    async fn record_payment(
+        &self,
+        request: Request<v1::RecordPaymentRequest>,
+    ) -> Result<Response<v1::RecordPaymentResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::RecordPayment, &metadata, "", |deadline| async move {
+            let (name, reference, micros) = (name(&request.owner)?, &request.reference, request.amount_micros);
+            check_reason("reference", reference)?;
+            begin(api, deadline).await?;
+            let payment = Payment { reference: xxh3_64(reference.as_bytes()), micros };
+            let repeated = owners::change(api.node.host(), &name, deadline, |record| pay(record, payment)).await?;
+            tracing::info!(owner = name, reference, micros, repeated, by = caller(&extensions), "payment recorded");
+            Ok(v1::RecordPaymentResponse { owner: Some(shown(api, &name)), repeated })
+        })
+        .await
+    }
+
+    async fn set_suspension(
+        &self,
+        request: Request<v1::SetSuspensionRequest>,
+    ) -> Result<Response<v1::SetSuspensionResponse>, Status> {
+        let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
+        api.answer(Method::SetSuspension, &metadata, "", |deadline| async move {
+            let (name, v1::SetSuspensionRequest { suspended, reason, .. }) = (name(&request.owner)?, request);
+            begin(api, deadline).await?;
+            let (blocked, author) = (api.node.campaigns().blocked(), book_caller(&extensions).author);
+            let changed = if suspended {
+                check_reason("reason", &reason)?;
+                let (author, blocked_ms) = (author.unwrap_or_default().name, api.node.agreed_ms());
+                let block =
+                    BlockedTrack { track_id: SUSPENSION.into(), reason, author, blocked_ms, owner: name.clone() };
+                blocked.block(&[block], deadline).await
+            } else {
+                blocked.unblock(&name, SUSPENSION, deadline).await.map(drop)
+            };
+            match changed {
+                Ok(()) | Err(BlockError::NotBlocked) => {}
+                Err(error) => return Err(refusal(error, SUSPENSION)),
+            }
+            tracing::info!(owner = name, suspended, by = caller(&extensions), "suspension set");
+            Ok(v1::SetSuspensionResponse { owner: Some(shown(api, &name)) })
+        })
+        .await
+    }
+}
+
+impl From<RecordError> for ApiError {
+    fn from(error: RecordError) -> Self {
+        match error {
+            RecordError::Full => ApiError::TooMany(error.to_string()),
+            RecordError::Damaged => ApiError::Internal,
+            RecordError::Setting(error) => error.into(),
+        }
+    }
+}
+
+/// The normal form of the name in a request's field `owner`.
+pub(super) fn name(given: &str) -> Result<String, ApiError> {
+    let rule =
+        || ApiError::invalid("owner", format!("must have 1 to {OWNER_BYTES_MAX} bytes and no control characters"));
+    Some(owners::normal(given).into_owned()).filter(|name| is_text(name, OWNER_BYTES_MAX)).ok_or_else(rule)
+}
+
+/// Checks the feature level, and brings this node's copy of the directory up to date.
+async fn begin(api: &Api, deadline: Instant) -> Result<(), ApiError> {
+    api.require_level(feature::OWNER_TERMS, "the terms and the credit of owners")?;
+    read_directory(api, deadline).await
+}
+
+fn shown(api: &Api, name: &str) -> v1::Owner {
+    let (record, suspension) = (record(api, name), api.node.campaigns().blocked().suspension(name));
+    v1::Owner {
+        terms: terms_of(api, &record),
+        own_terms: record.own_terms(),
+        credit_limit_micros: record.credit_limit_micros,
+        suspended: suspension.is_some(),
+        suspension_reason: suspension.unwrap_or_default().reason,
+        name: record.name,
+    }
+}
+
+/// Checks the `new` terms of an owner or the new default terms, and finds the campaigns that would not fit them.
+async fn review_terms(
+    api: &Api,
+    name: &str,
+    new: Option<v1::OwnerTerms>,
+    deadline: Instant,
+) -> Result<v1::SetTermsResponse, ApiError> {
+    let (directory, window_ms) =
+        (api.node.host().directory().borrow().clone(), api.node.cluster_settings().late_window_ms);
+    let mut own: BTreeMap<String, Option<v1::OwnerTerms>> =
+        owners::records(&directory).map(|record| (record.name.clone(), record.own_terms())).collect();
+    own.insert(name.to_owned(), new);
+    let own_terms = |owner: &str| own.get(&*owners::normal(owner)).copied().flatten();
+    let in_force = |owner: &str| terms::in_force(own_terms(owner), own_terms(DEFAULTS), window_ms);
+    // New default terms must also suit every owner that inherits a part of them.
+    for owner in own.keys().filter(|owner| name == DEFAULTS || *owner == name) {
+        let mut faults = in_force(owner).as_ref().map(terms::faults).unwrap_or_default();
+        if owner != name {
+            faults.iter_mut().for_each(|fault| fault.description += &format!(", in the terms of {owner:?}"));
+        }
+        if !faults.is_empty() {
+            return Err(ApiError::Invalid(faults));
+        }
+    }
+    let concerned: BTreeSet<String> = match name {
+        DEFAULTS => api.node.access().list().iter().flat_map(|token| token.owners.clone()).collect(),
+        name => [name.to_owned()].into(),
+    };
+    let owner = Some(v1::Owner { terms: in_force(name), own_terms: new, ..shown(api, name) });
+    let (mut response, now_ms) = (v1::SetTermsResponse { owner, ..Default::default() }, api.node.agreed_ms());
+    let visit = |view: &CampaignView| {
+        use CampaignPhase::{Deleting, Ended, Finished};
+        let spec = view.campaign.spec.as_ref().filter(|_| !matches!(view.phase(now_ms), Finished | Ended | Deleting));
+        let Some((spec, terms)) = spec.and_then(|spec| Some((spec, in_force(&spec.owner)?))) else { return };
+        let violations = terms::violations(&terms, &to_wire(spec), None).into_iter();
+        let violations: Vec<_> =
+            violations.map(|one| v1::InvalidField { field: one.field, description: one.description }).collect();
+        response.misfit_count += u64::from(!violations.is_empty());
+        if !violations.is_empty() && response.misfits.len() < MISFITS_LISTED {
+            response.misfits.push(v1::MisfitCampaign {
+                name: spec.name.clone(),
+                owner: spec.owner.clone(),
+                violations,
+            });
+        }
+    };
+    api.node.campaigns().for_each_of(concerned.into_iter().collect(), deadline, visit).await?;
+    Ok(response)
+}
+
+/// Raises the credit limit by a payment. Returns whether the payment had been recorded before.
+fn pay(record: &mut OwnerRecord, payment: Payment) -> Result<bool, ApiError> {
+    match record.payments.iter().find(|earlier| earlier.reference == payment.reference) {
+        Some(earlier) if *earlier == payment => return Ok(true),
+        Some(earlier) => {
+            let why = format!("belongs to an earlier payment of {}", words::amount(earlier.micros));
+            return Err(ApiError::invalid("reference", why));
+        }
+        None => {}
+    }
+    let no_limit =
+        || ApiError::invalid("owner", "has no credit limit. Set one first, such as 0 for payment in advance");
+    let limit_micros = record.credit_limit_micros.ok_or_else(no_limit)?;
+    let most_micros = MICROS_MAX.saturating_sub(limit_micros);
+    if !(1..=most_micros).contains(&payment.micros) {
+        let rule = format!("must be above 0 and at most {}", words::amount(most_micros));
+        return Err(ApiError::invalid("amount_micros", rule));
+    }
+    record.credit_limit_micros = Some(limit_micros + payment.micros);
+    record.payments.push(payment);
+    record.payments.drain(..record.payments.len().saturating_sub(PAYMENTS_REMEMBERED));
+    Ok(false)
+}

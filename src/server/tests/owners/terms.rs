@@ -1,0 +1,246 @@
+//! Terms, credit, suspensions and a label's own blocks, through the API.
+
+use andante_api::{
+    reason,
+    v1::{self, CampaignSpec, DecisionReason, OwnerTerms, Role},
+};
+use andante_client::{Client, ClientConfig};
+use andante_server::rpc::Method;
+use andante_testkit::{
+    served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
+    trio::{Trio, streamed},
+};
+use futures::future::join_all;
+use prost_types::FieldMask;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use super::{Caller, SECRET};
+
+const UNIT: u64 = 1_000_000;
+
+/// A campaign of which only the track, the budget and the end are given.
+fn bare(name: &str, budget: u64) -> CampaignSpec {
+    CampaignSpec { owner: String::new(), price_micros: 0, hold_ms: 0, budget_micros: budget * UNIT, ..spec(name) }
+}
+
+fn is_limited<T>(result: Result<T, Status>) -> bool {
+    result.is_err_and(|status| why::<()>(Err(status)) == (Code::FailedPrecondition, reason::OWNER_LIMIT.into()))
+}
+
+async fn guarded() -> Served {
+    Served::start_as(Setup { auth: true, ..Setup::default() }).await
+}
+
+impl Caller<'_> {
+    async fn try_create(&self, spec: CampaignSpec) -> Result<v1::CreateCampaignResponse, Status> {
+        let request = v1::CreateCampaignRequest { request_id: spec.name.clone(), spec: Some(spec) };
+        self.call(Method::CreateCampaign, request).await
+    }
+
+    async fn update(&self, field: &str, spec: CampaignSpec) -> Result<(), Status> {
+        let update_mask = Some(FieldMask { paths: vec![field.into()] });
+        let request = v1::UpdateCampaignRequest { spec: Some(spec), update_mask, ..Default::default() };
+        self.call(Method::UpdateCampaign, request).await
+    }
+
+    /// Pauses, resumes, ends or deletes. The four requests have the same fields.
+    async fn set_state(&self, method: Method, name: &str) -> Result<(), Status> {
+        self.call(method, v1::PauseCampaignRequest { name: name.into(), ..Default::default() }).await
+    }
+
+    /// Checks and imports a campaign, and returns the code of its failure, which both must agree on.
+    async fn import(&self, spec: CampaignSpec) -> Option<String> {
+        let record = v1::ImportCampaignsRequest { spec: Some(spec), update: true, ..Default::default() };
+        let check = v1::CheckImportRequest { campaigns: vec![record.clone()] };
+        let checked: v1::CheckImportResponse = self.call(Method::CheckImport, check).await.expect("checks");
+        let mut imported: v1::ImportCampaignsResponse =
+            self.call(Method::ImportCampaigns, record).await.expect("imports");
+        assert_eq!(checked.result.as_ref(), Some(&imported));
+        imported.failures.pop().map(|failure| failure.code)
+    }
+
+    async fn set_terms(&self, owner: &str, terms: OwnerTerms) -> v1::SetTermsResponse {
+        let request = v1::SetTermsRequest { owner: owner.into(), terms: Some(terms), dry_run: false };
+        self.call(Method::SetTerms, request).await.expect("sets")
+    }
+
+    async fn warnings_of_a_new_token(&self) -> String {
+        let (roles, owners) = (vec![Role::Campaign.into()], vec!["label".into()]);
+        let request = v1::CreateTokenRequest { name: "other".into(), roles, owners, ttl_ms: 0 };
+        self.call::<_, v1::CreateTokenResponse>(Method::CreateToken, request).await.expect("creates").warnings.concat()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_defaults() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    assert!(operator.warnings_of_a_new_token().await.contains("andante owner set-terms --default"));
+    let cheap = CampaignSpec { price_micros: 1, ..bare("cheap", 9) };
+    label.create(cheap.clone()).await;
+    let early = CampaignSpec { name: "early".into(), ..cheap.clone() };
+    label.try_create(early.clone()).await.expect("there are no terms");
+    operator.set_state(Method::PauseCampaign, "early").await.expect("pauses");
+    label.set_state(Method::ResumeCampaign, "early").await.expect("there are no terms");
+
+    let misfits = operator.set_terms("", OwnerTerms::default()).await.misfits;
+    assert_eq!(misfits.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["cheap", "early"]);
+    assert_eq!(operator.warnings_of_a_new_token().await, "");
+    label.try_create(early).await.expect("a retry is still recognised");
+    let new = CampaignSpec { name: "new".into(), ..cheap.clone() };
+    assert_eq!(fields(label.try_create(new.clone()).await), ["spec.price_micros"]);
+    assert_eq!(label.import(new.clone()).await.as_deref(), Some(reason::INVALID_REQUEST));
+    assert_eq!(fields(label.update("budget_micros", bare("cheap", 10)).await), ["spec.price_micros"]);
+    label.update("budget_micros", bare("cheap", 8)).await.expect("a cut is allowed");
+    operator.create(CampaignSpec { owner: "label".into(), ..new }).await;
+
+    let own = OwnerTerms { min_price_micros: Some(30_000), hold_ms: Some(600_000), ..OwnerTerms::default() };
+    assert_eq!(operator.set_terms("label", own).await.misfit_count, 3);
+    let stored = label.try_create(bare("a", 9)).await.expect("creates").campaign.and_then(|one| one.spec).expect("has");
+    assert_eq!((&*stored.owner, stored.price_micros, stored.hold_ms), ("label", 30_000, 600_000));
+    for _ in 0..2 {
+        assert_eq!(label.import(bare("b", 9)).await, None);
+    }
+    let unbilled = CampaignSpec { min_stream_ms: 590_000, ..bare("a", 9) };
+    assert_eq!(fields(label.update("min_stream_ms", unbilled.clone()).await), ["spec.min_stream_ms"]);
+    assert_eq!(label.import(unbilled).await.as_deref(), Some(reason::INVALID_REQUEST));
+    operator.set_state(Method::PauseCampaign, "a").await.expect("pauses");
+    assert_eq!(why(label.set_state(Method::ResumeCampaign, "a").await).1, reason::WRONG_STATE);
+
+    operator.set_terms("label", OwnerTerms { max_campaigns: Some(6), ..own }).await;
+    let last = bare("c", 9);
+    label.try_create(last.clone()).await.expect("is the sixth");
+    label.try_create(last).await.expect("a retry needs no room");
+    label.set_state(Method::EndCampaign, "c").await.expect("ends");
+    assert!(is_limited(label.try_create(bare("d", 9)).await));
+    assert_eq!(label.import(bare("d", 9)).await.as_deref(), Some(reason::OWNER_LIMIT));
+    label.set_state(Method::DeleteCampaign, "c").await.expect("deletes");
+    assert_eq!(label.import(bare("d", 9)).await, None);
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
+    let served = guarded().await;
+    let (operator, router, deadline) = (Caller::operator(&served), served.node.router(), Instant::now() + TIMEOUT);
+    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
+    operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
+    let priced = |name, budget| CampaignSpec { budget_micros: budget * UNIT, price_micros: 4 * UNIT, ..spec(name) };
+    // The flight is so short that the only play is due at once.
+    operator.create(CampaignSpec { end_ms: served.node.now_ms() + 60_000, ..priced("a", 4) }).await;
+    let placement = loop {
+        assert!(Instant::now() < deadline, "there was no placement");
+        if let Some(placement) = router.score(&score_request("track-a", 1), deadline).await.placements.pop() {
+            break placement;
+        }
+        tokio::task::yield_now().await;
+    };
+    router.report(&streamed(&placement.token), deadline).await;
+    operator.set_state(Method::DeleteCampaign, "a").await.expect("deletes");
+    assert!(is_limited(operator.try_create(priced("b", 7)).await));
+    operator.try_create(priced("b", 6)).await.expect("fits");
+    for repeated in [false, true] {
+        let payment =
+            v1::RecordPaymentRequest { owner: "label".into(), amount_micros: 2 * UNIT, reference: "r".into() };
+        let paid: v1::RecordPaymentResponse = operator.call(Method::RecordPayment, payment).await.expect("pays");
+        assert_eq!(
+            (paid.repeated, paid.owner.and_then(|owner| owner.credit_limit_micros)),
+            (repeated, Some(12 * UNIT))
+        );
+    }
+    assert!(is_limited(operator.update("budget_micros", priced("b", 9)).await));
+    assert_eq!(operator.import(priced("b", 9)).await.as_deref(), Some(reason::OWNER_LIMIT));
+    operator.update("budget_micros", priced("b", 8)).await.expect("fits");
+    operator.create(CampaignSpec { owner: "other".into(), ..priced("c", 8) }).await;
+    assert!(is_limited(operator.update("owner", priced("c", 8)).await));
+    operator.set_state(Method::EndCampaign, "b").await.expect("ends");
+    operator.update("owner", priced("c", 8)).await.expect("the unspent money has returned");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_writes_on_all_nodes_stay_within_the_credit_limit() {
+    let trio = Trio::start(3).await;
+    let apis = join_all((0..3).map(|node| trio.serve(node))).await;
+    let connect = |address: String| Client::production(ClientConfig::new([address])).expect("a client");
+    let clients: Vec<Client> = apis.iter().map(|api| connect(api.addr.to_string())).collect();
+    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(5 * UNIT) };
+    clients[0].set_credit_limit(limit).await.expect("sets");
+    let usage = async |client: &Client| {
+        let request = v1::GetOwnerRequest { owner: "label".into(), with_usage: true };
+        client.get_owner(request).await.expect("reads").usage.expect("was asked for").booked_micros
+    };
+    assert_eq!(join_all(clients.iter().map(usage)).await, [0; 3]);
+    let create = async |number: usize| {
+        let spec = Some(CampaignSpec { budget_micros: UNIT, ..spec(&format!("c-{number}")) });
+        clients[number % 3].create_campaign(v1::CreateCampaignRequest { request_id: String::new(), spec }).await.is_ok()
+    };
+    join_all((0..18).map(create)).await;
+    assert!(usage(&clients[0]).await <= 5 * UNIT);
+    // Whatever the refused writes had reserved returns.
+    for number in 18..24 {
+        create(number).await;
+    }
+    assert_eq!(usage(&clients[1]).await, 5 * UNIT);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other_reasons_stay_hidden() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    for (name, owner) in [("own", "label"), ("rival", "rival")] {
+        operator.create(CampaignSpec { owner: owner.into(), track_ids: vec!["t".into()], ..spec(name) }).await;
+    }
+    let stopped = async || {
+        let request = v1::ScoreRequest { explain: true, ..score_request("t", 0) };
+        let decisions = served.node.router().score(&request, Instant::now() + TIMEOUT).await.decisions.into_iter();
+        decisions.filter(|one| one.reason() == DecisionReason::TrackBlocked).map(|one| one.campaign).collect::<Vec<_>>()
+    };
+    let block =
+        |reason: &str| v1::BlockTrackRequest { track_id: "t".into(), reason: reason.into(), owner: String::new() };
+    let unblock = v1::UnblockTrackRequest { track_id: "t".into(), owner: String::new() };
+    label.call::<_, ()>(Method::BlockTrack, block("rights")).await.expect("blocks");
+    assert_eq!(stopped().await, ["own"]);
+    assert!(label.probe(Method::ExplainCampaign, "own").await.expect("is open").contains("rights"));
+    label.call::<_, ()>(Method::UnblockTrack, unblock.clone()).await.expect("unblocks");
+    assert_eq!(stopped().await, [""; 0]);
+
+    for suspended in [true, false] {
+        let request = v1::SetSuspensionRequest { owner: "label".into(), suspended, reason: SECRET.into() };
+        operator.call::<_, ()>(Method::SetSuspension, request).await.expect("sets");
+        assert_eq!(stopped().await, ["own"][..suspended.into()]);
+        assert_eq!(is_limited(label.try_create(spec("new")).await), suspended);
+        let own = v1::GetOwnerRequest { owner: "label".into(), with_usage: false };
+        let seen = label.sees::<v1::GetOwnerResponse>(Method::GetOwner, own).await;
+        assert!(!(seen + &label.probe(Method::ListBlockedTracks, "").await.expect("is open")).contains(SECRET));
+    }
+
+    operator.call::<_, ()>(Method::BlockTrack, block(SECRET)).await.expect("blocks");
+    assert_eq!(why(label.call::<_, ()>(Method::UnblockTrack, unblock).await).0, Code::NotFound);
+    let created = label.try_create(CampaignSpec { track_ids: vec!["t".into()], ..spec("later") }).await;
+    let warnings = created.expect("creates").warnings.concat();
+    assert!(warnings.contains("is blocked") && !warnings.contains(SECRET), "{warnings}");
+    for (caller, reads_reason) in [(&label, false), (&operator, true)] {
+        assert_eq!(caller.probe(Method::ExplainCampaign, "own").await.expect("is open").contains(SECRET), reads_reason);
+    }
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_spellings_of_a_name_are_one_owner() {
+    let (served, composed, decomposed) = (guarded().await, "Caf\u{e9}", "Cafe\u{301}");
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &[decomposed]).await.expect("creates");
+    label.create(CampaignSpec { owner: decomposed.into(), ..spec("a") }).await;
+    for (caller, owner) in [(&label, composed), (&label, decomposed), (&operator, composed), (&operator, decomposed)] {
+        let list = v1::ListCampaignsRequest { owner: owner.into(), ..Default::default() };
+        let mut page: v1::ListCampaignsResponse = caller.call(Method::ListCampaigns, list).await.expect("lists");
+        assert_eq!(page.campaigns.pop().and_then(|one| one.spec).map(|spec| spec.owner).as_deref(), Some(composed));
+        let report = v1::GetReportRequest { owner: owner.into(), ..Default::default() };
+        caller.call::<_, ()>(Method::GetReport, report).await.expect("reports");
+    }
+    served.stop().await;
+}
