@@ -3,6 +3,7 @@
 mod backups;
 mod caps;
 mod claims;
+mod credit;
 mod days;
 mod deadlines;
 mod digests;
@@ -43,7 +44,12 @@ use andante_cluster::{
     },
 };
 
-pub use self::{endings::watch_panics, quote::QuoteId, token::TokenId};
+pub use self::{
+    credit::{CREDIT_LIMIT_MICROS, CREDIT_OWNER},
+    endings::watch_panics,
+    quote::QuoteId,
+    token::TokenId,
+};
 use crate::{linearizability::Operation, markers::Markers, plan::Plan, world::World};
 
 /// What an oracle found: nothing wrong, or what is broken.
@@ -383,6 +389,7 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
     vec![
         Box::new(overspend::Overspend),
         Box::new(days::Days::new(markers.clone())),
+        Box::new(credit::Credit::default()),
         Box::new(claims::Claims::new(plan, markers.clone())),
         Box::new(plays::Plays::new(markers.clone())),
         Box::new(promises::Promises::new(markers.clone())),

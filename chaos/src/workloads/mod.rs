@@ -1,6 +1,7 @@
 //! What clients do. One file each; a new one is a file and a line in [`run`].
 
 mod backups;
+mod bookings;
 mod call;
 pub mod campaigns;
 mod claims;
@@ -33,6 +34,7 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
         restores::restored(&client).await;
         tokio::join!(
             campaigns::create(client.clone()),
+            bookings::book(client.clone()),
             edits::edit(client.clone()),
             reads::read(client.clone()),
             scarce::deliver(client.clone()),

@@ -1,0 +1,70 @@
+//! All clients book campaigns for one owner at the same time, and want more than its credit limit allows. They also cut
+//! budgets, so that credit keeps returning. Nobody plays these campaigns.
+
+use std::{sync::Arc, time::Duration};
+
+use andante_api::v1::{self, campaign_service_client::CampaignServiceClient, owner_service_client::OwnerServiceClient};
+use andante_campaign::day::DAY_MS;
+use prost_types::FieldMask;
+
+use super::campaigns::{self, PRICE_MICROS};
+use crate::{
+    oracles::{CREDIT_LIMIT_MICROS, CREDIT_OWNER},
+    world::client::{Client, Stage},
+};
+
+const CAMPAIGNS: u64 = 4;
+/// The most plays of a budget. Two such budgets exceed the limit.
+const PLAYS_MAX: u64 = CREDIT_LIMIT_MICROS / PRICE_MICROS * 2 / 3;
+/// Credit returns when a flight is over, and a running node's clock can be an hour ahead.
+const FLIGHT_MS: u64 = 30 * DAY_MS;
+const DEADLINE: Duration = Duration::from_secs(3);
+const PAUSE_MS: u64 = 3_000;
+const RETRY_MS: u64 = 500;
+
+pub(super) async fn book(client: Arc<Client>) {
+    let mut is_limited = false;
+    while client.stage.now() < Stage::Quiet {
+        if !is_limited {
+            is_limited = set_limit(&client).await;
+            client.pause(RETRY_MS).await;
+            continue;
+        }
+        if client.stage.now().has_new_work() {
+            let _under_way = client.begin();
+            book_once(&client).await;
+        }
+        client.pause(PAUSE_MS).await;
+    }
+}
+
+async fn set_limit(client: &Client) -> bool {
+    let _under_way = client.begin();
+    let mut service = OwnerServiceClient::new(client.channel(client.any_node()));
+    let request =
+        v1::SetCreditLimitRequest { owner: CREDIT_OWNER.into(), credit_limit_micros: Some(CREDIT_LIMIT_MICROS) };
+    client.call(DEADLINE, request, async |request| service.set_credit_limit(request).await).await.is_ok()
+}
+
+/// Gives a campaign a random budget. The oracle reads the books, so the answer does not matter.
+async fn book_once(client: &Client) {
+    let (channel, owner) = (client.channel(client.any_node()), CREDIT_OWNER.to_owned());
+    // A node obeys a limit once it has learned of it, and this read makes sure that it has.
+    let (mut owners, read) =
+        (OwnerServiceClient::new(channel.clone()), v1::GetOwnerRequest { owner, with_usage: false });
+    let read = client.call(DEADLINE, read, async |request| owners.get_owner(request).await).await;
+    let Some(owner) = read.ok().and_then(|read| read.owner).filter(|owner| owner.credit_limit_micros.is_some()) else {
+        return;
+    };
+    let name = format!("booked-{}", client.dice.within(1..=CAMPAIGNS));
+    let spec = campaigns::spec(client, &name, client.dice.within(1..=PLAYS_MAX));
+    let spec = Some(v1::CampaignSpec { owner: owner.name, end_ms: spec.end_ms + FLIGHT_MS, ..spec });
+    let (mut service, request_id) = (CampaignServiceClient::new(channel), format!("book-{}", client.next_call()));
+    let update_mask = Some(FieldMask { paths: vec!["budget_micros".to_owned()] });
+    let update = v1::UpdateCampaignRequest { spec: spec.clone(), update_mask, ..Default::default() };
+    let updated = client.call(DEADLINE, update, async |request| service.update_campaign(request).await).await;
+    if updated.is_err_and(|status| status.code() == tonic::Code::NotFound) {
+        let create = v1::CreateCampaignRequest { request_id, spec };
+        let _ = client.call(DEADLINE, create, async |request| service.create_campaign(request).await).await;
+    }
+}
