@@ -201,7 +201,10 @@ pub(crate) fn violations(terms: &OwnerTerms, spec: &CampaignSpec, old: Option<&C
     };
     let violation = |(field, rule): &(&str, Rule)| {
         let setting = settings::named(field)?;
-        let kept = || old.filter(|old| setting.text(old) == setting.text(spec));
+        // A lower goal is a cut, and a higher one books more.
+        let kept = || {
+            old.filter(|old| setting.text(old) == setting.text(spec) || *field == "goal_plays" && old.goal_plays > 0)
+        };
         let why = match rule {
             Rule::Terms(check) => check(terms, spec)?,
             Rule::Kept if old.is_some() && kept().is_none() => "can't be changed".to_owned(),
@@ -314,6 +317,12 @@ mod tests {
             let spec = complete(&strict(), &spec, Some(&old));
             assert_eq!(violations(&strict(), &spec, Some(&old)).is_empty(), is_allowed, "row {row}");
         }
+    }
+
+    #[test]
+    fn a_goal_that_the_operator_has_granted_can_only_be_lowered() {
+        let goal = |goal_plays| CampaignSpec { goal_plays, budget_micros: 0, price_micros: 0, ..booked(&strict()) };
+        assert_eq!([9, 11].map(|plays| violations(&strict(), &goal(plays), Some(&goal(10))).len()), [0, 1]);
     }
 
     #[test]
