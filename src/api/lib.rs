@@ -9,6 +9,7 @@
 
 #[cfg(feature = "serde")]
 pub mod json;
+pub mod minor_unit;
 pub mod reason;
 pub mod settings;
 pub mod v1;

@@ -47,9 +47,12 @@ reasons! {
     /// The campaign, settings, operation or plan changed after you read it. Read it again and retry. For campaigns and
     /// settings, the metadata `etag` has the current etag.
     STALE_ETAG: Aborted;
-    /// The new budget is lower than the money that is billed or reserved. Use at least the amount in the metadata
-    /// `lowest_budget_micros`, or try again when more outcomes are known.
+    /// The new budget is lower than the money that is billed, reserved or needed for late plays. Use at least the amount
+    /// in the metadata `lowest_budget_micros`, or try again when more outcomes are known.
     BUDGET_TOO_LOW: FailedPrecondition;
+    /// The forced change would give up late plays that may be worth more than `accepted_loss_micros`. Nothing was
+    /// changed. To force it, accept the amount in the metadata `loss_micros`.
+    LOSS_NOT_ACCEPTED: FailedPrecondition;
     /// The campaign has been ended, is being deleted or was paused by the operator, so it cannot be changed in this
     /// way. The metadata `state` has its state. Do not retry.
     WRONG_STATE: FailedPrecondition;
@@ -81,8 +84,8 @@ reasons! {
     ROLE_NEEDED: PermissionDenied;
     /// The access token is bound to owners, and the call concerns the whole cluster. Use a token that is not bound.
     TOKEN_BOUND: PermissionDenied;
-    /// The cluster has reached its limit of access tokens, token keys, owners or blocked tracks, or a report would
-    /// have too many rows. The message says what helps.
+    /// The cluster has reached its limit of access tokens, token keys, owners, blocked tracks or adjustments, or a
+    /// report would have too many rows. The message says what helps.
     TOO_MANY: FailedPrecondition;
     /// This is the last valid token with the operator role. Create another one before you revoke it.
     LAST_OPERATOR: FailedPrecondition;

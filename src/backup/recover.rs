@@ -24,7 +24,10 @@ use andante_cluster::{
     env::Env,
     host::offline::{OfflineError, OwnWrites, ReplayLimit, ReplicaSummary, Survivors},
 };
-use andante_server::settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS};
+use andante_server::{
+    feature,
+    settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS},
+};
 
 /// Leader changes and clock skew delay the closing of an allowance by less than this. An allowance that is overdue for
 /// longer shows that its replica had stopped following the log.
@@ -226,13 +229,17 @@ impl Recovery {
             held_back: Vec::new(),
         };
         let mut books = BTreeMap::new();
-        for (shard, summary, StoppedBook { book, .. }) in found {
+        let (has_journal, until_ms) = (feature::level(directory) >= feature::JOURNAL, env.clock.now_ms().max(lost_ms));
+        for (shard, summary, machine) in found {
+            let (followed_until_ms, StoppedBook { book, .. }) = (machine.latest_ms(), machine);
             let is_old_copy = summary.best.is_some_and(|best| summary.old_copies.contains(&best));
             let is_forked = report.forks.iter().any(|fork| fork.shard == shard.0);
             let loss = Loss {
                 is_complete: summary.is_complete,
                 served_longer: lost_ms > latest_ms || is_old_copy || is_forked,
                 overdue_before_ms: latest_ms.saturating_sub(CLOSE_DELAY_MAX_MS),
+                // The time at which a fork began is not known.
+                lost_ms: has_journal.then_some((if is_forked { 0 } else { followed_until_ms }, until_ms)),
             };
             let RecoveredBook { book, was_behind, held_back } =
                 book.hold_back(loss).map_err(|source| RecoverError::Shard { shard: shard.0, source })?;

@@ -88,6 +88,7 @@ pub async fn restore(
         settings: Some(manifest.settings.clone().into()),
         next_incarnation: manifest.shards.iter().map(|shard| shard.next_incarnation).max().unwrap_or(1),
         campaigns: manifest.campaigns,
+        backup_ms: manifest.begun_ms,
         dry_run,
         blocked_tracks: manifest.blocked_tracks.iter().cloned().map(Into::into).collect(),
     };
@@ -100,7 +101,8 @@ pub async fn restore(
     let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
     let (dir, manifest) = (dir.to_owned(), restored.manifest.clone());
     let (backup_ms, locks_pauses) = (manifest.begun_ms, manifest.feature_level >= OWNER_TERMS);
-    let reader = Reader { dir, later_spend, backup_ms, locks_pauses, batches, totals: Totals::default() };
+    let has_journal = manifest.feature_level >= andante_server::feature::JOURNAL;
+    let reader = Reader { dir, later_spend, backup_ms, locks_pauses, has_journal, batches, totals: Totals::default() };
     let reading = spawn_blocking(move || reader.read(&manifest));
     let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
     let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |batch: RestoreCampaignsRequest| {
@@ -141,6 +143,8 @@ struct Reader {
     backup_ms: u64,
     /// Whether the backup's feature level knows locked pauses.
     locks_pauses: bool,
+    /// Whether the backup has the feature level that keeps a journal.
+    has_journal: bool,
     batches: mpsc::Sender<RestoreCampaignsRequest>,
     totals: Totals,
 }
@@ -175,7 +179,7 @@ impl Reader {
         let prepared: Vec<Vec<u8>> = match self.later_spend {
             LaterSpend::Ignored => campaigns,
             LaterSpend::HeldBack => {
-                let (changed, micros) = hold_back_backups(decoded()?, self.backup_ms)?;
+                let (changed, micros) = hold_back_backups(decoded()?, self.backup_ms, self.has_journal)?;
                 totals.held_back_micros = totals.held_back_micros.saturating_add(micros);
                 encoded(changed)
             }

@@ -62,6 +62,7 @@ pub(crate) fn describe(command: &[u8]) -> CommandInfo {
             return CommandInfo { is_client_write: false, proposed_ms: time_of(&command) };
         }
         Some(Kind::Settle(settle)) => settle.now_ms,
+        Some(Kind::Adjust(adjustment)) => adjustment.at_ms,
         Some(Kind::Owner(OwnerCommand { command: Some(command), .. })) => match command {
             owner_command::Command::Create(create) => create.now_ms,
             owner_command::Command::Update(update) => update.now_ms,

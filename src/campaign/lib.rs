@@ -10,6 +10,7 @@
 //! - Money: the [`book`] holds the [`ledger`], the [`allowance`]s and the [`history`] of each campaign of a shard.
 //!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
+//!   [`statement`] decides when a period is final.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
@@ -34,6 +35,7 @@ pub mod relevance;
 pub mod score;
 pub mod slate;
 pub mod spec;
+pub mod statement;
 pub mod token;
 pub mod traffic;
 pub mod week;

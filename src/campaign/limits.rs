@@ -52,3 +52,5 @@ pub const FREQUENCY_WINDOW_DEFAULT_MS: u64 = 86_400_000;
 pub const BILLABLE_SHARE_DEFAULT: f64 = 0.5;
 /// Shortest life of an allowance: grants travel in ticks of the shard.
 pub const ALLOWANCE_LIFE_MIN_MS: u64 = 5_000;
+/// Longest skew margin. Unused money stays reserved for as long, and statements wait as long after a late window.
+pub const SKEW_MARGIN_MAX_MS: u64 = 60_000;

@@ -14,8 +14,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 pub use self::shared::exit_code;
 use self::{
     commands::{
-        access, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, lift, man, market,
-        node, outcome, owner, replay, report, reverse, score, server, track,
+        access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, lift, man,
+        market, node, outcome, owner, replay, report, reverse, score, server, track,
     },
     shared::{failure::Failure, output::Output, version, wording::Wording},
 };
@@ -83,6 +83,11 @@ enum Command {
     /// The exit code is 0 if none of the plays costs its owner anything now. Code 8 means that some tokens were
     /// reversed and others failed. After code 5 or 6, repeat the command.
     Reverse(reverse::Args),
+    /// Correct what an owner owes, without changing a final statement.
+    ///
+    /// The adjustment belongs to the current day in UTC, and appears in statements and in the feed. It needs the role
+    /// `operator`. It is safe to repeat with the same id. To undo it, book the opposite amount with another id.
+    Adjust(adjust::Args),
     /// Export or read every billing, and a sample of the decisions.
     ///
     /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. The cluster keeps the
@@ -204,6 +209,7 @@ impl Command {
             Command::Claim(args) => Box::pin(claim::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
             Command::Reverse(args) => Box::pin(reverse::run(args)).await,
+            Command::Adjust(args) => Box::pin(adjust::run(args)).await,
             Command::Feed(args) => Box::pin(feed::run(args)).await,
             Command::Cluster(args) => Box::pin(cluster::run(args)).await,
             Command::Backup(args) => Box::pin(backup::run(args)).await,
@@ -233,6 +239,7 @@ impl Command {
             Command::Claim(args) => args.common.json,
             Command::Outcome(args) => args.common.json,
             Command::Reverse(args) => args.common.json,
+            Command::Adjust(args) => args.common.json,
             Command::Feed(args) => args.json(),
             Command::Cluster(args) => args.json(),
             Command::Backup(args) => args.json(),

@@ -68,7 +68,7 @@ impl Client {
         resume_campaign(ResumeCampaignRequest) -> ResumeCampaignResponse;
         /// Ends a campaign for good.
         end_campaign(EndCampaignRequest) -> EndCampaignResponse;
-        /// Removes a campaign once its last allowance has closed.
+        /// Removes a campaign once its last allowance has closed and its late windows have ended.
         delete_campaign(DeleteCampaignRequest) -> DeleteCampaignResponse;
     }
 
@@ -88,6 +88,8 @@ impl Client {
         unblock_track(Write, UnblockTrackRequest) -> UnblockTrackResponse;
         /// The tracks that no campaign may promote.
         list_blocked_tracks(Read, ListBlockedTracksRequest) -> ListBlockedTracksResponse;
+        /// Adds an amount to what an owner owes, or credits it. The cluster must use feature level 5 or later.
+        book_adjustment(Write, BookAdjustmentRequest) -> BookAdjustmentResponse;
     }
 
     /// A report of spend, plan and outcomes, with all its rows. The cluster must use feature level 4 or later.

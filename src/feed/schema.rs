@@ -134,11 +134,11 @@ fn of<'a>(row: &'a FeedRow, kinds: &[Kind]) -> Option<&'a FeedRow> {
 }
 
 fn of_campaign(row: &FeedRow) -> Option<&FeedRow> {
-    (row.kind() != Kind::Gap).then_some(row)
+    (!matches!(row.kind(), Kind::Gap | Kind::Adjustment)).then_some(row)
 }
 
 fn of_money(row: &FeedRow) -> Option<&FeedRow> {
-    of(row, &[Kind::Opening, Kind::Billing, Kind::Reversal])
+    of(row, &[Kind::Opening, Kind::Billing, Kind::Reversal, Kind::Adjustment])
 }
 
 fn of_token(row: &FeedRow) -> Option<&FeedRow> {

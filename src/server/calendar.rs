@@ -72,14 +72,17 @@ fn number(date: Date) -> u32 {
 /// for a campaign that has neither a daily cap nor a time zone, because the book then finds the day itself.
 pub fn today(book: &Book, campaign: &CampaignState, now_ms: u64) -> Option<Today> {
     let spec = &campaign.spec;
-    if spec.daily_cap_micros == 0 && spec.time_zone.is_empty() {
+    let at_ms = now_ms.max(book.shard_time_ms());
+    let in_utc = Day::in_utc(at_ms).number;
+    if spec.daily_cap_micros == 0 && spec.time_zone.is_empty() && campaign.day_for(in_utc) == in_utc {
         return None;
     }
-    let (zone, at_ms) = (stored_zone(&spec.time_zone), now_ms.max(book.shard_time_ms()).max(spec.start_ms));
-    let number = day_at(&zone, at_ms);
+    let zone = stored_zone(&spec.time_zone);
+    let date = day_at(&zone, at_ms.max(spec.start_ms));
+    let number = campaign.day_for(date);
     let settled_micros = if spec.daily_cap_micros > 0 { book.settled_on(campaign, number) } else { 0 };
     let day = Day { number, ends_ms: start_ms(&zone, number + 1) };
-    Some(Today { day, starts_ms: start_ms(&zone, number), settled_micros })
+    Some(Today { day, starts_ms: start_ms(&zone, date), settled_micros })
 }
 
 /// Reads the period of a report as days since 1970. `today` gives words such as `yesterday` their meaning.

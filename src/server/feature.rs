@@ -55,6 +55,9 @@
 //!     Before, every change of settings or state does.
 //!   - Owners ([`OWNER_TERMS`]): fences for the reservations of credit, locked pauses, and deletions that spare the final
 //!     ledgers of other owners. The directory holds the terms, credit, blocks and suspensions of owners.
+//!   - Kept terms ([`KEPT_TERMS`]): a token keeps its owner and its daily cap, cuts and deletions respect late plays,
+//!     and the feed's opening rows are split by owner.
+//!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -165,6 +168,12 @@ pub const STEADY_PLANS: u32 = 5;
 /// From this level on owners can have terms, a credit limit and blocks of their own.
 pub const OWNER_TERMS: u32 = 5;
 
+/// From this level on a token keeps its owner and its daily cap, and no owner can escape its late plays.
+pub const KEPT_TERMS: u32 = 5;
+
+/// From this level on the book keeps adjustments and lost times, and the allowances of a recovery lapse.
+pub const JOURNAL: u32 = 5;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -222,14 +231,16 @@ pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfac
 pub fn settings_change(level: u32, update: Update) -> Kind {
     let expected_incarnation = if level < EXACT_CHANGES { 0 } else { update.expected_incarnation };
     let (replans, keeps_plan) = plan_flags(level);
-    Kind::Update(Update { expected_incarnation, replans, keeps_plan, recalls: level >= RECALLS, ..update })
+    let (recalls, keeps_terms) = (level >= RECALLS, level >= KEPT_TERMS);
+    Kind::Update(Update { expected_incarnation, replans, keeps_plan, recalls, keeps_terms, ..update })
 }
 
 /// The command for a change of state in a cluster of this level.
 pub fn state_change(level: u32, set: SetState) -> Kind {
     if level >= DELETE_ONCE && set.state() == State::Deleting {
         let SetState { request_id, name, expected_revision, expected_incarnation, now_ms, .. } = set;
-        return Kind::Delete(Delete { request_id, name, expected_revision, expected_incarnation, now_ms });
+        let keeps_terms = level >= KEPT_TERMS;
+        return Kind::Delete(Delete { request_id, name, expected_revision, expected_incarnation, now_ms, keeps_terms });
     }
     let is_exact = level >= EXACT_CHANGES;
     let expected_incarnation = if is_exact { set.expected_incarnation } else { 0 };
@@ -313,6 +324,7 @@ mod tests {
             expected_revision: 3,
             now_ms: 4,
             expected_incarnation: 5,
+            keeps_terms: false,
         };
         for state in [State::Active, State::Paused, State::Ended, State::Deleting] {
             let oldest = SetState { expected_incarnation: 0, ..change(state) };
@@ -322,7 +334,11 @@ mod tests {
             let steady = SetState { keeps_plan: true, ..exact.clone() };
             for (level, expected) in [(2, exact), (3, replanned.clone()), (4, replanned), (5, steady)] {
                 let is_deleted = state == State::Deleting;
-                let expected = if is_deleted { Kind::Delete(delete.clone()) } else { Kind::SetState(expected) };
+                let expected = if is_deleted {
+                    Kind::Delete(Delete { keeps_terms: level == 5, ..delete.clone() })
+                } else {
+                    Kind::SetState(expected)
+                };
                 assert_eq!(state_change(level, change(state)), expected);
             }
         }
@@ -336,7 +352,10 @@ mod tests {
         assert_eq!(settings_change(2, update.clone()), Kind::Update(update.clone()));
         let recalled = Update { recalls: true, ..update.clone() };
         assert_eq!(settings_change(4, update.clone()), Kind::Update(Update { replans: true, ..recalled.clone() }));
-        assert_eq!(settings_change(5, update.clone()), Kind::Update(Update { keeps_plan: true, ..recalled }));
+        assert_eq!(
+            settings_change(5, update.clone()),
+            Kind::Update(Update { keeps_plan: true, keeps_terms: true, ..recalled })
+        );
         assert_eq!(settings_change(3, update.clone()), Kind::Update(Update { replans: true, ..update }));
     }
 

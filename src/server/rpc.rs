@@ -114,6 +114,7 @@ rpcs! {
         WatchPacing: Some(Role::Reader), READS;
         ListCampaignChanges: Some(Role::Reader), READS;
         GetReport: Some(Role::Reader), READS;
+        BookAdjustment: Some(Role::Operator), WRITES;
         GetLift: Some(Role::Reader), READS;
         BlockTrack: Some(Role::Campaign), WRITES;
         UnblockTrack: Some(Role::Campaign), WRITES;

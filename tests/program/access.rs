@@ -116,7 +116,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
             | Method::ListBlockedTracks,
         ) => vec![Role::Campaign, Role::Reader],
         (_, Method::Reverse) => vec![Role::Reversal],
-        (_, Method::SetFeedLimit) => vec![],
+        (_, Method::SetFeedLimit | Method::BookAdjustment) => vec![],
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
         (Some("andante.v1.ScoreService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],

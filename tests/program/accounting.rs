@@ -32,7 +32,9 @@ fn a_late_play_bills_while_money_is_left_and_is_unfunded_afterwards() {
     let [first, second] = ["c"; 2].map(|track| desk.place(track));
     desk.run("campaign pause c");
     until("the tokens to expire", || (ledger(&desk, "c")["open_allowances"] == 0).then_some(()));
-    desk.run("campaign update c --budget 0.02");
+    assert_says(desk.attempt("campaign update c --budget 0.02"), 4, &["may still come late"]);
+    assert_says(desk.attempt("campaign update c --budget 0.02 --force"), 4, &["gives up late plays", "add --yes"]);
+    assert_says(desk.attempt("campaign update c --budget 0.02 --force --yes"), 0, &["gives up late plays"]);
 
     assert_says(desk.stream(&first), 0, &["BILLED", "billed 0.02", "1 play billed late"]);
     assert_says(desk.stream(&first), 0, &["DUPLICATE"]);
@@ -42,6 +44,34 @@ fn a_late_play_bills_while_money_is_left_and_is_unfunded_afterwards() {
     assert_says(desk.attempt("campaign get c"), 0, &rows);
     let statement = ["billed reversed unfunded amount credited due", "total 1 1 1 0.02 0.02 0.00"];
     assert_says(desk.attempt("report yesterday..today --statement"), 0, &statement);
+}
+
+#[test]
+fn an_adjustment_is_booked_once_and_a_statement_rounds_the_owners_sum() {
+    let desk = Desk::new();
+    desk.run("cluster settings --set currency=EUR");
+    create(&desk, "c", "");
+    desk.bill("c");
+    assert_says(desk.attempt("cluster settings --set currency=JPY"), 4, &["the currency must stay EUR"]);
+    let adjust = |amount: &str| desk.attempt(&format!("adjust note-1 --owner o {amount} --reason fraud"));
+    assert_says(adjust("--credit 0"), 4, &["must not be 0"]);
+    assert_says(adjust("--credit 0.055"), 0, &["A credit of 0.055 for o was booked"]);
+    assert_says(adjust("--credit 0.055"), 0, &["had already been booked"]);
+    assert_says(adjust("--charge 0.055"), 4, &["another owner or amount"]);
+
+    let lines = ["adjustment note-1 (fraud)", "Amount due: -0.04 EUR (exactly -0.035)."];
+    assert_says(desk.attempt("report yesterday..today --statement --time-zone UTC"), 0, &lines);
+    let statement = desk.json("report yesterday..today --statement --time-zone UTC");
+    let due = json!({"owner": "o", "due_micros": -35_000, "due_minor_units": -4, "amount_due": "-0.04"});
+    assert_eq!((&statement["owners"], &statement["due_minor_units"]), (&json!([due]), &json!(-4)));
+    let file = desk.run("report yesterday..today --statement --time-zone UTC --format csv");
+    assert!(file.trim_end().ends_with(",false,note-1,-0.04"), "{file}");
+    assert_eq!(desk.json("report 2020 --statement")["owners"], json!([]));
+    let feed = desk.run("feed read books");
+    let row = |line: &str| serde_json::from_str::<Value>(line).map(|row| json!([row["kind"], row["amount_micros"]]));
+    let mut rows: Vec<Value> = feed.lines().filter_map(|line| row(line).ok()).collect();
+    rows.sort_by_key(Value::to_string);
+    assert_eq!(rows, [json!(["adjustment", -55_000]), json!(["opening", 20_000])]);
 }
 
 #[test]

@@ -216,7 +216,7 @@ async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Stat
                 }),
                 update_mask: Some(FieldMask { paths: paths.collect() }),
                 etag,
-                base: None,
+                ..Default::default()
             };
             let answer = client.call(DEADLINE, request, async |request| service.update_campaign(request).await).await;
             answer?.campaign
@@ -237,7 +237,7 @@ async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Stat
             answer?.campaign
         }
         Action::Delete { .. } => {
-            let request = v1::DeleteCampaignRequest { name, etag, request_id };
+            let request = v1::DeleteCampaignRequest { name, etag, request_id, accepted_loss_micros: None };
             let answer = client.call(DEADLINE, request, async |request| service.delete_campaign(request).await).await;
             answer?.campaign
         }

@@ -83,6 +83,8 @@ mutants! {
     LateIgnoresCap: "a late outcome bills although the daily cap of its day is used up",
     VoidBillsLate: "a token that was released or unfunded can bill late once its allowance is in the archive",
     ReversedTwice: "a reversal is credited again when it is repeated",
+    PresentOwnerPays: "a play is billed to the campaign's present owner instead of the one at the time of its placement",
+    FinalIgnoresFormerOwner: "a former owner's statement does not wait for that owner's tokens",
     FeedSkipsLate: "the feed has no row for a late billing",
     FeedDropsUnread: "the feed drops the rows that one reader has acknowledged, although another has not",
     QuoteNotChecked: "a quote is accepted without verifying its signature",

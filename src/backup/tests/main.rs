@@ -125,6 +125,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
 /// Abandons a restore after its first step, and checks that nothing delivers in the cluster.
 async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Manifest) {
     let begin = v1::BeginRestoreRequest {
+        backup_ms: 0,
         backup_id: manifest.id().to_vec(),
         incarnation: manifest.incarnation,
         feature_level: manifest.feature_level,

@@ -36,6 +36,10 @@ pub struct Allowance {
     day: Option<Day>,
     /// Shard time of its closing; 0 while it is open.
     pub closed_ms: u64,
+    /// When its tokens stop billing, if a recovery has extended it to hold its money back. Otherwise it is 0.
+    lapses_ms: u64,
+    /// Whether that time has come.
+    pub(super) has_lapsed: bool,
     /// Tokens settled.
     pub settled_count: u32,
     /// Tokens released.
@@ -126,6 +130,8 @@ impl Allowance {
             issue_until_ms: times.issue_until_ms,
             day: times.day,
             closed_ms: 0,
+            lapses_ms: 0,
+            has_lapsed: false,
             settled_count: 0,
             released_count: 0,
             settled: Bitmap::default(),
@@ -182,10 +188,27 @@ impl Allowance {
         self.issue_until_ms + self.hold_ms
     }
 
+    /// When it lapses, if that is still to come and is before its end.
+    pub(super) fn lapse_due_ms(&self) -> Option<u64> {
+        (!self.has_lapsed && (1..self.promised_until_ms()).contains(&self.lapses_ms)).then_some(self.lapses_ms)
+    }
+
+    /// Until when its tokens bill from its money. It is `None` if it has lapsed, or if it has no holder and only holds
+    /// money back after a restore or a recovery.
+    pub fn bills_until_ms(&self) -> Option<u64> {
+        let has_tokens = !self.has_lapsed && self.holder != Holder::default();
+        has_tokens.then(|| self.lapse_due_ms().unwrap_or(self.promised_until_ms()))
+    }
+
+    /// The outstanding tokens that have not been given up after the closing.
+    pub(super) fn unused(&self) -> u32 {
+        self.outstanding() - Bitmap::count_where([&self.cancelled; 2], [&self.settled, &self.released])
+    }
+
     /// Until when it is kept, without margin and retry window. An allowance that closed early is kept at least until
     /// its regular end: a save may come long after the stream that completed it.
     pub(super) fn kept_until_ms(&self) -> u64 {
-        self.promised_until_ms().max(self.closed_ms)
+        self.lapse_due_ms().unwrap_or(self.promised_until_ms()).max(self.closed_ms)
     }
 
     /// The state of a token's money.
@@ -321,6 +344,8 @@ impl Allowance {
             granted_ms: self.granted_ms,
             issue_until_ms: self.issue_until_ms,
             closed_ms: self.closed_ms,
+            lapses_ms: self.lapses_ms,
+            has_lapsed: self.has_lapsed,
             settled: self.settled.as_bytes().to_vec(),
             released: self.released.as_bytes().to_vec(),
             impressions: note(Note::Impression),
@@ -357,6 +382,8 @@ impl Allowance {
             issue_until_ms: record.issue_until_ms,
             day: record.day,
             closed_ms: record.closed_ms,
+            lapses_ms: record.lapses_ms,
+            has_lapsed: record.has_lapsed,
             settled_count: settled.count(),
             released_count: released.count(),
             settled,

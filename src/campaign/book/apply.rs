@@ -34,11 +34,20 @@ pub(super) struct Refused {
     refusal: Refusal,
     detail: String,
     lowest_budget_micros: u64,
+    loss_micros: u64,
 }
 
 impl Refused {
     fn new(refusal: Refusal, detail: impl Into<String>) -> Self {
-        Self { refusal, detail: detail.into(), lowest_budget_micros: 0 }
+        Self { refusal, detail: detail.into(), lowest_budget_micros: 0, loss_micros: 0 }
+    }
+
+    /// Refuses a forced change that loses more than its caller has accepted.
+    pub(super) fn unless_accepted(loss_micros: u64, accepted_micros: u64) -> Result<(), Self> {
+        if loss_micros <= accepted_micros {
+            return Ok(());
+        }
+        Err(Self { loss_micros, ..Self::new(Refusal::LossNotAccepted, "late plays would be lost") })
     }
 }
 
@@ -64,6 +73,7 @@ impl Book {
             Some(Kind::Settle(settle)) => self.settle(settle),
             Some(Kind::Reverse(reverse)) => self.reverse(reverse),
             Some(Kind::Feed(command)) => self.change_feed(command),
+            Some(Kind::Adjust(adjustment)) => self.adjust(adjustment),
             Some(Kind::CloseExpired(close)) => self.close_expired(close),
             Some(Kind::SetShardTime(set)) => self.set_shard_time(set.now_ms),
             Some(Kind::Delete(delete)) => self.delete(delete, PLAIN, false),
@@ -145,6 +155,9 @@ impl Book {
             closed: BTreeMap::new(),
             heard: Heard::default(),
             tracks: Vec::new(),
+            token_terms: Vec::new(),
+            earliest_day: 0,
+            awaits_late_plays: false,
             requests: Arc::default(),
             deleted_once: false,
             leaves_ledger: false,
@@ -199,11 +212,13 @@ impl Book {
         if !asked.covers(&spec.owner) {
             return Err(Refused::new(Refusal::Invalid, OTHER_OWNER));
         }
-        let used = state.ledger.lowest_budget_micros();
-        if spec.budget_micros < used && !mutant!(BudgetCutAccepted) {
-            let lowest_budget_micros = used.max(spec.price_micros);
-            let detail = format!("{lowest_budget_micros} micros is the lowest budget possible now");
-            return Err(Refused { lowest_budget_micros, ..Refused::new(Refusal::BudgetTooLow, detail) });
+        if !mutant!(BudgetCutAccepted) {
+            self.check_budget(state, spec, update.keeps_terms, asked.accepted_loss_micros())?;
+        }
+        let changes_hands = update.keeps_terms && spec.owner != state.spec.owner;
+        if changes_hands && state.token_terms.len() >= TOKEN_TERMS_MAX {
+            let detail = "the campaign's owner has changed too often within its late window. Create another campaign";
+            return Err(Refused::new(Refusal::Invalid, detail));
         }
         check_safe(spec).map_err(|field| Refused::new(Refusal::Invalid, format!("{field} is invalid")))?;
 
@@ -214,8 +229,15 @@ impl Book {
             let terms = |spec: &Spec| {
                 [spec.price_micros, spec.hold_ms, spec.min_stream_ms, spec.daily_cap_micros, spec.late_window_ms]
             };
-            if update.recalls && (terms(spec) != terms(&state.spec) || spec.time_zone != state.spec.time_zone) {
+            let changes_zone = spec.time_zone != state.spec.time_zone;
+            if update.recalls && (terms(spec) != terms(&state.spec) || changes_zone) || changes_hands {
                 state.recalled_below = state.next_allowance;
+            }
+            if update.keeps_terms {
+                state.fix_terms(now_ms);
+                if changes_zone {
+                    state.keep_day(now_ms);
+                }
             }
             state.recall_ms = 0;
             state.longest_late_window_ms = state.longest_late_window_ms.max(spec.late_window_ms);
@@ -233,6 +255,27 @@ impl Book {
         });
         self.mark(at, Part::Settings);
         Ok(())
+    }
+
+    /// Checks that a new budget covers the money that is billed and reserved. With `keeps_terms`, a cut must also leave
+    /// the money for late plays, unless the caller accepts their loss.
+    fn check_budget(
+        &self,
+        state: &CampaignState,
+        spec: &Spec,
+        keeps_terms: bool,
+        accepted_loss_micros: Option<u64>,
+    ) -> Result<(), Refused> {
+        let used_micros = state.ledger.lowest_budget_micros();
+        let is_cut = keeps_terms && spec.budget_micros < state.spec.budget_micros;
+        let needed_micros = used_micros + if is_cut { self.awaited_micros(state) } else { 0 };
+        let lowest_micros = if accepted_loss_micros.is_some() { used_micros } else { needed_micros };
+        if spec.budget_micros < lowest_micros {
+            let lowest_budget_micros = lowest_micros.max(spec.price_micros);
+            let detail = format!("{lowest_budget_micros} micros is the lowest budget possible now");
+            return Err(Refused { lowest_budget_micros, ..Refused::new(Refusal::BudgetTooLow, detail) });
+        }
+        Refused::unless_accepted(needed_micros.saturating_sub(spec.budget_micros), accepted_loss_micros.unwrap_or(0))
     }
 
     fn set_state(&mut self, set: &SetState, asked: Asked<'_>) -> Reply {
@@ -327,9 +370,8 @@ impl Book {
             Err(Refused::new(Refusal::StaleRevision, detail))
         };
         match done {
-            Ok(()) if self.state(at).revision == revision => {
-                Reply { campaign: Some(self.state(at).to_proto()), ..Reply::default() }
-            }
+            // A forced deletion may have ended the wait of an earlier one.
+            Ok(()) if self.state(at).revision == revision => self.reply_after_removal(at),
             Ok(()) => {
                 if let Some(before) = before {
                     asked.caller.into_iter().for_each(|caller| self.record_change(at, &before, caller));
@@ -339,9 +381,9 @@ impl Book {
                 }
                 self.after_change(at)
             }
-            Err(Refused { refusal, detail, lowest_budget_micros }) => {
+            Err(Refused { refusal, detail, lowest_budget_micros, loss_micros }) => {
                 let campaign = Some(self.state(at).to_proto());
-                Reply { campaign, lowest_budget_micros, ..refused(refusal, detail) }
+                Reply { campaign, lowest_budget_micros, loss_micros, ..refused(refusal, detail) }
             }
         }
     }
@@ -377,14 +419,21 @@ impl Book {
             self.mark(at, Part::Settings);
         }
         self.effects.events.push(Effect::Changed { key, incarnation });
+        self.reply_after_removal(at)
+    }
+
+    /// Removes the campaign if that is due, and returns the reply with what is left of it.
+    fn reply_after_removal(&mut self, at: u32) -> Reply {
+        let key = self.state(at).key;
         self.remove_if_deleted(at);
         Reply { campaign: self.campaign(key).map(CampaignState::to_proto), ..Reply::default() }
     }
 
-    /// Removes a campaign that is DELETING and has nothing open.
+    /// Removes a campaign that is DELETING, has nothing open and awaits no late play or reversal.
     pub(super) fn remove_if_deleted(&mut self, at: u32) {
         let state = self.state(at);
-        if state.state == State::Deleting && state.open.is_empty() {
+        let has_plays = state.counters.billed > 0 || state.counters.expired > 0;
+        if state.state == State::Deleting && state.open.is_empty() && !(state.awaits_late_plays && has_plays) {
             self.remove(at);
         }
     }

@@ -1,5 +1,5 @@
-//! The archive: an ordered map of small encoded records beside the campaigns. It holds their histories, their tails
-//! and the older rows of the feed.
+//! The archive: an ordered map of small encoded records beside the campaigns. It holds their histories, their tails,
+//! the older rows of the feed, and the journal.
 //!
 //! The records stay outside [`CampaignState`](super::CampaignState), so that an idle campaign remains small and a
 //! history can outlive its campaign. The recent history of the campaigns with the latest outcomes is also kept decoded.
@@ -19,7 +19,7 @@ use crate::{
     book::{
         history::recent::Recent,
         key_hash::KeyState,
-        records::{FEED, HISTORY, TAIL},
+        records::{FEED, HISTORY, JOURNAL, TAIL},
     },
     proto::{ArchiveRecord, RecentHistory},
 };
@@ -58,6 +58,8 @@ pub(super) enum Key {
     Tail(u64, u32, u32),
     /// A part of the feed. The field is the position of its first row.
     Feed(u64),
+    /// An entry of the journal.
+    Journal(u64),
 }
 
 /// The value of a record. Cloning it copies only a reference.
@@ -293,6 +295,7 @@ pub(super) fn stored(record: &Record) -> Option<Stored> {
             Key::Tail(first, incarnation, u32::from_be_bytes(number.try_into().ok()?))
         }
         (FEED, _) if rest.is_empty() => Key::Feed(first),
+        (JOURNAL, _) if rest.is_empty() => Key::Journal(first),
         _ => return None,
     };
     Some((key, record.value[..].into()))
@@ -307,5 +310,6 @@ fn record_key(key: Key) -> Vec<u8> {
             [&[TAIL], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &number.to_be_bytes()].concat()
         }
         Key::Feed(position) => [&[FEED], &position.to_be_bytes()[..]].concat(),
+        Key::Journal(hash) => [&[JOURNAL], &hash.to_be_bytes()[..]].concat(),
     }
 }

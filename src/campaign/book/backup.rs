@@ -18,6 +18,7 @@ use crate::{
         archive::{Archive, Records},
         check::removed_campaign,
         expiring::Expiring,
+        journal,
         keys::campaign_key,
         limits::*,
         records::Part,
@@ -60,15 +61,16 @@ impl ShardBackup {
         self.campaigns.clone().into_iter().map(move |stored| stored.state().to_backup(&archive))
     }
 
-    /// The entries of the removed campaigns, as `RestoreCampaigns.final_ledgers` has them.
+    /// The entries of the removed campaigns and of the journal, as `RestoreCampaigns.final_ledgers` has them.
     pub fn removed(&self) -> impl Iterator<Item = proto::Campaign> + Send + use<> {
         let archive = self.archive.clone();
-        self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| proto::Campaign {
+        let removed = self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| proto::Campaign {
             key,
             incarnation,
             archive: archive.records((key, incarnation)).to_backup(),
             ..final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default()
-        })
+        });
+        removed.chain(journal::to_backup(&self.archive))
     }
 }
 
@@ -80,10 +82,18 @@ impl CampaignState {
         let open = |allowance: &Arc<Allowance>| proto::Allowance {
             holder: Some(NO_HOLDER),
             late_window_ms: 0,
+            lapses_ms: 0,
+            has_lapsed: false,
             ..allowance.to_proto(0, 0)
         };
         CampaignBackup {
-            campaign: Some(proto::Campaign { incarnation: 0, control, archive, ..self.to_proto() }),
+            campaign: Some(proto::Campaign {
+                incarnation: 0,
+                control,
+                archive,
+                token_terms: self.terms_for_backup(),
+                ..self.to_proto()
+            }),
             open: self.open.values().map(open).collect(),
         }
     }
@@ -175,13 +185,14 @@ impl Book {
             }
             (Some(existing), _) if existing.finished => Reply { repeated: true, ..Reply::default() },
             (Some(_), Step::Begin(_)) => Reply { repeated: true, ..Reply::default() },
-            (Some(_), Step::Campaigns(campaigns)) => self.restore_campaigns(campaigns),
+            (Some(_), Step::Campaigns(campaigns)) => self.restore_campaigns(&restore.backup_id, campaigns),
             (Some(_), Step::Finish(finish)) => self.finish_restore(&restore.backup_id, finish),
             (None, Step::Begin(_)) if !self.is_empty() => {
                 refused(Refusal::WrongState, "the cluster already has campaigns. Restore into a new cluster")
             }
             (None, Step::Begin(begin)) => {
                 self.next_incarnation = self.next_incarnation.max(begin.next_incarnation);
+                begin.lost.into_iter().for_each(|lost| self.note_lost(&restore.backup_id, lost));
                 let backup_id = restore.backup_id.clone();
                 self.restoration = Some(Restoration { backup_id, ..Restoration::default() });
                 self.changes.meta = true;
@@ -192,7 +203,7 @@ impl Book {
     }
 
     /// Adds campaigns. Those that an earlier attempt has already added are left as they are.
-    fn restore_campaigns(&mut self, restore: &RestoreCampaigns) -> Reply {
+    fn restore_campaigns(&mut self, backup_id: &[u8], restore: &RestoreCampaigns) -> Reply {
         // A history keeps its old incarnation, so that must be lower than those of the restored campaigns.
         let is_older = |removed: &proto::Campaign| {
             let is_taken = self.campaign(removed.key).is_some_and(|state| state.incarnation <= removed.incarnation);
@@ -225,7 +236,9 @@ impl Book {
                 format!("a shard holds at most {CAMPAIGNS_PER_SHARD_MAX} campaigns. Use a cluster with more shards");
             return refused(Refusal::ShardFull, detail);
         }
-        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed));
+        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed, restore.splits_owners));
+        let windows_ms = states.values().map(|(state, _)| state.longest_late_window_ms);
+        self.widen_lost(backup_id, windows_ms.max().unwrap_or(0));
         for (mut state, history) in states.into_values() {
             let (key, incarnation) = (state.key, self.next_incarnation);
             state.incarnation = incarnation;
@@ -233,7 +246,12 @@ impl Book {
             let open: Vec<u32> = state.open.keys().copied().collect();
             let at = self.insert(state);
             self.archive.put_all((key, incarnation), &history);
-            self.feed_totals(FeedEvent::Restored, &self.state(at).to_proto(), self.shard_time_ms);
+            self.feed_totals(
+                FeedEvent::Restored,
+                &self.state(at).to_proto(),
+                self.shard_time_ms,
+                restore.splits_owners,
+            );
             for part in Part::ALL {
                 self.mark(at, part);
             }
@@ -246,7 +264,10 @@ impl Book {
         Reply::default()
     }
 
-    fn restore_removed(&mut self, removed: &proto::Campaign) {
+    fn restore_removed(&mut self, removed: &proto::Campaign, splits_owners: bool) {
+        if let Some(entry) = &removed.journal {
+            return self.restore_journal_entry(removed.key, entry);
+        }
         if removed.spec.is_some() {
             self.final_ledgers.add(proto::Campaign { archive: Vec::new(), ..removed.clone() }, &mut self.changes);
         }
@@ -254,8 +275,8 @@ impl Book {
         if !history.is_empty() && self.archive.records(id).is_empty() {
             let campaign = removed_campaign(id, &history).expect(VALID);
             self.removed.add(&campaign, &mut self.archive);
-            self.feed_totals(FeedEvent::Restored, &campaign, self.shard_time_ms);
             self.archive.put_all(id, &history);
+            self.feed_totals(FeedEvent::Restored, &campaign, self.shard_time_ms, splits_owners);
         }
     }
 
@@ -273,8 +294,11 @@ impl Book {
     }
 }
 
-/// Returns whether a restore would accept the entry of a removed campaign.
+/// Returns whether a restore would accept the entry of a removed campaign or of the journal.
 pub fn is_final_ledger(removed: &proto::Campaign) -> bool {
+    if let Some(entry) = &removed.journal {
+        return entry.is_valid(removed.key);
+    }
     let history = || removed_campaign((removed.key, removed.incarnation), &Records::from_backup(&removed.archive)?);
     match (removed.spec.is_some(), removed.archive.is_empty()) {
         (has_ledger, false) => (!has_ledger || removed.is_valid()) && history().is_ok(),
@@ -289,17 +313,26 @@ fn history_of(entry: &proto::Campaign) -> Records {
 
 /// Holds back the money that campaigns may have spent after their backup, which was made at `backup_ms`. As after a
 /// recovery from an old copy, that is all their free money. Returns the changed campaigns and the money that they have
-/// reserved.
+/// reserved. `is_level_5` says whether the backup has feature level 5 or a later one.
 ///
 /// # Errors
 /// A description of the first campaign that is invalid.
-pub fn hold_back_backups(campaigns: Vec<CampaignBackup>, backup_ms: u64) -> Result<(Vec<CampaignBackup>, u64), String> {
+pub fn hold_back_backups(
+    campaigns: Vec<CampaignBackup>,
+    backup_ms: u64,
+    is_level_5: bool,
+) -> Result<(Vec<CampaignBackup>, u64), String> {
     let mut book = Book { shard_time_ms: backup_ms.min(TIME_MAX_MS), ..Book::new() };
-    let reply = book.restore_campaigns(&RestoreCampaigns { campaigns, final_ledgers: Vec::new() });
+    let reply = book.restore_campaigns(&[], &RestoreCampaigns { campaigns, ..RestoreCampaigns::default() });
     if reply != Reply::default() {
         return Err(reply.detail);
     }
-    let loss = Loss { is_complete: false, served_longer: true, overdue_before_ms: 0 };
+    let loss = Loss {
+        is_complete: false,
+        served_longer: true,
+        overdue_before_ms: 0,
+        lost_ms: is_level_5.then_some((backup_ms, backup_ms)),
+    };
     let recovered = book.hold_back(loss).map_err(|error| error.0)?;
     let micros = recovered.held_back.iter().fold(0, |sum: u64, held| sum.saturating_add(held.micros));
     Ok((recovered.book.back_up().campaigns().collect(), micros))

@@ -127,7 +127,7 @@ impl Book {
             Ok(token) => token,
             Err(missing) => return decide::without_token(missing, fact),
         };
-        match decide::decide(&token, outcome, fact, rules, || self.can_fund(&token)) {
+        match decide::decide(&token, outcome, fact, rules, || self.can_fund(&token, outcome.number)) {
             Ok(change) => {
                 self.record(&mut token, outcome, &change, rules, amounts);
                 change.status

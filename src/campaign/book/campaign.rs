@@ -13,7 +13,7 @@ use crate::{
         limits::{RECALL_MS, REQUESTS_REMEMBERED},
         request::{Asked, Known},
     },
-    proto::{self, Author, Control, Counters, Operation, Request, Spec, State, TrackPlays},
+    proto::{self, Author, Control, Counters, Operation, Request, Spec, State, TokenTerms, TrackPlays},
 };
 
 /// A campaign with its ledger and allowances. Only the book changes it.
@@ -70,6 +70,12 @@ pub struct CampaignState {
     pub heard: Heard,
     /// The recent plays of its tracks, sorted by track.
     pub tracks: Vec<TrackPlays>,
+    /// The owner and the daily cap of its allowances, oldest first.
+    pub(super) token_terms: Vec<TokenTerms>,
+    /// The day that it had reached when its time zone last changed.
+    pub(super) earliest_day: u32,
+    /// Whether it is deleted, and its removal waits for the end of its late windows.
+    pub awaits_late_plays: bool,
     /// Whether its requests are remembered after its removal.
     pub(super) deleted_once: bool,
     /// Whether its final ledger is kept after its removal.
@@ -98,17 +104,18 @@ impl CampaignState {
         self.open.values().filter(|allowance| allowance.touches(day)).map(|open| open.outstanding_micros()).sum()
     }
 
-    /// The money that the daily cap leaves for late plays of a day on which `settled_micros` have been billed.
-    pub(super) fn left_micros_on(&self, day: u32, settled_micros: u64) -> u64 {
-        match self.spec.daily_cap_micros {
-            0 => u64::MAX,
-            cap_micros => cap_micros.saturating_sub(settled_micros).saturating_sub(self.open_micros_on(day)),
-        }
+    /// The money that a cap leaves for late plays of a day on which `settled_micros` have been billed.
+    pub(super) fn left_micros_on(&self, day: u32, cap_micros: u64, settled_micros: u64) -> u64 {
+        cap_micros.saturating_sub(settled_micros).saturating_sub(self.open_micros_on(day))
     }
 
     /// The money that the daily cap leaves for grants on a day on which `settled_micros` have been billed.
     pub fn free_micros_on(&self, day: u32, settled_micros: u64) -> u64 {
-        self.left_micros_on(day, settled_micros).saturating_sub(self.late_reserve.day_micros)
+        let left_micros = match self.spec.daily_cap_micros {
+            0 => u64::MAX,
+            cap_micros => self.left_micros_on(day, cap_micros, settled_micros),
+        };
+        left_micros.saturating_sub(self.late_reserve.day_micros)
     }
 
     /// The money that the budget leaves for grants.
@@ -159,9 +166,15 @@ impl CampaignState {
     }
 
     /// Returns the time from which the purge age counts. It is when the campaign was ended, or else the end of its
-    /// flight, plus its longest late window.
+    /// flight, plus its longest late window. It is never before the end of a token's window.
     pub fn over_since_ms(&self) -> u64 {
-        self.longest_late_window_ms + if self.ended_ms > 0 { self.ended_ms } else { self.spec.end_ms }
+        let ended_ms = if self.ended_ms > 0 { self.ended_ms } else { self.spec.end_ms };
+        (ended_ms + self.longest_late_window_ms).max(self.late_until_ms())
+    }
+
+    /// Its entry in the index of deleted campaigns that await late plays.
+    pub(super) fn removal(&self) -> Option<(u64, u64)> {
+        self.awaits_late_plays.then(|| (self.late_until_ms(), self.key))
     }
 
     /// Returns when the latest play leaves the frequency window, or `None` if no play is recorded. The time is rounded
@@ -216,7 +229,7 @@ impl CampaignState {
 
     /// Returns its ledger record. The settings and the pacing state have records of their own.
     pub(super) fn to_record(&self) -> proto::Campaign {
-        proto::Campaign { tracks: self.tracks.clone(), ..self.common_fields() }
+        proto::Campaign { tracks: self.tracks.clone(), token_terms: self.token_terms.clone(), ..self.common_fields() }
     }
 
     fn common_fields(&self) -> proto::Campaign {
@@ -250,6 +263,10 @@ impl CampaignState {
             longest_late_window_ms: self.longest_late_window_ms,
             late_reserve_micros: self.late_reserve.flight_micros,
             daily_late_reserve_micros: self.late_reserve.day_micros,
+            token_terms: Vec::new(),
+            earliest_day: self.earliest_day,
+            awaits_late_plays: self.awaits_late_plays,
+            journal: None,
         }
     }
 }

@@ -21,7 +21,7 @@ impl Book {
     /// # Errors
     /// The invariant that is broken, and where.
     pub fn check(&self) -> Result<(), String> {
-        let mut found = [0; 5];
+        let mut found = [0; 6];
         let mut totals = Totals::default();
         if let Some((name, _)) = self.by_name.iter().find(|(name, at)| self.by_key.get(&campaign_key(name)) != Some(at))
         {
@@ -41,6 +41,7 @@ impl Book {
             found[2] += state.closed.len();
             found[3] += usize::from(self.purges.contains(&(state.over_since_ms(), state.key)));
             found[4] += usize::from(!state.heard.is_empty());
+            found[5] += usize::from(state.removal().is_some_and(|removal| self.removals.contains(&removal)));
         }
         let indexed = [
             self.by_key.len(),
@@ -48,6 +49,7 @@ impl Book {
             self.closed_expiries.len(),
             self.purges.len(),
             self.listener_expiries.len(),
+            self.removals.len(),
         ];
         if found != indexed || self.by_name.len() != found[0] || found[0] + self.free_slots.len() != self.slots.len() {
             return Err(format!("indexes hold {indexed:?} entries, not {found:?}"));
@@ -65,6 +67,7 @@ impl Book {
             return Err("the size of the feed does not match the archive".into());
         }
         self.check_tails()?;
+        self.check_journal()?;
         self.check_deleted()
     }
 
@@ -204,9 +207,11 @@ impl CampaignState {
             (self.recalled_below <= self.next_allowance, "only allowances that were granted are recalled"),
             (self.plan_from_micros <= self.ledger.settled_micros(), "the plan starts from settled money"),
             (
-                self.state != State::Deleting || !self.open.is_empty(),
-                "a deleted campaign is removed with its last allowance",
+                self.state != State::Deleting || !self.open.is_empty() || self.awaits_late_plays,
+                "a deleted campaign is removed with its last allowance or late window",
             ),
+            (!self.awaits_late_plays || self.state == State::Deleting, "only a deleted campaign awaits its removal"),
+            (self.has_valid_terms(), "the terms of its tokens are in order"),
         ] {
             if !holds {
                 return Err(format!("an invariant is broken: {broken}"));

@@ -22,7 +22,11 @@ impl Book {
             && due.closes_ms(close.skew_margin_ms) <= now_ms
         {
             let at = self.by_key[&due.campaign];
-            self.close(at, due.number);
+            if self.state(at).open[&due.number].lapse_due_ms().is_some() {
+                self.lapse(at, due);
+            } else {
+                self.close(at, due.number);
+            }
             closed += 1;
         }
 
@@ -35,6 +39,15 @@ impl Book {
         }
 
         self.tails.expire(now_ms.saturating_sub(close.skew_margin_ms), &mut self.archive);
+
+        for _ in 0..PURGES_PER_COMMAND_MAX {
+            let is_due = |(until_ms, _): &(u64, u64)| until_ms.saturating_add(close.skew_margin_ms) <= now_ms;
+            let Some((_, key)) = self.removals.first().copied().filter(is_due) else { break };
+            let at = self.by_key[&key];
+            self.change_indexed(at, |state| state.awaits_late_plays = false);
+            self.mark(at, Part::Ledger);
+            self.remove_if_deleted(at);
+        }
 
         let over: Vec<u64> = self
             .purges
@@ -72,6 +85,16 @@ impl Book {
         self.remove_if_deleted(at);
     }
 
+    /// Ends the billing of an allowance that a recovery has extended. Its money stays reserved until it closes.
+    fn lapse(&mut self, at: u32, due: Due) {
+        let closing = self.change_allowance(at, due.number, |allowance| {
+            allowance.has_lapsed = true;
+            Due::closing(due.campaign, allowance)
+        });
+        self.closings.remove(&due);
+        self.closings.insert(closing);
+    }
+
     /// Drops a closed allowance with its bitmaps. If it has a late window, the fates of its tokens move to the archive.
     fn forget(&mut self, due: Due) {
         self.closed_expiries.remove(&due);
@@ -107,12 +130,13 @@ impl Book {
         let state = self.state(at);
         let key = state.key;
         let latest_ms = state.ended_ms.max(state.plan_from_ms).max(state.heard.latest_ms().unwrap_or(0));
-        if latest_ms.max(state.plan_stopped_ms) > now_ms {
+        if latest_ms.max(state.plan_stopped_ms) > now_ms || state.has_terms_after(now_ms) {
             let mut groups = Vec::new();
             self.change_indexed(at, |state| {
                 state.ended_ms = state.ended_ms.min(now_ms.max(1));
                 state.plan_from_ms = state.plan_from_ms.min(now_ms.max(1));
                 state.plan_stopped_ms = state.plan_stopped_ms.min(now_ms.max(1));
+                state.move_terms_back(now_ms);
                 groups = state.heard.move_back(now_ms);
             });
             self.mark(at, Part::Ledger);

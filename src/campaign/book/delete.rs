@@ -9,6 +9,7 @@ use crate::{
     book::{
         Book, CampaignState,
         allowance::Allowance,
+        apply::Refused,
         expiring::{Expiring, ExpiringMap},
         limits::*,
         records::{Changes, Part},
@@ -17,6 +18,9 @@ use crate::{
     },
     proto::{Delete, Deletion, Operation, Reply, State},
 };
+
+/// A late window may still be open this long after its end. It is the largest skew margin.
+const WINDOW_MARGIN_MS: u64 = 60_000;
 
 /// A campaign's key and the incarnation that was deleted.
 pub(super) type DeletionKey = (u64, u32);
@@ -35,7 +39,7 @@ pub(super) type Deletions = ExpiringMap<DeletedCampaign>;
 impl Book {
     /// With `leaves_ledger`, the final ledger is kept after the campaign is removed.
     pub(super) fn delete(&mut self, delete: &Delete, asked: Asked<'_>, leaves_ledger: bool) -> Reply {
-        let Delete { request_id, name, expected_revision, expected_incarnation, now_ms } = delete;
+        let Delete { request_id, name, expected_revision, expected_incarnation, now_ms, keeps_terms } = delete;
         let asked = Asked { id: request_id, ..asked };
         let leaves_ledger = leaves_ledger && !self.would_displace_ledger(name, asked);
         // The request may first have been applied as a SetState, before the feature level was raised.
@@ -44,9 +48,19 @@ impl Book {
         let expected = Version { incarnation: *expected_incarnation, revision: *expected_revision };
         let expected = if is_retry { Version::ANY } else { expected };
         self.owner_command(name, asked, Operation::DeleteOnce, expected, |book, at| {
-            let now_ms = book.time(*now_ms);
+            let (now_ms, shard_time_ms) = (book.time(*now_ms), book.shard_time_ms);
+            let accepted_loss_micros = asked.accepted_loss_micros();
+            if let Some(accepted_micros) = accepted_loss_micros {
+                Refused::unless_accepted(book.loss_by_removal(book.state(at)), accepted_micros)?;
+                book.change_indexed(at, |state| state.awaits_late_plays = false);
+            }
             if book.state(at).state != State::Deleting {
                 book.change_indexed(at, |state| {
+                    if *keeps_terms && accepted_loss_micros.is_none() && !state.spec.counts_plays {
+                        state.fix_terms(now_ms);
+                        state.awaits_late_plays =
+                            state.late_until_ms() > shard_time_ms.saturating_sub(WINDOW_MARGIN_MS);
+                    }
                     state.state = State::Deleting;
                     state.deleted_once = true;
                     state.leaves_ledger |= leaves_ledger;
@@ -62,6 +76,12 @@ impl Book {
             }
             Ok(())
         })
+    }
+
+    /// The most that late plays could still bill if the campaign stayed.
+    fn loss_by_removal(&self, state: &CampaignState) -> u64 {
+        let open = state.open.values().filter(|allowance| allowance.late_window_ms > 0 && !state.spec.counts_plays);
+        self.awaited_micros(state) + open.map(|allowance| allowance.outstanding_micros()).sum::<u64>()
     }
 }
 

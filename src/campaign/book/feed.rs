@@ -138,7 +138,7 @@ impl Book {
 /// The archive's records of the feed whose first position is at least `from`, each with that position.
 fn chunks(archive: &Archive, from: u64) -> impl Iterator<Item = (u64, &[u8])> {
     let positioned = |(key, bytes): (Key, _)| if let Key::Feed(first) = key { Some((first, bytes)) } else { None };
-    archive.range(Key::Feed(from)..).filter_map(positioned).map(|(first, bytes)| (first, &**bytes))
+    archive.range(Key::Feed(from)..=Key::Feed(u64::MAX)).filter_map(positioned).map(|(first, bytes)| (first, &**bytes))
 }
 
 /// The rows of an encoded `FeedChunk`, each still encoded.

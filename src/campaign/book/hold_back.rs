@@ -9,8 +9,11 @@
 //! - Allowance numbers and incarnations that they may have used are skipped. An old token therefore never matches a new
 //!   allowance or a new campaign.
 //!
-//! Tokens of known allowances bill as before. An ended campaign gets no more allowances, so nothing is held back from
-//! it, unless it has a late window. Late plays bill from free money, so such a campaign also holds back what they may
+//! Tokens of known allowances bill as before. From feature level 5 on, they lapse when their day and their late window
+//! are over, so that statements become final on time.
+//!
+//! An ended campaign gets no more allowances, so nothing is held back from it, unless it has a late window.
+//! Late plays bill from free money, so such a campaign also holds back what they may
 //! have billed, and holds everything until its window has passed. The feed skips positions, so its readers see a gap.
 
 use andante_machine::{Record, mutant};
@@ -20,10 +23,11 @@ use crate::{
     book::{
         Book, CampaignState, RestoreError,
         allowance::grant_size,
+        day::DAY_MS,
         limits::{OPEN_ALLOWANCES_MAX, TIME_MAX_MS},
         records::{ALLOWANCE, LEDGER, META, allowance_record_key},
     },
-    proto::{Allowance, Campaign, Holder, ShardMeta, State},
+    proto::{Allowance, Campaign, Holder, LostTime, ShardMeta, State, TokenTerms},
 };
 
 /// How many allowance numbers and incarnations are skipped. A campaign gets at most about ten allowances a minute.
@@ -44,6 +48,8 @@ pub struct Loss {
     pub served_longer: bool,
     /// A replica that followed the log to the end has closed all allowances that were due before this time.
     pub overdue_before_ms: u64,
+    /// The start and the end of the time whose entries may be missing. It must be `None` below feature level 5.
+    pub lost_ms: Option<(u64, u64)>,
 }
 
 /// The result of [`Book::hold_back`].
@@ -86,10 +92,14 @@ impl Book {
     pub fn hold_back(self, loss: Loss) -> Result<RecoveredBook, RestoreError> {
         let is_overdue = self.next_close_due_ms(0).is_some_and(|due_ms| due_ms < loss.overdue_before_ms);
         let unseen = unseen(loss.is_complete, loss.served_longer, is_overdue).filter(|_| !mutant!(NothingHeldBack));
-        let (book, held_back) = match unseen {
+        let (mut book, held_back) = match unseen {
             None => (self, Vec::new()),
-            Some(unseen) => reserve_unseen(&self, unseen)?,
+            Some(unseen) => reserve_unseen(&self, unseen, loss.lost_ms.is_some())?,
         };
+        if let Some((from_ms, until_ms)) = loss.lost_ms.filter(|_| unseen.is_some()) {
+            let lost = LostTime { from_ms, until_ms, late_window_ms: book.longest_late_window_ms() };
+            book.note_lost(&until_ms.to_be_bytes(), lost);
+        }
         Ok(RecoveredBook { book, was_behind: unseen == Some(Unseen::Everything), held_back })
     }
 }
@@ -104,7 +114,7 @@ fn unseen(is_complete: bool, served_longer: bool, is_overdue: bool) -> Option<Un
 }
 
 /// Rewrites the book's records by the rules above. Restoring a book from them checks all invariants again.
-fn reserve_unseen(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), RestoreError> {
+fn reserve_unseen(book: &Book, unseen: Unseen, lapses: bool) -> Result<(Book, Vec<HeldBack>), RestoreError> {
     let now_ms = book.shard_time_ms();
     let delivering = |key: u64| book.campaign(key).filter(|state| can_deliver(state));
     let (mut records, mut reserves) = (Vec::new(), Vec::new());
@@ -116,9 +126,14 @@ fn reserve_unseen(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), 
                 ShardMeta { next_incarnation, ..meta }.encode_to_vec()
             }
             LEDGER => {
-                let ledger: Campaign = decode(&value);
+                let mut ledger: Campaign = decode(&value);
                 match delivering(ledger.key) {
                     Some(state) => {
+                        if lapses && ledger.next_allowance == 1 {
+                            // Without a record, the skipped numbers would look like allowances from before level 5.
+                            let owner = state.spec.owner.clone();
+                            ledger.token_terms.push(TokenTerms { from_allowance: 1, owner, ..TokenTerms::default() });
+                        }
                         let (ledger, reserve) = with_reserve(ledger, state, unseen_micros(state, unseen, now_ms));
                         reserves.extend(reserve);
                         ledger.encode_to_vec()
@@ -129,7 +144,7 @@ fn reserve_unseen(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), 
             ALLOWANCE => {
                 let allowance: Allowance = decode(&value);
                 match delivering(allowance.campaign).filter(|_| allowance.closed_ms == 0) {
-                    Some(state) => extend_or_close(allowance, state, now_ms).encode_to_vec(),
+                    Some(state) => extend_or_close(allowance, state, now_ms, lapses).encode_to_vec(),
                     None => value,
                 }
             }
@@ -151,6 +166,7 @@ fn reserve_unseen(book: &Book, unseen: Unseen) -> Result<(Book, Vec<HeldBack>), 
 fn can_deliver(state: &CampaignState) -> bool {
     matches!(state.state, State::Active | State::Paused)
         || state.state == State::Ended && state.longest_late_window_ms > 0
+        || state.awaits_late_plays
 }
 
 /// Returns the money that the lost replicas may have reserved for a campaign.
@@ -172,7 +188,9 @@ fn unseen_micros(state: &CampaignState, unseen: Unseen, now_ms: u64) -> u64 {
 
 /// Returns the end of a campaign's flight and late window.
 fn spends_until_ms(state: &CampaignState) -> u64 {
-    (state.spec.end_ms + state.longest_late_window_ms).min(TIME_MAX_MS)
+    let until_ms =
+        if state.awaits_late_plays { state.late_until_ms() } else { state.spec.end_ms + state.longest_late_window_ms };
+    until_ms.min(TIME_MAX_MS)
 }
 
 /// The number of the oldest open allowance that stays open.
@@ -221,13 +239,22 @@ fn with_reserve(ledger: Campaign, state: &CampaignState, unseen_micros: u64) -> 
 }
 
 /// Extends an open allowance to the end of the flight, or closes it if it is not among the newest [`KEPT_MAX`].
-fn extend_or_close(allowance: Allowance, state: &CampaignState, now_ms: u64) -> Allowance {
+fn extend_or_close(allowance: Allowance, state: &CampaignState, now_ms: u64, lapses: bool) -> Allowance {
     if allowance.number < oldest_kept(state) {
         // 0 means "open".
         return Allowance { closed_ms: now_ms.max(1), late_window_ms: 0, ..allowance };
     }
     let issue_until_ms = issue_until_ms(state, allowance.hold_ms).max(allowance.issue_until_ms);
-    Allowance { issue_until_ms, ..allowance }
+    if !lapses || allowance.lapses_ms > 0 {
+        return Allowance { issue_until_ms, ..allowance };
+    }
+    // No statement is final before its last day is over in every time zone. Callers have that long to report the lost
+    // outcomes again. Late plays bill from the reserved money, so the allowance needs no late window after its closing.
+    let known = &state.open[&allowance.number];
+    let day_over_ms = (u64::from(known.day_of(u64::MAX)) + 1) * DAY_MS + DAY_MS / 2;
+    let lapses_ms = known.promised_until_ms().max(day_over_ms) + allowance.late_window_ms;
+    let issue_until_ms = issue_until_ms.max(allowance.issue_until_ms + allowance.late_window_ms).min(TIME_MAX_MS);
+    Allowance { issue_until_ms, lapses_ms, late_window_ms: 0, ..allowance }
 }
 
 /// Returns the end of issuing with which an allowance closes when the campaign can spend no more.
@@ -328,7 +355,7 @@ mod tests {
         assert_eq!(grant(&mut book, 20, 1_000), 20);
         (0..3).for_each(|sequence| assert_eq!(report(&mut book, 1, sequence), OutcomeStatus::Billed));
         // Of 800 micros that were free, another allowance of 20 tokens may be gone.
-        let (mut book, held_back) = reserve_unseen(&book, Unseen::OneAllowance).expect("holds");
+        let (mut book, held_back) = reserve_unseen(&book, Unseen::OneAllowance, true).expect("holds");
         assert_eq!(held_back, [HeldBack { campaign: NAME.into(), micros: 170 + 200, until_ms: END_MS }]);
 
         assert_eq!(close(&mut book, 1_000_000), 0, "the allowance was due long ago");
@@ -344,7 +371,7 @@ mod tests {
     fn a_replica_that_was_behind_leaves_nothing_free() {
         let mut book = created();
         grant(&mut book, 20, 1_000);
-        let (book, held_back) = reserve_unseen(&book, Unseen::Everything).expect("holds");
+        let (book, held_back) = reserve_unseen(&book, Unseen::Everything, true).expect("holds");
         assert_eq!((held_back[0].micros, state(&book).ledger.free_micros()), (BUDGET, 0));
     }
 
@@ -352,7 +379,7 @@ mod tests {
     fn with_many_open_allowances_there_is_room_for_new_ones() {
         let mut book = created();
         (0..40).for_each(|_| assert_eq!(grant(&mut book, 1, 1_000), 1));
-        let (mut book, held_back) = reserve_unseen(&book, Unseen::OneAllowance).expect("holds");
+        let (mut book, held_back) = reserve_unseen(&book, Unseen::OneAllowance, true).expect("holds");
         assert_eq!((held_back[0].micros, state(&book).open.len()), (400 + 10, KEPT_MAX + 1));
         assert_eq!(report(&mut book, 1, 0), OutcomeStatus::RefusedClosed);
         assert_eq!(report(&mut book, 40, 0), OutcomeStatus::Billed);
@@ -365,7 +392,7 @@ mod tests {
         grant(&mut book, 20, 1_000);
         let end = SetState { name: NAME.into(), state: State::Ended.into(), now_ms: 1_000, ..SetState::default() };
         assert_eq!(apply(&mut book, command::Kind::SetState(end)).detail, "");
-        let (mut book, held_back) = reserve_unseen(&book, Unseen::Everything).expect("holds");
+        let (mut book, held_back) = reserve_unseen(&book, Unseen::Everything, true).expect("holds");
         assert_eq!(held_back, []);
         assert_eq!(close(&mut book, 1_000_000), 1);
     }
@@ -384,7 +411,7 @@ mod tests {
         ] {
             let mut book = created();
             grant(&mut book, 20, 1_000);
-            let (digest, loss) = (book.digest(), Loss { is_complete, served_longer, overdue_before_ms });
+            let (digest, loss) = (book.digest(), Loss { is_complete, served_longer, overdue_before_ms, lost_ms: None });
             let RecoveredBook { book, was_behind, held_back } = book.hold_back(loss).expect("holds");
             assert_eq!(state(&book).ledger.open_micros(), reserved_micros, "{loss:?}");
             assert_eq!(was_behind, reserved_micros == BUDGET, "{loss:?}");

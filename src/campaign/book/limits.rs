@@ -61,6 +61,13 @@ pub const HISTORY_HOURS: u64 = 48;
 pub const HISTORY_KEPT_MS: u64 = 400 * 24 * 3_600_000;
 /// Bytes of a campaign's change log, which is some 700 changes of a budget. Beyond that the oldest changes are dropped.
 pub const CHANGE_LOG_BYTES_MAX: usize = 64 << 10;
+/// A campaign that has this many records of its tokens' terms cannot change its owner until some have expired. From half
+/// as many on, a day keeps its highest cap for late plays. The longest late window needs 37 records.
+pub const TOKEN_TERMS_MAX: usize = 256;
+/// Adjustments per shard. At the limit, a new one replaces one that is older than [`HISTORY_KEPT_MS`].
+pub const ADJUSTMENTS_MAX: usize = 4_096;
+/// Bytes of each text of an adjustment.
+pub const ADJUSTMENT_TEXT_BYTES_MAX: usize = 200;
 /// Readers of the feed.
 pub const FEED_READERS_MAX: usize = 8;
 /// The limit of a shard's backlog until an operator sets another one. That is some 600,000 rows.

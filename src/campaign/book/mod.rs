@@ -14,10 +14,12 @@
 //! | `billing` | Applies outcomes and reversals. |
 //! | `late` | Learns how many plays come late, and keeps money for them. |
 //! | `tails` | Remembers the tokens of forgotten allowances during their late window. |
+//! | `token_terms` | Remembers the owner and the daily cap under which tokens were issued. |
+//! | `journal` | Keeps adjustments, and the times that a restore or a recovery has lost. |
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
-//! | `archive` | The map of encoded records that holds the histories, the tails and the feed. |
+//! | `archive` | The map of encoded records that holds the histories, the tails, the feed and the journal. |
 //! | `plays` | Counts the recent plays of each track. |
 //! | `heard` | Records plays for frequency caps. |
 //! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
@@ -70,6 +72,7 @@ pub(crate) mod heard;
 mod histories;
 pub mod history;
 mod hold_back;
+mod journal;
 pub mod key_hash;
 pub(crate) mod keys;
 mod late;
@@ -86,6 +89,7 @@ pub(crate) mod safe;
 mod stored;
 mod tails;
 mod tick;
+mod token_terms;
 pub mod version;
 
 pub use backup::{ShardBackup, hold_back_backups, is_final_ledger};
@@ -94,6 +98,7 @@ pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
 pub use feed::{Backlog, FeedPage};
 pub use histories::StoredHistory;
 pub use hold_back::{HeldBack, Loss, RecoveredBook};
+pub use journal::Journal;
 pub use late::LateReserve;
 pub use restore::RestoreError;
 pub use stored::StoredCampaign;
@@ -145,6 +150,8 @@ pub struct Book {
     closed_expiries: BTreeSet<Due>,
     /// Campaigns by the time at which they end.
     purges: BTreeSet<(u64, u64)>,
+    /// Deleted campaigns that await late plays, by the end of their last late window.
+    removals: BTreeSet<(u64, u64)>,
     /// Campaigns with recorded plays, by the time at which the last play leaves the frequency window.
     listener_expiries: BTreeSet<(u64, u64)>,
     removed: removed::RemovedHistories,
@@ -197,6 +204,7 @@ impl Book {
             closings: BTreeSet::new(),
             closed_expiries: BTreeSet::new(),
             purges: BTreeSet::new(),
+            removals: BTreeSet::new(),
             listener_expiries: BTreeSet::new(),
             totals: Totals::default(),
             effects: Effects::default(),
@@ -286,7 +294,8 @@ impl Book {
         let close = self.next_close_due_ms(skew_margin_ms);
         let history = self.removed.due_ms(purge_after_ms);
         let tail = self.tails.due_ms().map(|until_ms| until_ms.saturating_add(skew_margin_ms));
-        [close, forget, purge, deletion, final_ledger, lapse, history, tail].into_iter().flatten().min()
+        let removal = self.removals.first().map(|(until_ms, _)| until_ms.saturating_add(skew_margin_ms));
+        [close, forget, purge, deletion, final_ledger, lapse, history, tail, removal].into_iter().flatten().min()
     }
 
     /// The longest late window of its campaigns. The keys of their tokens are needed for that long.
@@ -367,6 +376,7 @@ impl Book {
     fn index(&mut self, at: u32) {
         let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
+        self.removals.extend(state.removal());
         self.purges.insert((over_since_ms, key));
         self.listener_expiries.extend(forgets_ms.map(|at_ms| (at_ms, key)));
     }
@@ -375,6 +385,9 @@ impl Book {
     fn unindex(&mut self, at: u32) {
         let state = self.state(at);
         let (key, over_since_ms, forgets_ms) = (state.key, state.over_since_ms(), state.forgets_listeners_ms());
+        if let Some(removal) = state.removal() {
+            self.removals.remove(&removal);
+        }
         self.purges.remove(&(over_since_ms, key));
         if let Some(at_ms) = forgets_ms {
             self.listener_expiries.remove(&(at_ms, key));
@@ -407,7 +420,7 @@ impl Book {
 impl Due {
     fn closing(campaign: u64, allowance: &Allowance) -> Self {
         let at_ms = if mutant!(CloseIgnoresHold) { allowance.issue_until_ms } else { allowance.promised_until_ms() };
-        Self { at_ms, campaign, number: allowance.number }
+        Self { at_ms: allowance.lapse_due_ms().unwrap_or(at_ms), campaign, number: allowance.number }
     }
 
     /// The first shard time at which an open allowance may be closed.

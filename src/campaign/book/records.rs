@@ -14,6 +14,7 @@
 //! | 10, campaign, incarnation, part | A record of a history, from feature level 4 on |
 //! | 11, campaign, incarnation, number | `Tail`, from feature level 4 on |
 //! | 12, position | `FeedChunk`, from feature level 4 on |
+//! | 13, hash | `JournalEntry`, from feature level 5 on |
 //!
 //! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
 //! records because they are large and rarely change, while the ledger changes with every outcome.
@@ -59,6 +60,7 @@ pub(super) const FINAL_LEDGER: u8 = 9;
 pub(super) const HISTORY: u8 = 10;
 pub(super) const TAIL: u8 = 11;
 pub(super) const FEED: u8 = 12;
+pub(super) const JOURNAL: u8 = 13;
 
 /// A record of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -59,6 +59,11 @@ impl Asked<'_> {
         self.caller.is_none_or(|caller| caller.covers(owner))
     }
 
+    /// The loss that the caller accepts, if it forces the change.
+    pub(super) fn accepted_loss_micros(self) -> Option<u64> {
+        self.caller?.accepted_loss_micros
+    }
+
     /// Looks for this request among those that were applied. `is_same`: whether an operation is the one it asks for.
     pub(super) fn among<'r>(
         self,

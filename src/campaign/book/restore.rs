@@ -23,8 +23,8 @@ use crate::{
         ledger::Ledger,
         limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
         records::{
-            ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY, LEDGER, META,
-            SETTINGS, TAIL, allowance_record_key, deletion_record_key,
+            ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, HEARD, HISTORY, JOURNAL,
+            LEDGER, META, SETTINGS, TAIL, allowance_record_key, deletion_record_key,
         },
         safe::check_safe,
         tails::Tails,
@@ -113,7 +113,7 @@ impl Reader {
                 }
                 self.final_ledgers.push(campaign);
             }
-            HISTORY | TAIL | FEED => self.archived.push(archive::stored(record).ok_or("its key is invalid")?),
+            HISTORY | TAIL | FEED | JOURNAL => self.archived.push(archive::stored(record).ok_or("its key is invalid")?),
             _ => return Err("its kind is unknown".into()),
         }
         Ok(())
@@ -161,6 +161,7 @@ impl Reader {
         }
         book.check_deleted()?;
         book.check_tails()?;
+        book.check_journal()?;
         Ok(book)
     }
 }
@@ -236,6 +237,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
     [&mut spec.tracks, &mut spec.surfaces, &mut spec.markets].into_iter().for_each(Vec::shrink_to_fit);
     record.requests.shrink_to_fit();
     record.tracks.shrink_to_fit();
+    record.token_terms.shrink_to_fit();
     let ledger = Ledger::restore(spec.budget_micros, record.settled_micros, record.open_micros);
     Ok(CampaignState {
         key,
@@ -265,6 +267,9 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         closed: BTreeMap::new(),
         heard: Heard::default(),
         tracks: record.tracks,
+        token_terms: record.token_terms,
+        earliest_day: record.earliest_day,
+        awaits_late_plays: record.awaits_late_plays,
         requests: Arc::new(record.requests),
         deleted_once: record.deleted_once,
         leaves_ledger: record.leaves_ledger,

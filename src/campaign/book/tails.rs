@@ -5,7 +5,7 @@
 
 pub(super) mod remembered;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use prost::Message as _;
 
@@ -62,6 +62,20 @@ pub(super) fn find(id: CampaignId, number: u32, archive: &Archive) -> Option<Fou
     let (key, allowances) = record_for(id, number, archive)?;
     let position = allowances.binary_search_by_key(&number, |allowance| allowance.number).ok()?;
     Some(Found { key, allowances, position })
+}
+
+/// All allowances of a campaign's tail. Each record is decoded when the iterator reaches it.
+pub(super) fn all(id: CampaignId, archive: &Archive) -> impl Iterator<Item = Remembered> {
+    archive.range(keys_of(id)).flat_map(|(_, bytes)| decode(bytes).expect(CHECKED))
+}
+
+/// The lowest allowance number in a campaign's tail, or `u32::MAX` if it is empty.
+pub(super) fn first_number(id: CampaignId, archive: &Archive) -> u32 {
+    all(id, archive).next().map_or(u32::MAX, |first| first.number)
+}
+
+fn keys_of((campaign, incarnation): CampaignId) -> RangeInclusive<Key> {
+    Key::Tail(campaign, incarnation, 0)..=Key::Tail(campaign, incarnation, u32::MAX)
 }
 
 fn record_for((campaign, incarnation): CampaignId, number: u32, archive: &Archive) -> Option<(Key, Vec<Remembered>)> {

@@ -10,6 +10,7 @@ use crate::{
         apply::refused,
         limits::*,
         records::Part,
+        tails,
     },
     proto::{self, Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
 };
@@ -63,6 +64,10 @@ impl Book {
             (0, _) => None,
             (_, day) => Some(day.ok_or(GrantStatus::Invalid)?),
         };
+        let date = grant.day.unwrap_or(Day::in_utc(now_ms)).number;
+        if state.day_for(date) != date {
+            return Err(GrantStatus::Invalid);
+        }
         let issue_until_ms =
             grant.issue_until_ms.min(state.spec.end_ms).min(now_ms.saturating_add(ALLOWANCE_LIFE_MAX_MS));
         let issue_until_ms = capped_day.map_or(issue_until_ms, |day| issue_until_ms.min(day.ends_ms - 1));
@@ -88,12 +93,20 @@ impl Book {
         let late_reserve = self.late.reserve(spec);
         let n = (free_micros / price_micros).min(grant.n.min(ALLOWANCE_TOKENS_MAX).into()) as u32;
         let n = self.change_ledger(at, |ledger| ledger.grant(n, price_micros));
+        let times = Times { granted_ms: now_ms, issue_until_ms, day: grant.day };
+        let allowance = Allowance::new(grant.number, n, terms, holder, times);
+        // A leader may learn of the feature level later than the node that has changed the campaign.
+        if tick.keeps_terms || !self.state(at).token_terms.is_empty() {
+            let first_in_tail = tails::first_number(self.state(at).id(), &self.archive);
+            self.change_indexed(at, |state| {
+                state.fix_terms(now_ms);
+                state.record_terms(&allowance, first_in_tail);
+            });
+        }
         let state = self.state_mut(at);
         state.late_reserve = late_reserve;
         state.next_allowance += 1;
         state.counters.granted += u64::from(n);
-        let times = Times { granted_ms: now_ms, issue_until_ms, day: grant.day };
-        let allowance = Allowance::new(grant.number, n, terms, holder, times);
         let (key, incarnation, number) = (state.key, state.incarnation, grant.number);
         let reply = allowance.to_proto(key, incarnation);
         let due = Due::closing(key, &allowance);

@@ -32,11 +32,11 @@ fn step(book: &mut Book, backup_id: u8, step: Step) -> Reply {
 }
 
 fn begin(next_incarnation: u32) -> Step {
-    Step::Begin(RestoreBegin { next_incarnation })
+    Step::Begin(RestoreBegin { next_incarnation, lost: None })
 }
 
 fn campaigns(campaigns: &[CampaignBackup]) -> Step {
-    Step::Campaigns(RestoreCampaigns { campaigns: campaigns.to_vec(), final_ledgers: Vec::new() })
+    Step::Campaigns(RestoreCampaigns { campaigns: campaigns.to_vec(), ..RestoreCampaigns::default() })
 }
 
 fn finish(book: &Book) -> Step {

@@ -142,7 +142,7 @@ fn wrong_commands_are_refused_and_change_nothing() {
         ("0", 1, Action::Reserve(FeedBatch { until: 3, ..FeedBatch::default() }), Refusal::Invalid),
         ("", 0, Action::LimitBytes(1), Refusal::Invalid),
     ] {
-        let command = FeedCommand { reader: reader.into(), reader_id, now_ms: 0, action: Some(action) };
+        let command = FeedCommand { reader: reader.into(), reader_id, action: Some(action), ..FeedCommand::default() };
         assert_eq!((stage.apply(command::Kind::Feed(command)).refusal(), stage.book.digest()), (refusal, digest));
     }
 }
@@ -152,7 +152,7 @@ fn a_forced_recovery_leaves_a_gap_and_keeps_the_rows_around_it() {
     let mut stage = Stage::new(0);
     stage.feed("r", Action::Create(false));
     stage.bill(2);
-    let loss = Loss { is_complete: false, served_longer: false, overdue_before_ms: 0 };
+    let loss = Loss { is_complete: false, served_longer: false, overdue_before_ms: 0, lost_ms: None };
     stage.book = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
     stage.wait(HOUR_MS);
     stage.bill(1);

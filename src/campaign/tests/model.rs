@@ -239,6 +239,7 @@ impl Model {
             Some(command::Kind::Delete(d)) => self.delete(d),
             // Separate properties and stories cover these commands.
             Some(command::Kind::CreateMany(_)) => refused(Refusal::UnknownCommand),
+            Some(command::Kind::Adjust(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Recall(_) | command::Kind::Fence(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Owner(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Restore(_)) => refused(Refusal::UnknownCommand),

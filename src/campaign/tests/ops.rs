@@ -227,6 +227,7 @@ impl Maker {
                     replans: request % 2 == 1,
                     recalls: request % 2 == 1,
                     keeps_plan: request % 4 == 2,
+                    keeps_terms: false,
                 })
             }
             Op::SetState { name, request, state, revision } => {
@@ -252,6 +253,7 @@ impl Maker {
                     expected_revision,
                     now_ms,
                     expected_incarnation,
+                    keeps_terms: false,
                 })
             }
             Op::Tick { step, shrinks, grants, checkpoints, newest } => {
@@ -261,7 +263,15 @@ impl Maker {
                 let shrinks = shrinks.iter().map(|r| shrink(r, model)).collect();
                 let checkpoints = checkpoints.iter().map(|r| checkpoint(r, model)).collect();
                 let ahead_ms = if newest { 60_000 } else { 0 };
-                command::Kind::Tick(Tick { now_ms, shrinks, grants, checkpoints, freezes_terms: newest, ahead_ms })
+                command::Kind::Tick(Tick {
+                    now_ms,
+                    shrinks,
+                    grants,
+                    checkpoints,
+                    freezes_terms: newest,
+                    ahead_ms,
+                    keeps_terms: false,
+                })
             }
             Op::Settle { outcomes, newest } => {
                 let outcomes =

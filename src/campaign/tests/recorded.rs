@@ -115,6 +115,7 @@ fn name_of(command: &Command) -> &'static str {
         Kind::Recall(_) => "recall",
         Kind::Fence(_) => "fence",
         Kind::Reverse(_) => "reverse",
+        Kind::Adjust(_) => "adjust",
         Kind::Restore(restore) => match restore.step {
             Some(restore::Step::Begin(_)) => "begin restore",
             Some(restore::Step::Campaigns(_)) => "restore campaigns",

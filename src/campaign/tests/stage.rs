@@ -138,7 +138,13 @@ impl Stage {
 
     /// Applies a command of the reader with this name, whose id is 1.
     pub(crate) fn feed(&mut self, reader: &str, action: Action) -> Reply {
-        let command = FeedCommand { reader: reader.into(), reader_id: 1, now_ms: self.now_ms, action: Some(action) };
+        let command = FeedCommand {
+            reader: reader.into(),
+            reader_id: 1,
+            now_ms: self.now_ms,
+            action: Some(action),
+            ..FeedCommand::default()
+        };
         self.apply(command::Kind::Feed(command))
     }
 
@@ -192,10 +198,13 @@ impl Stage {
     /// Replaces the book with one that was restored from its backup.
     pub(crate) fn restore_backup(&mut self) {
         let backup = std::mem::take(&mut self.book).back_up();
-        let campaigns =
-            RestoreCampaigns { campaigns: backup.campaigns().collect(), final_ledgers: backup.removed().collect() };
+        let campaigns = RestoreCampaigns {
+            campaigns: backup.campaigns().collect(),
+            final_ledgers: backup.removed().collect(),
+            splits_owners: false,
+        };
         let finish = RestoreFinish { campaigns: campaigns.campaigns.len() as u64, digest: vec![0; 16] };
-        let begin = RestoreBegin { next_incarnation: backup.next_incarnation };
+        let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None };
         for step in
             [Step::Begin(begin), Step::Campaigns(campaigns.clone()), Step::Campaigns(campaigns), Step::Finish(finish)]
         {

@@ -162,6 +162,7 @@ impl Stage {
                 expected_revision: line.number("revision", 0),
                 now_ms: self.now_ms,
                 expected_incarnation: line.number("incarnation", 0) as u32,
+                keeps_terms: self.level >= 5,
             }),
             "recall" => command::Kind::Recall(Recall {
                 campaign: campaign_key(line.target),
@@ -219,8 +220,8 @@ impl Stage {
         let campaigns = self.backup.campaigns().collect();
         let next_incarnation = self.backup.next_incarnation;
         let step = match step {
-            "begin" => Step::Begin(RestoreBegin { next_incarnation }),
-            "campaigns" => Step::Campaigns(RestoreCampaigns { campaigns, final_ledgers: Vec::new() }),
+            "begin" => Step::Begin(RestoreBegin { next_incarnation, lost: None }),
+            "campaigns" => Step::Campaigns(RestoreCampaigns { campaigns, ..RestoreCampaigns::default() }),
             "finish" => Step::Finish(RestoreFinish { campaigns: self.book.len() as u64, digest: Vec::new() }),
             _ => panic!("no such step: {step}"),
         };
@@ -265,6 +266,7 @@ impl Stage {
             replans: (3..5).contains(&self.level),
             keeps_plan: self.level >= 5,
             recalls: self.level >= 4,
+            keeps_terms: self.level >= 5,
         })
     }
 

@@ -4,6 +4,7 @@ mod bulk;
 mod changes;
 mod explain;
 mod export;
+mod force;
 mod import;
 mod list;
 mod state;

@@ -1,6 +1,11 @@
 //! Reports and statements, with their remarks and their CSV form.
 
-use andante_api::v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+use std::iter;
+
+use andante_api::{
+    minor_unit,
+    v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary},
+};
 use andante_campaign::explain::Pace;
 use serde::{Serialize, Serializer};
 
@@ -18,9 +23,43 @@ pub(crate) struct Report {
     #[serde(flatten)]
     pub(crate) summary: ReportSummary,
     /// The amount due of the total.
-    due_micros: u64,
+    due_micros: i64,
+    /// What each owner of a statement owes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) owners: Option<Vec<AmountDue>>,
     #[serde(serialize_with = "rows_with_due")]
     pub(crate) rows: Vec<ReportRow>,
+}
+
+/// The sum of one owner's statement.
+#[derive(Debug, Serialize)]
+pub(crate) struct AmountDue {
+    owner: String,
+    due_micros: i64,
+    /// It is `None` if the currency has no name.
+    due_minor_units: Option<i64>,
+    /// The same amount as text, such as `12.35`.
+    amount_due: Option<String>,
+}
+
+impl AmountDue {
+    /// `rows` are all rows of one owner.
+    fn new(rows: &[ReportRow], currency: &str) -> Self {
+        let (due_micros, decimals) = (due_micros(&statement_figures(rows)), minor_unit::decimals(currency));
+        let due_minor_units = decimals.map(|decimals| minor_unit::rounded(due_micros, decimals));
+        let amount_due = due_minor_units.zip(decimals).map(|(units, decimals)| {
+            let (unit, width) = (10_u64.pow(decimals), decimals as usize);
+            let fraction = |units: u64| if width == 0 { String::new() } else { format!(".{:0width$}", units % unit) };
+            signed(units, |units| format!("{}{}", units / unit, fraction(units)))
+        });
+        Self { owner: rows[0].owner.clone(), due_micros, due_minor_units, amount_due }
+    }
+
+    /// The sentence under the owner's statement, if the currency has a name.
+    pub(crate) fn sentence(&self, currency: &str) -> Option<String> {
+        let (rounded, exact) = (self.amount_due.as_ref()?, signed(self.due_micros, money));
+        Some(format!("Amount due: {rounded} {currency} (exactly {exact})."))
+    }
 }
 
 /// What a statement is grouped by.
@@ -29,7 +68,8 @@ pub(crate) const STATEMENT: [ReportDimension; 2] = [ReportDimension::Owner, Repo
 impl Report {
     pub(crate) fn new(group_by: Vec<ReportDimension>, answer: GetReportResponse) -> Self {
         let summary = answer.summary.unwrap_or_default();
-        Self { group_by, due_micros: summary.total.as_ref().map_or(0, due_micros), summary, rows: answer.rows }
+        let due_micros = summary.total.as_ref().map_or(0, due_micros);
+        Self { group_by, due_micros, owners: None, summary, rows: answer.rows }
     }
 
     /// A statement has only the campaigns with money, and its rows add up to its total.
@@ -38,13 +78,39 @@ impl Report {
         rows.retain(|row| row.figures.is_some_and(|figures| figures.spent_micros > 0 || figures.credited_micros > 0));
         rows.iter_mut().for_each(|row| row.figures = Some(statement_figures([&*row])));
         summary.total = Some(statement_figures(&rows));
-        Self::new(group_by, GetReportResponse { summary: Some(summary), rows })
+        rows.chunk_by_mut(is_same_owner)
+            .for_each(|rows| rows.sort_by_key(|row| row.kind() == ReportRowKind::Adjustment));
+        let owners = rows.chunk_by(is_same_owner).map(|rows| AmountDue::new(rows, &summary.currency)).collect();
+        Self { owners: Some(owners), ..Self::new(group_by, GetReportResponse { summary: Some(summary), rows }) }
+    }
+
+    /// The rows and the sum of each owner of a statement.
+    pub(crate) fn by_owner(&self) -> impl Iterator<Item = (&[ReportRow], &AmountDue)> {
+        self.rows.chunk_by(is_same_owner).zip(self.owners.iter().flatten())
     }
 }
 
-/// What the owner owes: the billed money minus the credits.
-pub(crate) fn due_micros(figures: &ReportFigures) -> u64 {
-    figures.spent_micros.saturating_sub(figures.credited_micros)
+fn is_same_owner(one: &ReportRow, other: &ReportRow) -> bool {
+    one.owner == other.owner
+}
+
+/// What the owner owes: the billed money minus the credits. Only an adjustment can make it negative.
+pub(crate) fn due_micros(figures: &ReportFigures) -> i64 {
+    i64::try_from(figures.spent_micros).unwrap_or(i64::MAX).saturating_sub_unsigned(figures.credited_micros)
+}
+
+/// An amount with its sign. `show` writes the amount without it.
+pub(crate) fn signed(amount: i64, show: impl FnOnce(u64) -> String) -> String {
+    format!("{}{}", if amount < 0 { "-" } else { "" }, show(amount.unsigned_abs()))
+}
+
+/// The title of a row of adjustments.
+pub(crate) fn adjustment_title(row: &ReportRow) -> String {
+    if row.display_name.is_empty() {
+        "(adjustment)".into()
+    } else {
+        format!("adjustment {} ({})", row.key, row.display_name)
+    }
 }
 
 /// How the spend compares with the plan, if there is one. A report has no prices, so the mean price stands in.
@@ -58,7 +124,7 @@ fn rows_with_due<S: Serializer>(rows: &[ReportRow], serializer: S) -> Result<S::
     struct Row<'a> {
         #[serde(flatten)]
         row: &'a ReportRow,
-        due_micros: u64,
+        due_micros: i64,
     }
     serializer.collect_seq(rows.iter().map(|row| Row { row, due_micros: row.figures.as_ref().map_or(0, due_micros) }))
 }
@@ -79,16 +145,17 @@ pub(crate) fn statement_figures<'a>(rows: impl IntoIterator<Item = &'a ReportRow
 pub(crate) fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
     match (dimension, row.kind()) {
         (ReportDimension::Owner, _) => &row.owner,
+        (ReportDimension::Campaign, ReportRowKind::Adjustment) => "(adjustment)",
         (ReportDimension::Campaign, _) => &row.campaign,
         (_, ReportRowKind::Opening) => "(opening)",
         (_, ReportRowKind::Other) => "(other)",
         (_, ReportRowKind::Unknown) => "(unknown)",
-        (_, ReportRowKind::Named | ReportRowKind::Unspecified) => &row.key,
+        (_, ReportRowKind::Named | ReportRowKind::Adjustment | ReportRowKind::Unspecified) => &row.key,
     }
 }
 
-/// The rows without a total, so that a spreadsheet can sum them. Each row of a statement also has the period and its
-/// finality.
+/// The rows without a total, so that a spreadsheet can sum them. Each row of a statement also has the period, its
+/// finality, and the rounded sum of its owner.
 pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
     const COUNTS: [&str; 12] = [
         "billed",
@@ -110,12 +177,24 @@ pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> Stri
     header.extend(["display_name", "deleted"].into_iter().filter(|_| has_campaigns).map(str::to_owned));
     header.extend(["currency", "spent", "credited", "due"].map(str::to_owned));
     let figures = ["planned"].into_iter().chain(COUNTS);
-    let of_statement = ["billed", "reversed", "unfunded", "first_day", "last_day", "is_final", "final_from"];
+    let of_statement = [
+        "billed",
+        "reversed",
+        "unfunded",
+        "first_day",
+        "last_day",
+        "is_final",
+        "final_from",
+        "may_be_incomplete",
+        "adjustment_id",
+        "owner_amount_due",
+    ];
     header.extend(
         if is_statement { of_statement.into() } else { Vec::from_iter(figures) }.into_iter().map(str::to_owned),
     );
     let mut text = format!("{MARK}{}\n", cell::line(header, dialect));
-    for row in rows {
+    let dues = report.by_owner().flat_map(|(rows, due)| iter::repeat_n(due.amount_due.as_deref(), rows.len()));
+    for (row, amount_due) in rows.iter().zip(dues.chain(iter::repeat(None))) {
         let f = row.figures.unwrap_or_default();
         let cell_of = |dimension: &ReportDimension| match dimension {
             // These cells hold no user's text, and a spreadsheet should read them as dates and numbers.
@@ -126,7 +205,7 @@ pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> Stri
         cells.extend([cell::write(&row.display_name), row.deleted.to_string()].into_iter().filter(|_| has_campaigns));
         cells.push(summary.currency.clone());
         let amount = |micros| money(micros).replace('.', &dialect.decimal.to_string());
-        cells.extend([f.spent_micros, f.credited_micros, due_micros(&f)].map(amount));
+        cells.extend([amount(f.spent_micros), amount(f.credited_micros), signed(due_micros(&f), amount)]);
         let counts: [u64; COUNTS.len()] = [
             f.billed,
             f.goal_plays,
@@ -146,6 +225,8 @@ pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> Stri
             cells.extend([f.billed, f.reversed, f.unfunded].map(|count| count.to_string()));
             cells.extend([first_day.clone(), last_day.clone()]);
             cells.extend([is_final.to_string(), time::show(*final_from_ms)]);
+            let amount_due = amount_due.unwrap_or_default().replace('.', &dialect.decimal.to_string());
+            cells.extend([summary.may_be_incomplete.to_string(), cell::write(&row.key), amount_due]);
         } else {
             cells.push(amount(f.planned_micros));
             cells.extend(counts.map(|count| count.to_string()));
@@ -166,6 +247,13 @@ pub(crate) fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> 
             "The amounts can still change. They are final from {} on.",
             show_time(summary.final_from_ms)
         ));
+    }
+    if summary.may_be_incomplete {
+        remarks.push(
+            "A restore or a recovery may have lost some billings or credits of this period. An operator can book the \
+             difference with `andante adjust`."
+                .to_owned(),
+        );
     }
     if summary.total.is_some_and(|total| total.unfunded > 0) {
         remarks.push("Unfunded plays were reported late, when no money was left. They cost nothing.".to_owned());

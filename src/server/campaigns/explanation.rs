@@ -73,7 +73,7 @@ pub(super) fn explain(
     let known = match phase(campaign, now_ms) {
         CampaignPhase::Paused => "paused",
         CampaignPhase::Ended => "ended",
-        CampaignPhase::Deleting => "being deleted: waiting for its last allowance to close",
+        CampaignPhase::Deleting => "being deleted: waiting for the outcomes of its last placements",
         CampaignPhase::Scheduled => LostReason::NotStarted.text(),
         CampaignPhase::Finished => LostReason::Ended.text(),
         CampaignPhase::Exhausted => LostReason::BudgetExhausted.text(),

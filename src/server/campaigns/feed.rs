@@ -101,7 +101,8 @@ impl Campaigns {
         command: FeedCommand,
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
-        let command = FeedCommand { now_ms: self.topology.clock.now_ms(), ..command };
+        let splits_owners = self.feature_level() >= crate::feature::KEPT_TERMS;
+        let command = FeedCommand { now_ms: self.topology.clock.now_ms(), splits_owners, ..command };
         let command =
             bytes::Bytes::from(proto::Command { kind: Some(proto::command::Kind::Feed(command)) }.encode_to_vec());
         let (mut backoff, mut is_in_doubt) = (RETRY, false);

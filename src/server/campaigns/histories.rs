@@ -127,6 +127,10 @@ impl Campaigns {
         };
         let (mut report, mut until) = (Report::default(), until.map(|name| name.to_string()));
         let (mut lift, first_window_end_ms) = (Lift::default(), shard.book().first_late_window_end_ms());
+        if query.after.is_empty() && !query.lift {
+            let journal = shard.book().journal();
+            report.add_journal(query, journal);
+        }
         for (position, stored) in histories.iter().enumerate() {
             let (history, state) = stored.read();
             if query.lift {
@@ -135,7 +139,7 @@ impl Campaigns {
             }
             let week = shard.week(history.campaign.spec.as_ref().map_or(&[], |spec| &spec.markets));
             report.add(query, &history, &week);
-            state.inspect(|state| report.add_unsettled(query, state, first_window_end_ms));
+            state.inspect(|state| report.add_unsettled(query, state, &history, first_window_end_ms));
             if report.len() >= PART_ROWS && histories.get(position + 1).is_some_and(|next| next.name != stored.name) {
                 until = Some(stored.name.to_string());
                 break;

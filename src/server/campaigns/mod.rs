@@ -34,7 +34,6 @@ pub(crate) use self::{
     feed::{FeedShard, reader_id},
     histories::ReportError,
     reads::{Named, Read},
-    report::billable_until_ms,
 };
 use crate::{
     settings::{Settings, SettingsInForce},
@@ -163,6 +162,15 @@ pub enum WriteError {
         lowest_budget_micros: u64,
         /// The campaign as it is, if it exists.
         campaign: Option<Box<proto::Campaign>>,
+    },
+    /// A forced change would give up more late plays than the caller has accepted; nothing changed.
+    #[error(
+        "this gives up late plays that may be worth up to {}. They would never be billed",
+        andante_files::value::money_text(*loss_micros)
+    )]
+    LossNotAccepted {
+        /// The most that they may be worth.
+        loss_micros: u64,
     },
     /// This request was applied before, and its campaign was deleted since.
     #[error("this request was already applied, and its campaign has since been deleted")]

@@ -8,12 +8,12 @@ use std::{
 
 use andante_api::v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
 use andante_campaign::{
-    book::CampaignState,
-    day::DAY_MS,
+    book::{CampaignState, Journal},
     history::{Dimension, History, Member, Tally},
-    limits::{ALLOWANCE_LIFE_MAX_MS, HISTORY_HOURS, HOLD_MAX_MS},
-    proto::{Plan, Spec},
+    limits::HISTORY_HOURS,
+    proto::{Adjustment, Plan, Spec},
     request::admits,
+    statement::{self, Period},
     traffic::{HOUR_MS, Shape},
 };
 
@@ -31,6 +31,7 @@ pub(super) struct Report {
     undated_micros: u64,
     /// The time until which tokens of the period may still bill or be reversed, or 0.
     open_until_ms: u64,
+    may_be_incomplete: bool,
 }
 
 /// What has been added up for one group.
@@ -75,22 +76,33 @@ impl Report {
         &mut self,
         query: &ReadReport,
         state: &CampaignState,
+        history: &History,
         first_window_end_ms: Option<u64>,
     ) {
-        let spec = &state.spec;
-        let Some(days) = query.days.filter(|_| admits(&query.owners, &spec.owner) && !spec.counts_plays) else {
+        let Some(days) = query.days else { return };
+        let period = Period { owners: &query.owners, first_day: days.first, last_day: days.last, now_ms: query.now_ms };
+        self.open_until_ms = self.open_until_ms.max(period.open_until_ms(state, history, first_window_end_ms));
+    }
+
+    /// Adds the journal of a shard. An adjustment has an owner and a day, but no campaign, hour, track or surface.
+    pub(super) fn add_journal(&mut self, query: &ReadReport, journal: Journal) {
+        let days = days(query);
+        self.may_be_incomplete |= journal.lost.iter().any(|lost| statement::concerns(lost, &days));
+        if !query.campaign.is_empty() || !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day) {
             return;
-        };
-        let known = state.open.values().chain(state.closed.values());
-        let known = known.filter(|known| known.day_of(0) <= days.last && known.day_of(u64::MAX) >= days.first);
-        self.open_until_ms = known.map(|known| known.promised_until_ms()).fold(self.open_until_ms, u64::max);
-        // A date begins and ends less than a day from its times in UTC.
-        let ran = (state.created_ms / DAY_MS).saturating_sub(1)..=spec.end_ms / DAY_MS + 1;
-        if state.longest_late_window_ms > 0 && *ran.start() <= days.last.into() && u64::from(days.first) <= *ran.end() {
-            let until_ms = billable_until_ms(days.last).min(spec.end_ms + HOLD_MAX_MS) + state.longest_late_window_ms;
-            if query.now_ms.min(first_window_end_ms.unwrap_or(u64::MAX)) <= until_ms {
-                self.open_until_ms = self.open_until_ms.max(until_ms);
-            }
+        }
+        let is_included = |one: &Adjustment| days.contains(&one.day()) && admits(&query.owners, &one.owner);
+        for adjustment in journal.adjustments.into_iter().filter(is_included) {
+            let (key, display_name) = match (detail(query), query.by_campaign) {
+                (ReportDimension::Day, _) => (calendar::date(adjustment.day()).to_string(), String::new()),
+                (_, true) => (adjustment.id, adjustment.reason),
+                (_, false) => Default::default(),
+            };
+            let owner = if query.by_owner { adjustment.owner } else { String::new() };
+            let kind = if query.by_campaign { ReportRowKind::Adjustment } else { ReportRowKind::Named };
+            let (spent_micros, credited_micros) = (count(adjustment.amount_micros), count(-adjustment.amount_micros));
+            let figures = ReportFigures { spent_micros, credited_micros, ..ReportFigures::default() };
+            self.add_row((owner, String::new(), kind, key), Sum { display_name, deleted: false, figures });
         }
     }
 
@@ -99,6 +111,7 @@ impl Report {
         let summary = part.summary.unwrap_or_default();
         self.undated_micros = self.undated_micros.saturating_add(summary.undated_micros);
         self.open_until_ms = self.open_until_ms.max(summary.final_from_ms);
+        self.may_be_incomplete |= summary.may_be_incomplete;
         for row in part.rows {
             let kind = row.kind();
             let ReportRow { owner, campaign, display_name, deleted, key, figures, .. } = row;
@@ -138,6 +151,7 @@ impl Report {
         let summary = ReportSummary {
             undated_micros: self.undated_micros,
             final_from_ms: self.open_until_ms,
+            may_be_incomplete: self.may_be_incomplete,
             ..Default::default()
         };
         GetReportResponse { summary: Some(summary), rows: self.rows.into_iter().map(row).collect() }
@@ -241,7 +255,7 @@ impl Rows<'_> {
 
     /// Adds the days of the period, each in its own row or all in one.
     fn add_days(&mut self) {
-        let days: RangeInclusive<u32> = self.query.days.map_or(0..=u32::MAX - 1, |days| days.first..=days.last);
+        let days = days(self.query);
         let (zone, is_by_day) =
             (calendar::stored_zone(&self.spec.time_zone), detail(self.query) == ReportDimension::Day);
         let rows: Vec<_> = self.history.periods(Dimension::Day).filter(|row| days.contains(&row.number)).collect();
@@ -290,10 +304,8 @@ impl Rows<'_> {
     }
 }
 
-/// Until when the tokens of a date can bill within their hold time. The date ends 12 hours later in the westernmost
-/// time zone than in UTC, and an allowance may last beyond midnight.
-pub(crate) fn billable_until_ms(day: u32) -> u64 {
-    (u64::from(day) + 1) * DAY_MS + DAY_MS / 2 + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS
+fn days(query: &ReadReport) -> RangeInclusive<u32> {
+    query.days.map_or(0..=u32::MAX - 1, |days| days.first..=days.last)
 }
 
 fn detail(query: &ReadReport) -> ReportDimension {

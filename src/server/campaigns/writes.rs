@@ -225,6 +225,20 @@ impl Campaigns {
         }
     }
 
+    /// Books a valid adjustment, unless one with its id exists. Returns it as it was booked, and whether it existed.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub(crate) async fn adjust(
+        &self,
+        adjustment: proto::Adjustment,
+        deadline: Instant,
+    ) -> Result<(proto::Adjustment, bool), WriteError> {
+        let (shard, id) = (self.topology.host.shard_of(adjustment.key()), adjustment.id.clone());
+        let reply = self.write(shard, Kind::Adjust(adjustment), &id, deadline).await?;
+        Ok((reply.adjustment.ok_or(WriteError::Unknown)?, reply.repeated))
+    }
+
     /// Proposes an owner's command, together with the content of the request.
     async fn write_for_owner(
         &self,
@@ -239,7 +253,7 @@ impl Campaigns {
     }
 
     /// The cluster's feature level: commands of higher levels must not be proposed.
-    fn feature_level(&self) -> u32 {
+    pub(super) fn feature_level(&self) -> u32 {
         feature::level(&self.topology.host.directory().borrow())
     }
 
@@ -312,6 +326,7 @@ impl Campaigns {
         reply.repeated &= !maybe_applied;
         match reply.refusal() {
             Refusal::Unspecified => Ok(reply),
+            Refusal::LossNotAccepted => Err(WriteError::LossNotAccepted { loss_micros: reply.loss_micros }),
             refusal => Err(WriteError::Refused {
                 refusal,
                 detail: reply.detail,

@@ -158,6 +158,7 @@ fn backed_up(request: v1::BeginRestoreRequest) -> Result<BackedUp, ApiError> {
     let settings = request.settings.ok_or_else(|| ApiError::invalid("settings", "is missing"))?;
     let v1::BeginRestoreRequest { backup_id, incarnation, feature_level, next_incarnation, campaigns, .. } = request;
     let (settings, blocked_tracks, owners) = (settings.into(), request.blocked_tracks, request.owners);
+    let backup_ms = request.backup_ms;
     Ok(BackedUp {
         backup_id,
         incarnation,
@@ -165,6 +166,7 @@ fn backed_up(request: v1::BeginRestoreRequest) -> Result<BackedUp, ApiError> {
         settings,
         next_incarnation,
         campaigns,
+        backup_ms,
         blocked_tracks,
         owners,
     })

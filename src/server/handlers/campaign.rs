@@ -13,6 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     access::book_caller,
+    accounts,
     admission::Admission,
     auth::Credential,
     blocked,
@@ -155,9 +156,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::UpdateCampaignResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let (request, caller) = (&request, book_caller(&extensions));
-        api.answer(Method::UpdateCampaign, &metadata, &request.request_id, |deadline| {
-            update(api, request, caller, deadline)
+        let (request, extensions) = (&request, &extensions);
+        api.answer(Method::UpdateCampaign, &metadata, &request.request_id, |deadline| async move {
+            update(api, request, accounts::forcing_caller(api, extensions, request.accepted_loss_micros)?, deadline)
+                .await
         })
         .await
     }
@@ -168,7 +170,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::PauseCampaignResponse>, Status> {
         let (metadata, extensions, v1::PauseCampaignRequest { name, etag, request_id }) = request.into_parts();
         let change = Change { method: Method::PauseCampaign, state: proto::State::Paused, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
+        let campaign = change.make(&self.0, &metadata, &extensions, None).await?;
         Ok(campaign.map(|campaign| v1::PauseCampaignResponse { campaign }))
     }
 
@@ -178,7 +180,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::ResumeCampaignResponse>, Status> {
         let (metadata, extensions, v1::ResumeCampaignRequest { name, etag, request_id }) = request.into_parts();
         let change = Change { method: Method::ResumeCampaign, state: proto::State::Active, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
+        let campaign = change.make(&self.0, &metadata, &extensions, None).await?;
         Ok(campaign.map(|campaign| v1::ResumeCampaignResponse { campaign }))
     }
 
@@ -188,7 +190,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     ) -> Result<Response<v1::EndCampaignResponse>, Status> {
         let (metadata, extensions, v1::EndCampaignRequest { name, etag, request_id }) = request.into_parts();
         let change = Change { method: Method::EndCampaign, state: proto::State::Ended, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
+        let campaign = change.make(&self.0, &metadata, &extensions, None).await?;
         Ok(campaign.map(|campaign| v1::EndCampaignResponse { campaign }))
     }
 
@@ -196,9 +198,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         &self,
         request: Request<v1::DeleteCampaignRequest>,
     ) -> Result<Response<v1::DeleteCampaignResponse>, Status> {
-        let (metadata, extensions, v1::DeleteCampaignRequest { name, etag, request_id }) = request.into_parts();
+        let (metadata, extensions, request) = request.into_parts();
+        let v1::DeleteCampaignRequest { name, etag, request_id, accepted_loss_micros } = request;
         let change = Change { method: Method::DeleteCampaign, state: proto::State::Deleting, name, etag, request_id };
-        let campaign = change.make(&self.0, &metadata, book_caller(&extensions)).await?;
+        let campaign = change.make(&self.0, &metadata, &extensions, accepted_loss_micros).await?;
         Ok(campaign.map(|campaign| v1::DeleteCampaignResponse { campaign }))
     }
 
@@ -292,6 +295,17 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let credential = Credential::of(&api.node, &metadata, &extensions);
         api.answer(Method::GetReport, &metadata, "", |deadline| async move {
             Ok(credential.guard(report::run(api, &request, &book_caller(&extensions), deadline).await?))
+        })
+        .await
+    }
+
+    async fn book_adjustment(
+        &self,
+        request: Request<v1::BookAdjustmentRequest>,
+    ) -> Result<Response<v1::BookAdjustmentResponse>, Status> {
+        let (api, asked, caller) = (&*self.0, request.get_ref(), book_caller(request.extensions()));
+        api.answer(Method::BookAdjustment, request.metadata(), &asked.id, |deadline| {
+            accounts::adjust(api, asked, caller, deadline)
         })
         .await
     }
@@ -498,18 +512,21 @@ impl Change {
         &self,
         api: &Api,
         metadata: &tonic::metadata::MetadataMap,
-        mut caller: Caller,
+        extensions: &tonic::Extensions,
+        accepted_loss_micros: Option<u64>,
     ) -> Result<Response<Option<v1::Campaign>>, Status> {
         let Change { method, state, name, etag, request_id } = self;
-        if *state == proto::State::Active {
-            let admission = Admission::new(api, &caller);
-            let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some()).cloned().collect();
-            caller.owners_under_terms = under_terms;
-        }
         api.answer(*method, metadata, request_id, |deadline| async move {
             let expected = validate::state_change(name, etag, request_id).map_err(ApiError::Invalid)?;
-            // There is nothing more to ask for than the state.
-            let asked = Asked { id: request_id, content: Some(Content::default()), caller: Some(&caller) };
+            let mut caller = accounts::forcing_caller(api, extensions, accepted_loss_micros)?;
+            if *state == proto::State::Active {
+                let admission = Admission::new(api, &caller);
+                let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some());
+                caller.owners_under_terms = under_terms.cloned().collect();
+            }
+            // Apart from the state, requests differ only in whether they are forced.
+            let content = Content { hash: accepted_loss_micros.is_some().into(), ..Content::default() };
+            let asked = Asked { id: request_id, content: Some(content), caller: Some(&caller) };
             let view = api.node.campaigns().set_state(asked, name, *state, expected, deadline).await?;
             Ok(view.as_ref().map(|view| shown(api, view)))
         })

@@ -71,6 +71,9 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
                     setting.set(settings, value.clone());
                 }
             };
+            let mut wanted = api.node.cluster_settings();
+            change(&mut wanted);
+            Box::pin(super::accounts::check_currency(api, wanted.currency, deadline)).await?;
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
             let (settings, etag) = shown(changed);

@@ -232,8 +232,9 @@ pub(super) fn budget_too_low(campaign: &proto::Campaign, lowest: u64) -> String 
         micros => ("budget", money_text(micros), words::amount(lowest)),
     };
     format!(
-        "the {title} must cover what is billed ({billed}), the placements whose outcome is not known yet, and the \
-         tokens of any node that did not answer. A {title} of {enough} is enough now"
+        "the {title} must cover what is billed ({billed}), the placements whose outcome is not known yet or may \
+         still come late, and the tokens of any node that did not answer. \
+         A {title} of {enough} is enough now"
     )
 }
 
@@ -270,6 +271,7 @@ fn write_status(error: WriteError) -> Status {
                 Refusal::Invalid => (Code::InvalidArgument, reason::INVALID_REQUEST, None),
                 Refusal::NameCollision => (Code::AlreadyExists, reason::NAME_COLLISION, None),
                 Refusal::RequestReused => (Code::FailedPrecondition, reason::REQUEST_REUSED, None),
+                Refusal::LossNotAccepted => (Code::FailedPrecondition, reason::LOSS_NOT_ACCEPTED, None),
                 // Not RESOURCE_EXHAUSTED, which invites a retry.
                 Refusal::ShardFull => (Code::FailedPrecondition, reason::SHARD_FULL, None),
                 Refusal::UnknownCommand => (Code::Unimplemented, reason::UNSUPPORTED, None),
@@ -292,6 +294,10 @@ fn write_status(error: WriteError) -> Status {
             }
             let text = if detail.is_empty() { reason.to_lowercase().replace('_', " ") } else { detail };
             status(code, text, details)
+        }
+        WriteError::LossNotAccepted { loss_micros } => {
+            let details = info(reason::LOSS_NOT_ACCEPTED, [("loss_micros", loss_micros.to_string())]);
+            status(Code::FailedPrecondition, text, details)
         }
         WriteError::Gone => plain(Code::NotFound, reason::GONE, text),
         WriteError::Unavailable { retry_after_ms, .. } => {

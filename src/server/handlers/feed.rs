@@ -243,7 +243,7 @@ async fn apply(
     action: Action,
     deadline: Instant,
 ) -> Result<proto::FeedReader, ApiError> {
-    let command = FeedCommand { reader: name.into(), reader_id: id, now_ms: 0, action: Some(action) };
+    let command = FeedCommand { reader: name.into(), reader_id: id, action: Some(action), ..FeedCommand::default() };
     match api.node.campaigns().change_feed(shard, command, deadline).await {
         Ok(reply) => Ok(reply.reader.unwrap_or_default()),
         Err(WriteError::Refused { refusal: Refusal::NotFound, .. }) => Err(no_reader(name)),

@@ -16,6 +16,7 @@
 //! - `error`, `details`: errors as gRPC statuses.
 
 mod access;
+mod accounts;
 mod admission;
 mod auth;
 mod backup;

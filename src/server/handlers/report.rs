@@ -1,7 +1,10 @@
 //! `GetReport`: checks the request, and sends the rows in parts.
 
-use andante_api::v1::{self, ReportDimension};
-use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name};
+use andante_api::{
+    minor_unit,
+    v1::{self, ReportDimension},
+};
+use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
 use futures::{Stream, stream};
 use tokio::time::Instant;
 use tonic::Status;
@@ -9,10 +12,9 @@ use tonic::Status;
 use super::{call::Api, error::ApiError};
 use crate::{
     calendar,
-    campaigns::{ReportError, billable_until_ms},
+    campaigns::ReportError,
     feature, owners,
     peer::v1::{Days, ReadReport},
-    settings::SKEW_MARGIN_MAX_MS,
 };
 
 /// The rows of one message. With the longest names they have about 2 MB.
@@ -29,17 +31,18 @@ pub(super) async fn run(
     api.require_level(feature::HISTORY, "reports")?;
     let permit = api.admit_report(&query.campaign)?;
     let days = query.days;
-    let report = api.node.campaigns().report(query, deadline).await.map_err(|error| match error {
-        ReportError::TooLarge => ApiError::TooMany(error.to_string()),
-        ReportError::Read(error) => error.into(),
-    })?;
+    let report = api.node.campaigns().report(query, deadline).await?;
     let mut summary = report.summary.unwrap_or_default();
     summary.currency = api.node.cluster_settings().currency.into();
+    let total = summary.total.unwrap_or_default();
+    let due_micros = i64::try_from(i128::from(total.spent_micros) - i128::from(total.credited_micros)).ok();
+    summary.currency_decimals = minor_unit::decimals(&summary.currency);
+    summary.due_minor_units =
+        due_micros.zip(summary.currency_decimals).map(|(due, decimals)| minor_unit::rounded(due, decimals));
     if let Some(Days { first, last }) = days {
-        let (open_until_ms, over_ms) = (summary.final_from_ms, billable_until_ms(last) + SKEW_MARGIN_MAX_MS);
+        let finality = statement::finality(last, summary.final_from_ms, now_ms);
         [summary.first_day, summary.last_day] = [first, last].map(|day| calendar::date(day).to_string());
-        summary.is_final = now_ms >= over_ms && open_until_ms == 0;
-        summary.final_from_ms = over_ms.max(open_until_ms + SKEW_MARGIN_MAX_MS);
+        (summary.is_final, summary.final_from_ms) = (finality.is_final, finality.from_ms);
     }
     let (mut summary, mut rows) = (Some(summary), report.rows.into_iter());
     Ok(stream::iter(std::iter::from_fn(move || {
@@ -49,6 +52,15 @@ pub(super) async fn run(
             v1::GetReportResponse { summary: summary.take(), rows: rows.by_ref().take(MESSAGE_ROWS).collect() };
         (message.summary.is_some() || !message.rows.is_empty()).then_some(Ok(message))
     })))
+}
+
+impl From<ReportError> for ApiError {
+    fn from(error: ReportError) -> Self {
+        match error {
+            ReportError::TooLarge => Self::TooMany(error.to_string()),
+            ReportError::Read(error) => error.into(),
+        }
+    }
 }
 
 /// Checks a request, and limits it to the owners that the caller may see.

@@ -37,12 +37,18 @@ pub(super) fn update_warnings(old: &Spec, new: &Spec, has_run: bool) -> Vec<Stri
     if has_run && old.frequency_cap == 0 && new.frequency_cap > 0 {
         warnings.push("the frequency cap does not count the placements that were made while there was no cap".into());
     }
+    if has_run && old.frequency_cap > 0 && new.frequency_cap > 0 && new.frequency_window_ms > old.frequency_window_ms {
+        let window = length_text(old.frequency_window_ms);
+        warnings.push(format!(
+            "the longer frequency window may not count placements that are already more than {window} old"
+        ));
+    }
     if has_run && new.daily_cap_micros > 0 && old.time_zone != new.time_zone {
         warnings.push("if the new time zone is already on the next date, that day's cap can be spent at once".into());
     }
     if has_run && old.owner != new.owner {
         warnings.push(format!(
-            "money that has been billed stays with {:?} in reports and statements. Later billings go to {:?}",
+            "earlier placements stay with {:?} in reports and statements. New placements are billed to {:?}",
             old.owner, new.owner
         ));
     }

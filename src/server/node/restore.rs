@@ -27,7 +27,7 @@ use crate::{
 };
 use andante_campaign::{
     backup::LedgersDigest,
-    proto::{Campaign, CampaignBackup, RestoreBegin, RestoreCampaigns, RestoreFinish, restore::Step},
+    proto::{Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, restore::Step},
     token::campaign_key,
 };
 
@@ -49,6 +49,8 @@ pub struct BackedUp {
     pub next_incarnation: u32,
     /// Number of campaigns.
     pub campaigns: u64,
+    /// When the backup began, or 0 if that is not known.
+    pub backup_ms: u64,
     /// The tracks that were blocked in that cluster.
     pub blocked_tracks: Vec<andante_api::v1::BlockedTrack>,
     /// The encoded records of its owners.
@@ -174,7 +176,9 @@ impl Node {
             RecordError::Setting(error) => RestoreError::Directory(error),
             other => RestoreError::NotRestorable(other.to_string()),
         })?;
-        let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation });
+        let lost = LostTime { from_ms: backup.backup_ms, until_ms: self.agreed_ms(), late_window_ms: 0 };
+        let lost = Some(lost).filter(|lost| lost.from_ms > 0 && level >= feature::JOURNAL);
+        let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
         let shards = (0..self.info.shards).map(ShardId);
         try_join_all(shards.map(|shard| self.campaigns.restore(shard, &backup.backup_id, begin.clone(), deadline)))
             .await?;
@@ -228,6 +232,7 @@ impl Node {
             let ledger = Campaign::decode(&bytes[..]).map_err(undecodable)?;
             shards.entry(self.host.shard_of(ledger.key)).or_default().final_ledgers.push(ledger);
         }
+        shards.values_mut().for_each(|batch| batch.splits_owners = level >= feature::KEPT_TERMS);
         let restore = |(shard, batch)| self.campaigns.restore(shard, backup_id, Step::Campaigns(batch), deadline);
         try_join_all(shards.into_iter().map(restore)).await?;
         Ok(())

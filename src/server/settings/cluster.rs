@@ -22,12 +22,11 @@ use crate::{
     records,
 };
 use andante_api::v1;
+pub use andante_campaign::limits::SKEW_MARGIN_MAX_MS;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
 
 /// Shortest skew margin: with less, ordinary clock corrections would make a clock untrusted.
 const SKEW_MARGIN_MIN_MS: u64 = 100;
-/// Longest skew margin: unused money stays reserved for as long.
-pub const SKEW_MARGIN_MAX_MS: u64 = 60_000;
 /// Longest close grace: after each change of leader unused money stays reserved for as long.
 pub const CLOSE_GRACE_MAX_MS: u64 = 600_000;
 /// Shortest retry window: with less, hardly any retry arrives in time.
@@ -95,7 +94,7 @@ cluster_settings! {
     late_window_ms: u64 = 0,
         number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS, restored: Higher;
 
-    /// The currency of all amounts, such as EUR. Reports show it. A change converts no amount.
+    /// The currency of all amounts, such as EUR. Reports show it. Once named, it can change only while nothing is billed.
     currency: Currency = Currency::UNNAMED,
         number: 7, kind: Kind::Currency, level: GUARDRAILS, restored: BackupIfSet;
 }

@@ -392,3 +392,45 @@ async fn the_requests_of_one_listener_have_different_ids_on_different_nodes() {
     }
     assert_eq!(BTreeSet::from_iter(&ids).len(), NODES, "{ids:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_owner_pays_for_its_late_play_after_a_deletion_until_an_operator_gives_the_rest_up() {
+    let clock = Arc::new(Moved::default());
+    let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
+    let (client, deadline) = (client(served.grpc), Instant::now() + TIMEOUT);
+    served.create(v1::CampaignSpec { late_window_ms: Some(7 * DAY_MS), ..spec("a") }).await;
+    let (late, lost) = (served.place("track-a").await, served.place("track-a").await);
+    let update_mask = Some(prost_types::FieldMask { paths: vec!["owner".into()] });
+    let sold = Some(v1::CampaignSpec { owner: "buyer".into(), ..spec("a") });
+    client
+        .update_campaign(v1::UpdateCampaignRequest { spec: sold, update_mask, ..Default::default() })
+        .await
+        .expect("updates");
+    let delete = async |accepted_loss_micros| {
+        client
+            .delete_campaign(v1::DeleteCampaignRequest { name: "a".into(), accepted_loss_micros, ..Default::default() })
+            .await
+    };
+    delete(None).await.expect("deletes");
+    clock.ahead_ms.store(4 * DAY_MS, Ordering::Relaxed);
+    while client.get_campaign("a").await.expect("it remains").ledger.expect("a ledger").open_allowances > 0 {
+        assert!(Instant::now() < deadline, "the allowances have not closed");
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(report(&served, &late.token).await, (OutcomeStatus::Billed, true, 1_000));
+
+    let statement = async |owner: &str| {
+        let request =
+            v1::GetReportRequest { period: "2020..yesterday".into(), owner: owner.into(), ..Default::default() };
+        let summary = client.get_report(request).await.expect("reports").summary.expect("a summary");
+        (summary.total.expect("a total").spent_micros, summary.final_from_ms > clock.now_ms() + 2 * DAY_MS)
+    };
+    assert_eq!((statement("label").await, statement("buyer").await.0), ((1_000, true), 0));
+    let refusal = delete(Some(0)).await.expect_err("a play is still awaited");
+    assert!(refusal.status().is_some_and(|status| status.message().contains("gives up late plays")), "{refusal:?}");
+    assert_eq!(delete(Some(u64::MAX)).await.expect("deletes").campaign, None);
+    assert_ne!(report(&served, &lost.token).await.0, OutcomeStatus::Billed);
+    assert_eq!(statement("label").await, (1_000, false));
+    drop(client);
+    served.stop().await;
+}

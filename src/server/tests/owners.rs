@@ -208,6 +208,7 @@ impl<'a> Caller<'a> {
             | SetCreditLimit
             | RecordPayment
             | SetSuspension
+            | BookAdjustment
             | ConfirmClock
             | GetClusterStatus
             | GetClusterSettings

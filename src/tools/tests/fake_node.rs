@@ -270,6 +270,13 @@ impl campaign::CampaignService for FakeNode {
         Err(Status::unimplemented("not part of the fake"))
     }
 
+    async fn book_adjustment(
+        &self,
+        _request: Request<v1::BookAdjustmentRequest>,
+    ) -> Result<Response<v1::BookAdjustmentResponse>, Status> {
+        Err(Status::unimplemented("not part of the fake"))
+    }
+
     async fn get_lift(&self, _request: Request<v1::GetLiftRequest>) -> Result<Response<v1::GetLiftResponse>, Status> {
         Err(Status::unimplemented("not part of the fake"))
     }

@@ -116,16 +116,27 @@ impl Book {
     }
 
     /// Whether the budget, and the daily cap of the token's day, have free money for it. This may decode the history.
-    pub(super) fn can_fund(&self, token: &Token) -> bool {
+    pub(super) fn can_fund(&self, token: &Token, number: u32) -> bool {
         let Some(state) = token.at.map(|at| self.state(at)) else { return false };
-        let is_capped = state.spec.daily_cap_micros > 0 && !mutant!(LateIgnoresCap);
-        state.ledger.free_micros() >= token.price_micros
-            && (!is_capped || state.left_micros_on(token.day, self.settled_on(state, token.day)) >= token.price_micros)
+        let cap_micros = state.cap_micros_of(number);
+        let is_capped = cap_micros < u64::MAX && !mutant!(LateIgnoresCap);
+        let left_micros = || state.left_micros_on(token.day, cap_micros, self.settled_on(state, token.day));
+        state.ledger.free_micros() >= token.price_micros && (!is_capped || left_micros() >= token.price_micros)
     }
 
-    /// The owner who was billed for a token. If several owners were billed on its day, it is the latest one whose
-    /// billings of that day cover the credit.
-    pub(super) fn billed_owner(&self, at: u32, token: &Token) -> String {
+    /// The owner for whom a token of this allowance is billed or credited, unless that is the campaign's present one.
+    #[inline]
+    pub(super) fn other_owner(&self, at: u32, token: &Token, number: u32, is_credit: bool) -> Option<String> {
+        let state = self.state(at);
+        if is_credit && !state.knows_payer(number) {
+            return Some(self.billed_owner(at, token));
+        }
+        Some(state.payer(number)).filter(|payer| *payer != state.spec.owner).map(str::to_owned)
+    }
+
+    /// The owner who was billed for a token from before feature level 5. If several owners were billed on its day, it
+    /// is the latest one whose billings of that day cover the credit.
+    fn billed_owner(&self, at: u32, token: &Token) -> String {
         let state = self.state(at);
         let history = histories::read(Some(state), &self.archive.records(state.id())).expect(CHECKED);
         let covers =
@@ -138,6 +149,9 @@ impl Book {
 /// The token as its allowance knows it. `min_stream_ms` is the campaign's, which applies to allowances without their own.
 #[inline(always)]
 fn in_allowance(allowance: &Allowance, outcome: &Outcome, billable: i32, min_stream_ms: u64) -> Result<Token, Missing> {
+    if allowance.has_lapsed {
+        return Err(Missing::Forgotten);
+    }
     if outcome.sequence >= allowance.n {
         return Err(Missing::Sequence);
     }

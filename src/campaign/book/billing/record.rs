@@ -36,7 +36,7 @@ impl Book {
         amounts: &mut Vec<u64>,
     ) {
         let (at, now_ms) = (token.at.expect("a deleted campaign does not change"), rules.now_ms);
-        let owner = (change.money == Money::Credit).then(|| self.billed_owner(at, token));
+        let owner = self.other_owner(at, token, outcome.number, change.money == Money::Credit);
         self.change_money(at, |state| {
             if !matches!(change.money, Money::Stays | Money::Release) {
                 amounts.push(if state.spec.counts_plays { 0 } else { token.price_micros });
@@ -54,8 +54,12 @@ impl Book {
         }
         if let Some((event, note)) = change.row {
             let Token { price_micros, issued_ms, day, .. } = *token;
-            let reversal = owner.zip(rules.reversal);
-            self.feed_token(at, TokenRow { event, outcome, note, price_micros, issued_ms, day, reversal }, now_ms);
+            let reversal = rules.reversal.filter(|_| change.money == Money::Credit);
+            self.feed_token(
+                at,
+                TokenRow { event, outcome, note, price_micros, issued_ms, day, owner, reversal },
+                now_ms,
+            );
         }
         if change.teaches_lateness {
             self.late.observe(token.issued_ms, now_ms, change.is_late);

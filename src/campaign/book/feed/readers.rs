@@ -78,12 +78,15 @@ impl Book {
         let removed: Vec<_> = self.removed.within(Bound::Unbounded, None).map(|(_, id)| id).collect();
         for id in removed {
             let campaign = histories::removed(&self.archive.records(id)).expect(CHECKED);
-            self.feed_totals(FeedEvent::Opening, &campaign, created_ms);
+            self.feed_totals(FeedEvent::Opening, &campaign, created_ms, command.splits_owners);
         }
         let billed: Vec<_> =
             self.campaigns_after(None).map(|(_, stored)| stored).filter(|stored| stored.has_billed()).collect();
         for stored in billed {
-            self.feed_totals(FeedEvent::Opening, &stored.state().to_proto(), created_ms);
+            self.feed_totals(FeedEvent::Opening, &stored.state().to_proto(), created_ms, command.splits_owners);
+        }
+        for adjustment in self.journal().adjustments {
+            self.feed_adjustment(FeedEvent::Opening, &adjustment, created_ms);
         }
         self.feed.state.readers[at].opening_until = self.feed.state.next_position;
         self.feed.state.readers[at].clone()

@@ -1,8 +1,16 @@
 //! Makes the rows of the feed.
 
+use std::collections::BTreeMap;
+
 use crate::{
-    book::{Book, CampaignState, allowance::Note, histories::changed_fields},
-    proto::{Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
+    book::{
+        Book, CampaignState,
+        allowance::Note,
+        archive::CHECKED,
+        histories::{self, changed_fields},
+        history::{Dimension, Tally},
+    },
+    proto::{Adjustment, Caller, Campaign, FeedEvent, FeedRow, FieldChange, Kind, Outcome, Reverse, Spec},
 };
 
 /// What happened to a token.
@@ -14,8 +22,10 @@ pub(in crate::book) struct TokenRow<'a> {
     pub(in crate::book) price_micros: u64,
     pub(in crate::book) issued_ms: u64,
     pub(in crate::book) day: u32,
-    /// The owner who is credited and the command, if the play is reversed.
-    pub(in crate::book) reversal: Option<(String, &'a Reverse)>,
+    /// The token's owner, if that may differ from the campaign's.
+    pub(in crate::book) owner: Option<String>,
+    /// The command, if the play is reversed.
+    pub(in crate::book) reversal: Option<&'a Reverse>,
 }
 
 impl Book {
@@ -27,7 +37,7 @@ impl Book {
     /// Appends the row of a token, after the campaign's ledger has changed.
     #[inline]
     pub(in crate::book) fn feed_token(&mut self, at: u32, token: TokenRow<'_>, at_ms: u64) {
-        let TokenRow { event, outcome, note, price_micros, issued_ms, day, reversal } = token;
+        let TokenRow { event, outcome, note, price_micros, issued_ms, day, owner, reversal } = token;
         if !self.feed.state.readers.iter().any(|reader| event != FeedEvent::Recorded || reader.all_outcomes) {
             return;
         }
@@ -57,8 +67,9 @@ impl Book {
             ..Outcome::default()
         };
         let mut row = FeedRow { outcome: Some(outcome), price_micros, day, ..row(event, self.state(at), at_ms) };
-        if let Some((owner, Reverse { reason, author, .. })) = reversal {
-            (row.owner, row.reason, row.author) = (owner, reason.clone(), author.clone());
+        row.owner = owner.unwrap_or(row.owner);
+        if let Some(Reverse { reason, author, .. }) = reversal {
+            (row.reason, row.author) = (reason.clone(), author.clone());
         }
         self.append_to_feed(&row);
     }
@@ -85,14 +96,21 @@ impl Book {
         self.append_to_feed(&FeedRow { author, changes, ..row(event, after, after.updated_ms) });
     }
 
-    /// Appends the row with a campaign's totals, if it has billed.
-    pub(in crate::book) fn feed_totals(&mut self, event: FeedEvent, campaign: &Campaign, at_ms: u64) {
+    /// Appends the row with a campaign's totals, if it has billed. With `splits_owners`, each owner whom it has billed
+    /// gets a row.
+    pub(in crate::book) fn feed_totals(
+        &mut self,
+        event: FeedEvent,
+        campaign: &Campaign,
+        at_ms: u64,
+        splits_owners: bool,
+    ) {
         let Some(spec) = campaign.spec.as_ref().filter(|_| campaign.settled_micros > 0 && self.feed.has_readers())
         else {
             return;
         };
         let counters = campaign.counters.unwrap_or_default();
-        self.append_to_feed(&FeedRow {
+        let totals = FeedRow {
             event: event.into(),
             at_ms: at_ms.max(campaign.updated_ms),
             campaign: spec.name.clone(),
@@ -103,7 +121,70 @@ impl Book {
             credited_micros: counters.credited_micros,
             plays: counters.billed.saturating_sub(counters.reversed),
             ..FeedRow::default()
-        });
+        };
+        if !splits_owners {
+            return self.append_to_feed(&totals);
+        }
+        let mut sum = Tally::default();
+        for (owner, tally) in self.totals_by_owner(campaign) {
+            sum += tally;
+            self.append_to_feed(&FeedRow {
+                owner,
+                settled_micros: sum.micros.unsigned_abs(),
+                credited_micros: sum.credited_micros.unsigned_abs(),
+                plays: tally.billed.saturating_sub(tally.reversed).max(0).unsigned_abs(),
+                amount_micros: Some(tally.micros.saturating_sub(tally.credited_micros)),
+                ..totals.clone()
+            });
+        }
+    }
+
+    /// The totals of each owner whom an existing or a removed campaign has billed or credited.
+    fn totals_by_owner(&self, campaign: &Campaign) -> BTreeMap<String, Tally> {
+        let state = self.stored(campaign.key).map(|stored| stored.state());
+        let state = state.filter(|state| state.incarnation == campaign.incarnation);
+        let records = self.archive.records((campaign.key, campaign.incarnation));
+        let (history, mut totals) = (histories::read(state.as_deref(), &records).expect(CHECKED), BTreeMap::new());
+        let opening = history.opening.iter().map(|opening| (&*opening.owner, opening.tally));
+        for (owner, tally) in opening.chain(history.periods(Dimension::Day).map(|day| (day.owner, day.tally))) {
+            if tally.micros != 0 || tally.credited_micros != 0 {
+                *totals.entry(owner.to_owned()).or_default() += tally;
+            }
+        }
+        totals
+    }
+
+    /// Appends the row of an adjustment.
+    pub(in crate::book) fn feed_adjustment(&mut self, event: FeedEvent, adjustment: &Adjustment, at_ms: u64) {
+        if self.feed.has_readers() {
+            let Adjustment { owner, amount_micros, reason, author, .. } = adjustment.clone();
+            let (event, at_ms, day) = (event.into(), at_ms.max(adjustment.at_ms), adjustment.day());
+            let amount_micros = Some(amount_micros);
+            self.append_to_feed(&FeedRow {
+                event,
+                at_ms,
+                owner,
+                day,
+                reason,
+                author,
+                amount_micros,
+                ..FeedRow::default()
+            });
+        }
+    }
+}
+
+impl FeedRow {
+    /// What the row adds to its owner's bill. In a campaign that counts plays, it is a number of plays.
+    pub fn due_micros(&self) -> i64 {
+        self.amount_micros.unwrap_or_else(|| match self.event() {
+            FeedEvent::Opening | FeedEvent::Restored => {
+                self.settled_micros.saturating_sub(self.credited_micros).cast_signed()
+            }
+            FeedEvent::Billed | FeedEvent::BilledLate => self.price_micros.cast_signed(),
+            FeedEvent::Reversed => -self.price_micros.cast_signed(),
+            _ => 0,
+        })
     }
 }
 

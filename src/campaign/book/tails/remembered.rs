@@ -57,6 +57,11 @@ impl Remembered {
         *byte = *byte & !(3 << shift) | (fate as u8) << shift;
     }
 
+    /// The number of tokens that may still bill.
+    pub(crate) fn unused(&self) -> u32 {
+        self.n.saturating_sub(self.states.iter().map(|byte| ((byte | byte >> 1) & 0x55).count_ones()).sum())
+    }
+
     /// The day of a token that was issued at this time.
     pub(crate) fn day_of(&self, issued_ms: u64) -> u32 {
         self.day.saturating_add((self.next_day_ms > 0 && issued_ms >= self.next_day_ms).into())

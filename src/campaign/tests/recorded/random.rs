@@ -4,8 +4,8 @@ use andante_campaign::{
     book::Book,
     day::DAY_MS,
     proto::{
-        Allowance, Author, Caller, Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete, FeedBatch,
-        Fence, FieldChange, Kind as OutcomeKind, Outcome, OwnerCommand, Recall, Restore, RestoreBegin,
+        Adjustment, Allowance, Author, Caller, Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete,
+        FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, Outcome, OwnerCommand, Recall, Restore, RestoreBegin,
         RestoreCampaigns, RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State, Tick, Update,
         command::Kind, feed_command::Action, owner_command, restore::Step,
     },
@@ -39,10 +39,15 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
     let (mut draw, backup) = (Draw::new(seed), original.back_up());
     draw.recorder.now_ms = original.shard_time_ms();
     draw.recorder.feed("first", 1, Some(Action::Create(true)));
-    let campaigns =
-        RestoreCampaigns { campaigns: backup.campaigns().collect(), final_ledgers: backup.removed().collect() };
+    let campaigns = RestoreCampaigns {
+        campaigns: backup.campaigns().collect(),
+        final_ledgers: backup.removed().collect(),
+        splits_owners: true,
+    };
     let finish = |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16] });
-    let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation });
+    let lost =
+        Some(LostTime { from_ms: draw.recorder.now_ms, until_ms: draw.recorder.now_ms + DAY_MS, late_window_ms: 0 });
+    let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
     let (all, count) = (Step::Campaigns(campaigns.clone()), campaigns.campaigns.len());
     let twice = Step::Campaigns(RestoreCampaigns { campaigns: [&campaigns.campaigns[..]; 2].concat(), ..campaigns });
     let restore = |id: u8, step: &Step| Kind::Restore(Restore { backup_id: vec![id; 16], step: Some(step.clone()) });
@@ -86,6 +91,7 @@ impl Draw {
 
     fn steps(&mut self, level: u32, count: usize) {
         self.level = level;
+        self.recorder.splits_owners = level >= 5;
         for _ in 0..count {
             self.recorder.now_ms += self.pick(&[0, 700, 4_000, 20_000]);
             match self.rng.random_range(0..100) {
@@ -101,6 +107,7 @@ impl Draw {
                 50..57 if level >= 4 => self.reverse(),
                 57..62 if level >= 4 => self.feed(),
                 62 if level >= 4 => self.recall(),
+                63 if level >= 5 => self.adjust(),
                 99 if level >= 5 => drop(self.recorder.apply(Kind::Fence(Fence { stamp: self.recorder.now_ms }))),
                 _ => {
                     let settle = self.settle();
@@ -189,12 +196,20 @@ impl Draw {
                     expected_incarnation,
                     replans,
                     recalls,
+                    keeps_terms: self.level >= 5,
                     keeps_plan,
                 };
                 owner_command::Command::Update(update)
             }
             Some(State::Deleting) if self.level >= 2 => {
-                let delete = Delete { request_id, name, expected_revision, now_ms, expected_incarnation };
+                let delete = Delete {
+                    request_id,
+                    name,
+                    expected_revision,
+                    now_ms,
+                    expected_incarnation,
+                    keeps_terms: self.level >= 5,
+                };
                 owner_command::Command::Delete(delete)
             }
             Some(state) => owner_command::Command::SetState(SetState {
@@ -217,7 +232,8 @@ impl Draw {
         let owners = if self.one_in(4) { vec![self.pick(&OWNERS).into()] } else { Vec::new() };
         let author = Some(Author { name: "editor".into(), token_id: 7, imports: self.one_in(3) });
         let change = FieldChange { field: "hold_ms".into(), before: "1".into(), after: "2".into(), before_hash: 3 };
-        let mut caller = Caller { author, owners, changes: vec![change], ..Caller::default() };
+        let accepted_loss_micros = (self.level >= 5 && self.one_in(3)).then(|| self.pick(&[0, u64::MAX]));
+        let mut caller = Caller { author, owners, changes: vec![change], accepted_loss_micros, ..Caller::default() };
         if self.level >= 5 {
             (caller.locks_pause, caller.spares_ledgers) = (caller.owners.is_empty(), !caller.owners.is_empty());
             caller.owners_under_terms = caller.owners.clone();
@@ -247,6 +263,7 @@ impl Draw {
         let now_ms = self.recorder.now_ms;
         let mut tick =
             Tick { now_ms, freezes_terms: self.level >= 3, ahead_ms: self.since(3, 20_000), ..Tick::default() };
+        tick.keeps_terms = self.level >= 5;
         for _ in 0..2 {
             let (name, n, life_ms) =
                 (self.pick(&NAMES), self.pick(&[1, 2, 5, 9]), self.pick(&[5_000, 60_000, HOUR_MS]));
@@ -335,6 +352,18 @@ impl Draw {
     fn reverse(&mut self) {
         let tokens = Some(self.settle()).filter(|_| !self.one_in(40));
         self.recorder.apply(Kind::Reverse(Reverse { tokens, reason: "fraud".into(), author: "auditor".into() }));
+    }
+
+    fn adjust(&mut self) {
+        let adjustment = Adjustment {
+            id: self.rng.random_range(0..12).to_string(),
+            owner: self.pick(&OWNERS).into(),
+            amount_micros: self.pick(&[-30_000, 0, 70_000]),
+            reason: "fraud".into(),
+            author: "auditor".into(),
+            at_ms: self.recorder.now_ms,
+        };
+        self.recorder.apply(Kind::Adjust(adjustment));
     }
 
     fn recall(&mut self) {

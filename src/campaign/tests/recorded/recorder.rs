@@ -15,11 +15,13 @@ pub(super) struct Recorder {
     pub(super) book: Book,
     pub(super) log: Log,
     pub(super) now_ms: u64,
+    /// Whether feed commands have the form of level 5.
+    pub(super) splits_owners: bool,
 }
 
 impl Recorder {
     pub(super) fn new() -> Self {
-        Self { book: Book::new(), log: Log::default(), now_ms: u64::from(FIRST_DAY) * DAY_MS }
+        Self { book: Book::new(), log: Log::default(), now_ms: u64::from(FIRST_DAY) * DAY_MS, splits_owners: false }
     }
 
     pub(super) fn apply(&mut self, kind: Kind) -> Reply {
@@ -62,6 +64,12 @@ impl Recorder {
     }
 
     pub(super) fn feed(&mut self, reader: &str, reader_id: u64, action: Option<Action>) -> Reply {
-        self.apply(Kind::Feed(FeedCommand { reader: reader.into(), reader_id, now_ms: self.now_ms, action }))
+        self.apply(Kind::Feed(FeedCommand {
+            reader: reader.into(),
+            reader_id,
+            now_ms: self.now_ms,
+            action,
+            splits_owners: self.splits_owners,
+        }))
     }
 }

@@ -6,7 +6,7 @@ use tonic::Code;
 
 use super::{
     bulk::{self, Done, SELECTORS, Targets},
-    show, standing,
+    force, show, standing,
 };
 use crate::shared::{
     connect::Common,
@@ -54,23 +54,43 @@ pub(super) struct End {
 pub(super) struct Delete {
     #[command(flatten)]
     pub(super) change: Args,
-    /// Do not ask before deleting a campaign that has billed or reserved money and has not been ended.
+    /// Do not ask before deleting a campaign that has billed or reserved money and has not been ended, or before
+    /// giving up late plays.
     #[arg(long, short)]
     yes: bool,
+    /// Remove one campaign without waiting for its late windows. Its late plays are then never billed. The command names
+    /// the loss and asks first. This needs the role `operator`.
+    #[arg(long, conflicts_with = "dry_run")]
+    force: bool,
 }
 
 pub(super) async fn delete(
-    Delete { change, yes }: Delete,
+    Delete { change, yes, force }: Delete,
     wording: &Wording,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let names = change.targets.named()?;
     let is_one = names.len() == 1 && !change.targets.dry_run;
+    if force && !is_one {
+        return Err(Failure::usage("--force needs the name of exactly one campaign").into());
+    }
     if let Some(name) = names.first().filter(|_| is_one && !yes)
         && let Some(money) = existing(&change.common.client()?, name).await?.as_ref().and_then(at_stake)
         && !is_confirmed(output, &money).await?
     {
         return Err(money.into());
+    }
+    if force {
+        let (client, Targets { etag, request_id, .. }) = (change.common.client()?, change.targets);
+        let request =
+            v1::DeleteCampaignRequest { name: names[0].clone(), etag, request_id, accepted_loss_micros: None };
+        let delete = async |micros| {
+            client
+                .delete_campaign(v1::DeleteCampaignRequest { accepted_loss_micros: Some(micros), ..request.clone() })
+                .await
+        };
+        show(output, force::confirmed(output, yes, delete).await??.campaign)?;
+        return Ok(ExitCode::SUCCESS);
     }
     run(Verb::Delete, change, yes || is_one, wording, output).await
 }
@@ -172,7 +192,7 @@ impl Verb {
                 client.end_campaign(request).await?.campaign
             }
             Self::Delete => {
-                let request = v1::DeleteCampaignRequest { name, etag, request_id };
+                let request = v1::DeleteCampaignRequest { name, etag, request_id, accepted_loss_micros: None };
                 client.delete_campaign(request).await?.campaign
             }
         })

@@ -44,7 +44,11 @@ pub(super) struct Args {
     /// this option, only the values that you edited are applied.
     #[arg(long, requires = "file")]
     overwrite: bool,
-    /// Do not ask on a terminal before moving the start of a running campaign into the future.
+    /// Cut one campaign's budget even if that leaves no money for its late plays. The command names the loss and asks
+    /// first. This needs the role `operator`.
+    #[arg(long, conflicts_with = "dry_run")]
+    force: bool,
+    /// Do not ask before giving up late plays, or before moving the start of a running campaign into the future.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -62,9 +66,12 @@ struct Change {
 }
 
 pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow::Result<ExitCode> {
-    let Args { targets, spec, lists, overwrite, yes, common } = args;
+    let Args { targets, spec, lists, overwrite, force, yes, common } = args;
     let names = targets.named()?;
     let is_one = names.len() < 2 && !targets.has_selector();
+    if force && !is_one {
+        return Err(Failure::usage("--force needs the name of exactly one campaign").into());
+    }
     lists.check(&spec)?;
     let mut settings = spec.read_for_update()?;
     lists.clear(&mut settings);
@@ -97,7 +104,10 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
         postponed::confirm(postponed::warning(&change.postponed(&client, &names, output).await?), output).await?;
     }
     if is_one && !targets.dry_run {
-        let (updated, notes) = change.make(&client, &names[0]).await?;
+        let (updated, notes) = match force {
+            true => change.force(&client, &names[0], output, yes).await?,
+            false => change.make(&client, &names[0]).await?,
+        };
         warn(output, &notes);
         warn(output, &updated.warnings);
         output.result(&updated, |updated| {
@@ -174,7 +184,17 @@ impl Change {
         spec.name = name.to_owned();
         let update_mask = Some(prost_types::FieldMask { paths });
         let request_id = self.request_id.clone();
-        Ok((v1::UpdateCampaignRequest { request_id, spec: Some(spec), update_mask, etag, base }, notes))
+        Ok((
+            v1::UpdateCampaignRequest {
+                request_id,
+                spec: Some(spec),
+                update_mask,
+                etag,
+                base,
+                accepted_loss_micros: None,
+            },
+            notes,
+        ))
     }
 
     /// Makes it. A change of lists is made from what is there: again, if that has changed meanwhile.
@@ -208,6 +228,24 @@ impl Change {
             .filter(|(_, found)| matches!(found, Ok(true)))
             .map(|(name, _)| name.clone())
             .collect())
+    }
+
+    /// Makes it, even if late plays are lost.
+    async fn force(
+        &self,
+        client: &Client,
+        name: &str,
+        output: Output,
+        yes: bool,
+    ) -> anyhow::Result<(v1::UpdateCampaignResponse, Vec<String>)> {
+        let (request, notes) = self.request(client, name).await?;
+        let update = async |micros| {
+            client
+                .update_campaign(v1::UpdateCampaignRequest { accepted_loss_micros: Some(micros), ..request.clone() })
+                .await
+        };
+        let updated = super::force::confirmed(output, yes, update).await?;
+        Ok((updated.map_err(|error| Failure::from(error).worded(&self.wording))?, notes))
     }
 
     /// What it would change.

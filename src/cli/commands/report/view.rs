@@ -5,7 +5,7 @@ use andante_api::v1::{ReportDimension, ReportFigures, ReportRow, ReportRowKind, 
 use crate::shared::{
     json,
     look::{self, in_line},
-    report::{Report, due_micros, group, pace, remarks, statement_figures},
+    report::{Report, adjustment_title, due_micros, group, pace, remarks, signed, statement_figures},
     time,
 };
 
@@ -28,8 +28,11 @@ const CREDITED: Column = Column {
     is_needed: |f| f.credited_micros > 0,
     cell: |f, decimals| look::money_in_column(f.credited_micros, decimals),
 };
-const DUE: Column =
-    Column { title: "due", cell: |f, decimals| look::money_in_column(due_micros(f), decimals), ..CREDITED };
+const DUE: Column = Column {
+    title: "due",
+    cell: |f, decimals| signed(due_micros(f), |due| look::money_in_column(due, decimals)),
+    ..CREDITED
+};
 const BILLED: Column = Column { title: "billed", is_needed: |_| true, cell: |f, _| f.billed.to_string() };
 const REVERSED: Column =
     Column { title: "reversed", is_needed: |f| f.reversed > 0, cell: |f, _| f.reversed.to_string() };
@@ -103,9 +106,8 @@ pub(super) fn table(report: &Report) -> String {
 }
 
 pub(super) fn statement(report: &Report) -> String {
-    let Report { summary, rows, .. } = report;
-    let mut parts = Vec::new();
-    for rows in rows.chunk_by(|one, other| one.owner == other.owner) {
+    let (summary, mut parts) = (&report.summary, Vec::new());
+    for (rows, due) in report.by_owner() {
         let (total, decimals) = (statement_figures(rows), decimals(rows));
         let columns: Vec<&Column> = STATEMENT_COLUMNS.iter().filter(|column| (column.is_needed)(&total)).collect();
         let mut table =
@@ -116,7 +118,8 @@ pub(super) fn statement(report: &Report) -> String {
             table.add_row([name].into_iter().chain(cells).collect::<Vec<_>>());
         }
         look::align_right(&mut table, 1..=columns.len());
-        parts.push(format!("Statement for {} {}\n{table}\n", in_line(&rows[0].owner), heading(summary, "")));
+        let due = due.sentence(&summary.currency).map_or(String::new(), |sentence| sentence + "\n");
+        parts.push(format!("Statement for {} {}\n{table}\n{due}", in_line(&rows[0].owner), heading(summary, "")));
     }
     if parts.is_empty() {
         parts.push(format!("Nothing was billed {}.", heading(summary, "")));
@@ -141,6 +144,9 @@ fn heading(ReportSummary { currency, first_day, last_day, .. }: &ReportSummary, 
 }
 
 fn campaign(row: &ReportRow) -> String {
+    if row.kind() == ReportRowKind::Adjustment {
+        return in_line(&adjustment_title(row)).into_owned();
+    }
     let title = if row.display_name.is_empty() { String::new() } else { format!(" ({})", in_line(&row.display_name)) };
     format!("{}{title}{}", row.campaign, if row.deleted { ", deleted" } else { "" })
 }

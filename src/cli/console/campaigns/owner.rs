@@ -253,11 +253,14 @@ impl Statement {
     fn new(report: &Report, owner: &str) -> Self {
         let cells = |figures: Option<_>| {
             let figures = figures.unwrap_or_default();
-            let amounts = [due_micros(&figures), figures.spent_micros, figures.credited_micros];
-            let [due, spent, credited] = amounts.map(|micros| money(micros, &report.summary.currency));
-            [count(figures.billed), spent, credited, due]
+            let amount = |micros| money(micros, &report.summary.currency);
+            let due = report::signed(due_micros(&figures), amount);
+            [count(figures.billed), amount(figures.spent_micros), amount(figures.credited_micros), due]
         };
         let row = |row: &ReportRow| {
+            if row.kind() == andante_api::v1::ReportRowKind::Adjustment {
+                return (report::adjustment_title(row), None, cells(row.figures));
+            }
             let title = if row.display_name.is_empty() { &row.campaign } else { &row.display_name };
             let link = (!row.deleted).then(|| link("/campaign", &[("name", &row.campaign)]));
             (if row.deleted { format!("{title} (deleted)") } else { title.clone() }, link, cells(row.figures))
@@ -265,12 +268,13 @@ impl Statement {
         // The dates are spelled out, so that the link and the command mean the same days at any time and place.
         let period = format!("{}..{}", report.summary.first_day, report.summary.last_day);
         let file = |dialect| link("/owner/statement", &[("name", owner), ("period", &period), ("dialect", dialect)]);
+        let due = report.by_owner().filter_map(|(_, due)| due.sentence(&report.summary.currency));
         Self {
             days: days_of(report),
             rows: report.rows.iter().take(CAMPAIGNS_SHOWN as usize).map(row).collect(),
             total: cells(report.summary.total),
             omitted: report.rows.len().saturating_sub(CAMPAIGNS_SHOWN as usize),
-            remarks: report::remarks(&report.summary, |ms| text::time(ms, "UTC")),
+            remarks: due.chain(report::remarks(&report.summary, |ms| text::time(ms, "UTC"))).collect(),
             links: ["", "semicolon"].map(file),
             command: text::command(["report", &period, "--statement", &format!("--owner={owner}"), "--format", "csv"]),
         }

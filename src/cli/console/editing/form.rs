@@ -227,7 +227,10 @@ async fn apply(visit: &Visit, plan: &Plan, current: Option<&Campaign>, request_i
     // The etag refuses an edit that comes between the check for conflicts and this call.
     let (spec, etag) = (Some(plan.review.spec.clone()), current.etag.clone());
     let update_mask = Some(FieldMask { paths: plan.paths() });
-    visit.client.update_campaign(UpdateCampaignRequest { request_id, spec, update_mask, etag, base: None }).await?;
+    visit
+        .client
+        .update_campaign(UpdateCampaignRequest { request_id, spec, update_mask, etag, ..Default::default() })
+        .await?;
     Ok(())
 }
 

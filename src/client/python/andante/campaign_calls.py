@@ -132,7 +132,7 @@ class CampaignCalls:
     async def delete_campaign(
         self, name: str, *, etag: str = "", request_id: str = "", deadline_s: float = DEADLINE_S
     ) -> Campaign | None:
-        """Stops a campaign and removes it. Returns the campaign if it remains until its last allowance has closed."""
+        """Stops a campaign and removes it. Returns the campaign if it remains to wait for outcomes."""
         request = messages.DeleteCampaignRequest(name=name, etag=etag, request_id=request_id)
         reply = await self._write("DeleteCampaign", request, deadline_s)
         return from_message(reply.campaign) if reply.HasField("campaign") else None

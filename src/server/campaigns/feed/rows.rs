@@ -55,19 +55,21 @@ pub(super) fn encode(
 /// Sets the fields that every kind of row can have.
 fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
     let money = |amount: u64| if stored.counts_plays { 0 } else { amount };
-    let (price, event) = (money(stored.price_micros).cast_signed(), stored.event());
-    let (kind, amount_micros, plays) = match event {
-        FeedEvent::Opening | FeedEvent::Restored => {
-            let due = money(stored.settled_micros.saturating_sub(stored.credited_micros));
-            (FeedRowKind::Opening, due.cast_signed(), stored.plays.cast_signed())
-        }
-        FeedEvent::Billed | FeedEvent::BilledLate => (FeedRowKind::Billing, price, 1),
-        FeedEvent::Reversed => (FeedRowKind::Reversal, -price, -1),
-        FeedEvent::Unfunded => (FeedRowKind::Unfunded, 0, 0),
-        FeedEvent::Recorded => (FeedRowKind::Outcome, 0, 0),
-        FeedEvent::Created | FeedEvent::Updated | FeedEvent::Deleted => (FeedRowKind::Change, 0, 0),
-        FeedEvent::Unspecified => (FeedRowKind::Unspecified, 0, 0),
+    let (event, amount_micros) = (stored.event(), if stored.counts_plays { 0 } else { stored.due_micros() });
+    let (kind, plays) = match event {
+        FeedEvent::Adjusted => (FeedRowKind::Adjustment, 0),
+        FeedEvent::Opening | FeedEvent::Restored if stored.campaign.is_empty() => (FeedRowKind::Adjustment, 0),
+        FeedEvent::Opening | FeedEvent::Restored => (FeedRowKind::Opening, stored.plays.cast_signed()),
+        FeedEvent::Billed | FeedEvent::BilledLate => (FeedRowKind::Billing, 1),
+        FeedEvent::Reversed => (FeedRowKind::Reversal, -1),
+        FeedEvent::Unfunded => (FeedRowKind::Unfunded, 0),
+        FeedEvent::Recorded => (FeedRowKind::Outcome, 0),
+        FeedEvent::Created | FeedEvent::Updated | FeedEvent::Deleted => (FeedRowKind::Change, 0),
+        FeedEvent::Unspecified => (FeedRowKind::Unspecified, 0),
     };
+    if kind == FeedRowKind::Adjustment {
+        row.day = calendar::date(stored.day).to_string();
+    }
     (row.kind, row.amount_micros, row.plays) = (kind.into(), amount_micros, plays);
     (row.at_ms, row.incarnation, row.counts_plays) = (stored.at_ms, stored.incarnation, stored.counts_plays);
     row.settled_micros = money(stored.settled_micros);

@@ -249,8 +249,8 @@ pub struct Days {
 /// The rows of some campaigns of one shard.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportPart {
-    /// An encoded andante.v1.GetReportResponse. Its summary has only `undated_micros`, and in `final_from_ms` the time
-    /// until which tokens of the period may still bill or be reversed.
+    /// An encoded andante.v1.GetReportResponse. Its summary has only `undated_micros`, `may_be_incomplete`, and in
+    /// `final_from_ms` the time until which tokens of the period may still bill or be reversed.
     #[prost(bytes = "vec", tag = "1")]
     pub report: ::prost::alloc::vec::Vec<u8>,
     /// The last name that was read, if more may follow.

@@ -1,0 +1,92 @@
+//! What only an operator may do to owners' accounts: adjustments, giving up late plays, and changing the currency.
+
+use andante_api::{REVERSAL_REASON_BYTES_MAX, v1};
+use andante_campaign::{
+    limits::{MICROS_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX},
+    proto::{Adjustment, Caller, Refusal},
+    spec::is_text,
+};
+use andante_files::value::{clean, money_text};
+use tokio::time::Instant;
+use tonic::Extensions;
+
+use super::{access::book_caller, call::Api, error::ApiError, validate::Violations};
+use crate::{
+    access::{Denied, Grant, Role},
+    calendar,
+    campaigns::WriteError,
+    feature,
+    peer::v1::ReadReport,
+    settings::Currency,
+};
+
+pub(super) async fn adjust(
+    api: &Api,
+    request: &v1::BookAdjustmentRequest,
+    caller: Caller,
+    deadline: Instant,
+) -> Result<v1::BookAdjustmentResponse, ApiError> {
+    let v1::BookAdjustmentRequest { id, owner, amount_micros, reason } = request.clone();
+    let (mut bad, owner) = (Violations::default(), clean(&owner));
+    let texts = [
+        ("id", &id, REQUEST_ID_BYTES_MAX),
+        ("owner", &owner, OWNER_BYTES_MAX),
+        ("reason", &reason, REVERSAL_REASON_BYTES_MAX),
+    ];
+    for (field, text, max) in texts {
+        bad.check(
+            is_text(text, max),
+            || field.into(),
+            || format!("must have 1 to {max} bytes and no control characters"),
+        );
+    }
+    let why = || format!("must not be 0, and must be at most {} in either direction", money_text(MICROS_MAX));
+    bad.check((1..=MICROS_MAX).contains(&amount_micros.unsigned_abs()), || "amount_micros".into(), why);
+    bad.finish().map_err(ApiError::Invalid)?;
+    api.require_level(feature::JOURNAL, "adjustments")?;
+    let (author, at_ms) = (caller.author.unwrap_or_default().name, api.node.agreed_ms());
+    match api.node.campaigns().adjust(Adjustment { id, owner, amount_micros, reason, author, at_ms }, deadline).await {
+        Ok((booked, repeated)) => {
+            Ok(v1::BookAdjustmentResponse { day: calendar::date(booked.day()).to_string(), repeated })
+        }
+        Err(WriteError::Refused { refusal: Refusal::ShardFull, detail, .. }) => {
+            Err(ApiError::TooMany(format!("{detail}. Another id may belong to a shard with room")))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The caller of a change that an operator can force by accepting a loss.
+pub(super) fn forcing_caller(
+    api: &Api,
+    extensions: &Extensions,
+    accepted_loss_micros: Option<u64>,
+) -> Result<Caller, ApiError> {
+    if accepted_loss_micros.is_some() {
+        if extensions.get::<Grant>().is_some_and(|grant| !grant.0.roles.allow(Role::Operator)) {
+            return Err(ApiError::Denied(Denied::Role(Role::Operator)));
+        }
+        api.require_level(feature::KEPT_TERMS, "forced changes")?;
+    }
+    Ok(Caller { accepted_loss_micros, ..book_caller(extensions) })
+}
+
+/// Refuses to replace a named currency once statements have amounts, because they would show the same numbers in the
+/// new one.
+pub(super) async fn check_currency(api: &Api, new: Currency, deadline: Instant) -> Result<(), ApiError> {
+    let old = api.node.cluster_settings().currency;
+    if old == new || old == Currency::UNNAMED {
+        return Ok(());
+    }
+    // With a time of 0, the report computes no plans.
+    let report = api.node.campaigns().report(ReadReport::default(), deadline).await?;
+    let total = report.summary.and_then(|summary| summary.total).unwrap_or_default();
+    if total.spent_micros == 0 && total.credited_micros == 0 {
+        return Ok(());
+    }
+    let (old, billed) = (String::from(old), money_text(total.spent_micros));
+    Err(ApiError::Impossible(format!(
+        "the currency must stay {old}, because statements have amounts in it ({billed} {old} billed). Use a new cluster \
+         for another currency"
+    )))
+}
