@@ -1,5 +1,6 @@
 //! The book of a shard, from outside: properties against an independent model, stories, and the core's purity.
 
+mod accountant;
 mod archive;
 mod backup;
 mod driver;
