@@ -60,6 +60,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("void-token-refused-by-archive", "a play of a released or unfunded token was refused by the archive"),
     ("unfunded-by-budget", "a late play was unfunded because the budget had no room"),
     ("unfunded-by-daily-cap", "a late play was unfunded because the cap of its day had no room"),
+    ("play-of-former-owner", "a play was billed or reversed after its campaign had got another owner"),
     ("own-hold-not-billed-late", "a late play did not bill because its request had set a hold time"),
     ("play-after-late-window", "a play was reported after its late window had ended"),
     ("play-reversed", "a billed token of an open or closed allowance was credited"),

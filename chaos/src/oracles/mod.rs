@@ -27,6 +27,7 @@ mod reservations;
 mod restores;
 mod reversals;
 mod situations;
+mod statements;
 mod token;
 mod told;
 mod windows;
@@ -408,6 +409,7 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(restores::Restores::new(plan, markers.clone())),
         Box::new(digests::Digests::default()),
         Box::new(histories::Histories),
+        Box::new(statements::Statements::new(markers.clone())),
         Box::new(endings::Endings),
         Box::new(identities::Identities::default()),
         Box::new(grace::Grace::new(plan)),

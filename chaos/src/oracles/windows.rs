@@ -35,7 +35,7 @@ pub(super) struct Terms {
 pub(super) struct Windows {
     allowances: BTreeMap<AllowanceId, Terms>,
     shard_times_ms: BTreeMap<ShardId, u64>,
-    /// The campaigns whose deletion was requested, by key and incarnation.
+    /// The deleted campaigns that do not wait for their late windows, by key and incarnation.
     deleted: BTreeSet<(u64, u32)>,
     skew_margin_ms: u64,
     retry_window_ms: u64,
@@ -56,7 +56,9 @@ impl Windows {
                         .and_modify(|terms| terms.closed_ms = Some(now_ms));
                 }
                 Effect::Changed { key, incarnation } => {
-                    let is_deleted = book.campaign(key).is_some_and(|campaign| campaign.state == State::Deleting);
+                    let is_deleted = book
+                        .campaign(key)
+                        .is_some_and(|campaign| campaign.state == State::Deleting && !campaign.awaits_late_plays);
                     self.deleted.extend(is_deleted.then_some((key, incarnation)));
                 }
                 // A purge does not count as a deletion, because it must wait for all windows.

@@ -1,9 +1,11 @@
 //! Campaigns whose budget or daily cap pays for only a few plays. Their flights end within the run, so they spend all
 //! their money, also that of tokens whose devices are offline. The late plays of those tokens are then unfunded.
+//!
+//! The campaigns get another owner during their flights, so many late plays belong to the former one.
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1;
+use andante_api::v1::{self, campaign_service_client::CampaignServiceClient};
 use andante_campaign::limits::HOLD_MIN_MS;
 
 use super::{
@@ -32,6 +34,8 @@ const CAMPAIGNS: [(&str, u64, u64); 6] = [
 const FLIGHT_MS: u64 = 85_000;
 /// Mean pause between two score requests.
 const PAUSE_MS: u64 = 300;
+/// Mean pause between two changes of an owner.
+const SALE_PAUSE_MS: u64 = 8_000;
 const OFFLINE_ONE_IN: u64 = 3;
 
 /// The task of the last client, in plans with late windows.
@@ -55,9 +59,28 @@ pub(super) async fn deliver(client: Arc<Client>) {
     specs.iter().for_each(|spec| client.witness.client_event(&ClientEvent::Deleting(&spec.name)));
     let created = futures::future::join_all(specs.map(|spec| campaigns::create_one(&client, spec)));
     let _ = tokio::time::timeout(Duration::from_millis(FLIGHT_MS / 2), created).await;
+    tokio::spawn(sell(client.clone()));
     while true_now_ms() < end_ms && client.stage.now().has_new_work() {
         tokio::spawn(listen(client.clone(), client.begin()));
         client.pause(PAUSE_MS).await;
+    }
+}
+
+/// Gives each campaign another owner, unless a fault prevents that.
+async fn sell(client: Arc<Client>) {
+    for (name, ..) in CAMPAIGNS {
+        client.pause(SALE_PAUSE_MS).await;
+        if !client.stage.now().has_new_work() {
+            return;
+        }
+        let _under_way = client.begin();
+        let request = v1::UpdateCampaignRequest {
+            spec: Some(v1::CampaignSpec { name: name.to_owned(), owner: "buyer".to_owned(), ..Default::default() }),
+            update_mask: Some(prost_types::FieldMask { paths: vec!["owner".to_owned()] }),
+            ..Default::default()
+        };
+        let mut service = CampaignServiceClient::new(client.channel(client.any_node()));
+        drop(client.call(DEADLINE, request, async |request| service.update_campaign(request).await).await);
     }
 }
 
