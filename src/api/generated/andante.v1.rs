@@ -1070,6 +1070,17 @@ pub struct ReportSummary {
     /// known, so no row contains it. A report without a period has it in OPENING rows instead.
     #[prost(uint64, tag = "7")]
     pub undated_micros: u64,
+    /// Whether a restore or a forced recovery may have lost billings, credits or adjustments of the period.
+    #[prost(bool, tag = "8")]
+    pub may_be_incomplete: bool,
+    /// The decimals of the currency's minor unit, such as 2 for EUR and 0 for JPY. Not set if the currency has no name.
+    #[prost(uint32, optional, tag = "9")]
+    pub currency_decimals: ::core::option::Option<u32>,
+    /// The total's `spent_micros` minus its `credited_micros`, rounded to the currency's minor unit. Half a unit is
+    /// rounded away from zero. In a report of one owner, this is the amount to invoice. Not set if the currency has no
+    /// name.
+    #[prost(int64, optional, tag = "10")]
+    pub due_minor_units: ::core::option::Option<i64>,
 }
 /// One group of a report. The fields that the report is not grouped by are empty.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1112,7 +1123,7 @@ pub struct ReportRow {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportFigures {
-    /// The money that was billed, in micros.
+    /// The money that was billed, in micros. It includes the adjustments that add money.
     #[prost(uint64, tag = "1")]
     pub spent_micros: u64,
     /// The money that should have been billed so far, in micros. It is 0 by track, surface, market and arm.
@@ -1148,7 +1159,8 @@ pub struct ReportFigures {
     /// The number of hold-outs whose track was streamed without the promotion.
     #[prost(uint64, tag = "12")]
     pub held_out_streams: u64,
-    /// The money of billed plays that were reversed, in micros. The owner owes `spent_micros` minus this amount.
+    /// The money of reversed plays and of the adjustments that credit money, in micros. The owner owes `spent_micros`
+    /// minus this amount.
     #[prost(uint64, tag = "13")]
     pub credited_micros: u64,
     /// The number of plays that were reversed. They remain part of `billed` or `goal_plays`.
@@ -1157,6 +1169,32 @@ pub struct ReportFigures {
     /// The number of late plays that could not bill, because no money was free.
     #[prost(uint64, tag = "15")]
     pub unfunded: u64,
+}
+/// The request of BookAdjustment.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BookAdjustmentRequest {
+    /// Required. An id of up to 64 bytes that the caller chooses, such as the number of a credit note.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Required. The owner.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// Required. The amount in micros. A positive amount is added to what the owner owes, and a negative one is credited.
+    #[prost(int64, tag = "3")]
+    pub amount_micros: i64,
+    /// Required. The reason, in up to 200 bytes. The owner sees it in statements.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The response of BookAdjustment.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BookAdjustmentResponse {
+    /// The day in UTC to which the adjustment belongs, such as `2027-05-14`.
+    #[prost(string, tag = "1")]
+    pub day: ::prost::alloc::string::String,
+    /// Whether an earlier call had already booked it.
+    #[prost(bool, tag = "2")]
+    pub repeated: bool,
 }
 /// What the rows of a report are grouped by. The comments are also the help of `andante report --by`.
 #[cfg_attr(
@@ -1241,6 +1279,9 @@ pub enum ReportRowKind {
     Other = 3,
     /// Placements whose track, surface or market is not known, such as those from before feature level 4.
     Unknown = 4,
+    /// Adjustments, in a report by campaign. The row has no campaign. Unless the report is also by day, each adjustment
+    /// has its own row, with its id as `key` and its reason as `display_name`.
+    Adjustment = 5,
 }
 impl ReportRowKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1254,6 +1295,7 @@ impl ReportRowKind {
             Self::Named => "REPORT_ROW_KIND_NAMED",
             Self::Other => "REPORT_ROW_KIND_OTHER",
             Self::Unknown => "REPORT_ROW_KIND_UNKNOWN",
+            Self::Adjustment => "REPORT_ROW_KIND_ADJUSTMENT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1264,6 +1306,7 @@ impl ReportRowKind {
             "REPORT_ROW_KIND_NAMED" => Some(Self::Named),
             "REPORT_ROW_KIND_OTHER" => Some(Self::Other),
             "REPORT_ROW_KIND_UNKNOWN" => Some(Self::Unknown),
+            "REPORT_ROW_KIND_ADJUSTMENT" => Some(Self::Adjustment),
             _ => None,
         }
     }
@@ -1616,6 +1659,11 @@ pub struct UpdateCampaignRequest {
     /// The version of the campaign that the new values were edited from, if they come from a file.
     #[prost(message, optional, tag = "5")]
     pub base: ::core::option::Option<BaseVersion>,
+    /// Forces a budget cut that leaves no money for late plays. The value is the most that the lost late plays may be worth,
+    /// in micros. If more is at stake, the call fails with LOSS_NOT_ACCEPTED and names the amount. Only an operator may
+    /// set this field.
+    #[prost(uint64, optional, tag = "6")]
+    pub accepted_loss_micros: ::core::option::Option<u64>,
 }
 /// The version of a campaign that a file was exported from. With it, only the edits in the file are applied. A setting
 /// that has changed in the cluster since then keeps its new value. If the file has changed that setting too, the write
@@ -1733,11 +1781,16 @@ pub struct DeleteCampaignRequest {
     /// An optional id of up to 64 bytes that the caller chooses for this request. Use the same id for a retry.
     #[prost(string, tag = "3")]
     pub request_id: ::prost::alloc::string::String,
+    /// Forces the removal before the late windows have ended. The value is the most that the lost late plays may be worth,
+    /// in micros. If more is at stake, the call fails with LOSS_NOT_ACCEPTED and names the amount. Only an operator may
+    /// set this field.
+    #[prost(uint64, optional, tag = "4")]
+    pub accepted_loss_micros: ::core::option::Option<u64>,
 }
 /// The response of DeleteCampaign.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteCampaignResponse {
-    /// The campaign, if it still has open allowances. Not set if it has already been removed.
+    /// The campaign, if it still waits for outcomes. Not set if it has already been removed.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
 }
@@ -2786,7 +2839,7 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "EndCampaign"));
             self.inner.unary(req, path, codec).await
         }
-        /// Stops a campaign at once, and removes it when its last allowance has closed.
+        /// Stops a campaign at once, and removes it when its last allowance has closed and its late windows have ended.
         ///
         /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
         /// campaign of the same name.
@@ -2990,6 +3043,34 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "GetReport"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Adds an amount to what an owner owes, or credits it. The adjustment belongs to the current day in UTC, so no final
+        /// statement changes. The cluster must use feature level 5 or later.
+        ///
+        /// Safe to repeat with the same `id`, for at least 400 days.
+        pub async fn book_adjustment(
+            &mut self,
+            request: impl tonic::IntoRequest<super::BookAdjustmentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BookAdjustmentResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.CampaignService/BookAdjustment",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.CampaignService", "BookAdjustment"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns
         /// are included. The cluster must use feature level 4 or later.
         ///
@@ -3190,7 +3271,7 @@ pub mod campaign_service_server {
             tonic::Response<super::EndCampaignResponse>,
             tonic::Status,
         >;
-        /// Stops a campaign at once, and removes it when its last allowance has closed.
+        /// Stops a campaign at once, and removes it when its last allowance has closed and its late windows have ended.
         ///
         /// Safe to repeat with the same `request_id`. Within the retry window, a repeated call does not delete a newer
         /// campaign of the same name.
@@ -3276,6 +3357,17 @@ pub mod campaign_service_server {
             &self,
             request: tonic::Request<super::GetReportRequest>,
         ) -> std::result::Result<tonic::Response<Self::GetReportStream>, tonic::Status>;
+        /// Adds an amount to what an owner owes, or credits it. The adjustment belongs to the current day in UTC, so no final
+        /// statement changes. The cluster must use feature level 5 or later.
+        ///
+        /// Safe to repeat with the same `id`, for at least 400 days.
+        async fn book_adjustment(
+            &self,
+            request: tonic::Request<super::BookAdjustmentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::BookAdjustmentResponse>,
+            tonic::Status,
+        >;
         /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns
         /// are included. The cluster must use feature level 4 or later.
         ///
@@ -4047,6 +4139,52 @@ pub mod campaign_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.CampaignService/BookAdjustment" => {
+                    #[allow(non_camel_case_types)]
+                    struct BookAdjustmentSvc<T: CampaignService>(pub Arc<T>);
+                    impl<
+                        T: CampaignService,
+                    > tonic::server::UnaryService<super::BookAdjustmentRequest>
+                    for BookAdjustmentSvc<T> {
+                        type Response = super::BookAdjustmentResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BookAdjustmentRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CampaignService>::book_adjustment(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BookAdjustmentSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -6393,6 +6531,9 @@ pub struct BeginRestoreRequest {
     /// The tracks that were blocked in the cluster that was backed up. They are blocked before any campaign delivers.
     #[prost(message, repeated, tag = "8")]
     pub blocked_tracks: ::prost::alloc::vec::Vec<BlockedTrack>,
+    /// When the backup began, in UTC milliseconds. Statements say that they may lack what was billed after this time.
+    #[prost(uint64, tag = "9")]
+    pub backup_ms: u64,
     /// The owners as DescribeCluster returned them.
     #[prost(bytes = "vec", repeated, tag = "19")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
@@ -8478,10 +8619,10 @@ pub struct FeedRow {
     /// Whether the token is a hold-out.
     #[prost(bool, tag = "26")]
     pub hold_out: bool,
-    /// The reason for a REVERSAL.
+    /// The reason for a REVERSAL or an ADJUSTMENT.
     #[prost(string, tag = "27")]
     pub reason: ::prost::alloc::string::String,
-    /// The name of the access token that made a REVERSAL or a CHANGE.
+    /// The name of the access token that made a REVERSAL, an ADJUSTMENT or a CHANGE.
     #[prost(string, tag = "28")]
     pub author: ::prost::alloc::string::String,
     /// The settings that a CHANGE has changed. A new campaign lists its flight, its money and its tracks. Unlike in the
@@ -8693,7 +8834,8 @@ pub struct ClaimRecord {
 pub enum FeedRowKind {
     /// Not set.
     Unspecified = 0,
-    /// A campaign's billings and credits from before the reader was created, or from a restored backup.
+    /// A campaign's billings and credits from before the reader was created, or from a restored backup. From feature
+    /// level 5 on, each owner that the campaign has billed gets its own row.
     Opening = 1,
     /// A play was billed.
     Billing = 2,
@@ -8707,6 +8849,9 @@ pub enum FeedRowKind {
     Outcome = 6,
     /// Rows were lost, because the backlog was full or the shard was recovered by force.
     Gap = 7,
+    /// An operator booked an adjustment. The row has an owner, an amount, a day, a reason and an author, but no campaign.
+    /// A new reader also gets the earlier adjustments.
+    Adjustment = 8,
 }
 impl FeedRowKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8723,6 +8868,7 @@ impl FeedRowKind {
             Self::Change => "FEED_ROW_KIND_CHANGE",
             Self::Outcome => "FEED_ROW_KIND_OUTCOME",
             Self::Gap => "FEED_ROW_KIND_GAP",
+            Self::Adjustment => "FEED_ROW_KIND_ADJUSTMENT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8736,6 +8882,7 @@ impl FeedRowKind {
             "FEED_ROW_KIND_CHANGE" => Some(Self::Change),
             "FEED_ROW_KIND_OUTCOME" => Some(Self::Outcome),
             "FEED_ROW_KIND_GAP" => Some(Self::Gap),
+            "FEED_ROW_KIND_ADJUSTMENT" => Some(Self::Adjustment),
             _ => None,
         }
     }

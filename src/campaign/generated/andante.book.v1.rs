@@ -131,6 +131,10 @@ pub struct Caller {
     /// The settings that an Update changes.
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+    /// The value of late plays that an operator gives up to force a budget cut or a deletion. The command is refused if
+    /// more is at stake. Feature level 5.
+    #[prost(uint64, optional, tag = "4")]
+    pub accepted_loss_micros: ::core::option::Option<u64>,
     /// The stamp of the reservation that pays for a Create or an Update. The command is refused unless the stamp is above
     /// the shard's fence. With 0, it therefore only finds out whether its request was applied before. Feature level 5.
     #[prost(uint64, optional, tag = "14")]
@@ -181,7 +185,7 @@ pub struct Command {
     /// Exactly one.
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 25"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -232,6 +236,9 @@ pub mod command {
         /// Changes a reader or the limit of the feed. Feature level 4.
         #[prost(message, tag = "14")]
         Feed(super::FeedCommand),
+        /// Corrects what an owner owes. Feature level 5.
+        #[prost(message, tag = "15")]
+        Adjust(super::Adjustment),
         /// Shuts out the writes of earlier reservations. Feature level 5.
         #[prost(message, tag = "25")]
         Fence(super::Fence),
@@ -362,6 +369,10 @@ pub struct Update {
     /// `replans`. Feature level 5.
     #[prost(bool, tag = "8")]
     pub keeps_plan: bool,
+    /// Whether earlier tokens keep their terms. A new owner then recalls the allowances, a new time zone does not move the
+    /// day back, and a budget cut must leave the money for late plays. Feature level 5.
+    #[prost(bool, tag = "9")]
+    pub keeps_terms: bool,
 }
 /// Changes a campaign's state.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -414,6 +425,9 @@ pub struct Delete {
     /// The incarnation that the campaign must have. 0 accepts any incarnation.
     #[prost(uint32, tag = "5")]
     pub expected_incarnation: u32,
+    /// Whether the campaign stays until its late windows have ended, unless the caller accepts the loss. Feature level 5.
+    #[prost(bool, tag = "6")]
+    pub keeps_terms: bool,
 }
 /// Reserves money for a holder by creating an allowance.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -496,6 +510,9 @@ pub struct Tick {
     /// Campaigns whose flights begin within this time get allowances, too. Feature level 3.
     #[prost(uint64, tag = "6")]
     pub ahead_ms: u64,
+    /// Whether each campaign records the owner and the daily cap of its new allowances as TokenTerms. Feature level 5.
+    #[prost(bool, tag = "7")]
+    pub keeps_terms: bool,
 }
 /// One outcome of one authenticated token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -615,6 +632,9 @@ pub struct FeedCommand {
     /// The proposer's time.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
+    /// Whether a new reader gets one opening row for each owner of a campaign. Feature level 5.
+    #[prost(bool, tag = "10")]
+    pub splits_owners: bool,
     /// Exactly one.
     #[prost(oneof = "feed_command::Action", tags = "4, 5, 6, 7, 8, 9")]
     pub action: ::core::option::Option<feed_command::Action>,
@@ -663,7 +683,9 @@ pub struct FeedBatch {
 /// - An allowance is closed at issue_until_ms + hold_ms + skew_margin_ms.
 /// - A closed allowance is forgotten skew_margin_ms + retry_window_ms after its closing, or after issue_until_ms +
 ///    hold_ms if that is later.
-/// - A DELETING campaign is removed when its last allowance closes.
+/// - A DELETING campaign is removed when its last allowance closes. With `awaits_late_plays`, its last late window and
+///    skew_margin_ms must also have passed.
+/// - An allowance with `lapses_ms` lapses skew_margin_ms after that time.
 /// - Any other campaign without open allowances is removed purge_after_ms after it was ended, or else after the end of
 ///    its flight.
 /// - A deletion is forgotten skew_margin_ms + retry_window_ms after its time, and a final ledger after purge_after_ms.
@@ -730,6 +752,9 @@ pub struct RestoreBegin {
     /// for an old campaign never matches a restored one.
     #[prost(uint32, tag = "1")]
     pub next_incarnation: u32,
+    /// The time between the backup and the restore. Feature level 5.
+    #[prost(message, optional, tag = "2")]
+    pub lost: ::core::option::Option<LostTime>,
 }
 /// Campaigns to import. The money of their open allowances stays reserved until these close at their original time.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -738,9 +763,13 @@ pub struct RestoreCampaigns {
     #[prost(message, repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<CampaignBackup>,
     /// The removed campaigns. Each has its final ledger, its records of the archive, or both. Without a final ledger, only
-    /// `key`, `incarnation` and `archive` are set. Feature level 4.
+    /// `key`, `incarnation` and `archive` are set. Feature level 4. From level 5 on, an entry may instead have only `key`
+    /// and `journal`.
     #[prost(message, repeated, tag = "2")]
     pub final_ledgers: ::prost::alloc::vec::Vec<Campaign>,
+    /// Whether the feed gets one row for each owner of a campaign. Feature level 5.
+    #[prost(bool, tag = "3")]
+    pub splits_owners: bool,
 }
 /// Ends the restore, so that the shard's campaigns start to deliver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -814,6 +843,12 @@ pub struct Reply {
     /// The reader after a FeedCommand. Feature level 4.
     #[prost(message, optional, tag = "11")]
     pub reader: ::core::option::Option<FeedReader>,
+    /// The value of the late plays that a forced change would give up. It is set only with LOSS_NOT_ACCEPTED.
+    #[prost(uint64, tag = "12")]
+    pub loss_micros: u64,
+    /// The adjustment as it was booked. Feature level 5.
+    #[prost(message, optional, tag = "13")]
+    pub adjustment: ::core::option::Option<Adjustment>,
     /// The shard's fence after a Fence. Feature level 5.
     #[prost(uint64, tag = "22")]
     pub fence: u64,
@@ -921,9 +956,102 @@ pub struct Campaign {
     /// The time at which the plan of a campaign that is not active has stopped. 0 means `updated_ms`. Feature level 5.
     #[prost(uint64, tag = "28")]
     pub plan_stopped_ms: u64,
+    /// The terms of its allowances, oldest first. Only the stored record and a backup have them. Feature level 5.
+    #[prost(message, repeated, tag = "29")]
+    pub token_terms: ::prost::alloc::vec::Vec<TokenTerms>,
+    /// The day that the campaign had reached when its time zone last changed. Feature level 5.
+    #[prost(uint32, tag = "30")]
+    pub earliest_day: u32,
+    /// Whether its removal waits for the end of its late windows. Feature level 5.
+    #[prost(bool, tag = "31")]
+    pub awaits_late_plays: bool,
+    /// A record of the journal in a backup. Feature level 5.
+    #[prost(message, optional, tag = "32")]
+    pub journal: ::core::option::Option<JournalEntry>,
     /// Whether a caller with `locks_pause` has paused it since it was last active. Feature level 5.
     #[prost(bool, tag = "39")]
     pub pause_locked: bool,
+}
+/// The owner and the daily cap of consecutive allowances that begin on the same day. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenTerms {
+    /// The number of the first allowance. The next entry's number ends the range.
+    #[prost(uint32, tag = "1")]
+    pub from_allowance: u32,
+    /// Who pays for the tokens.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// The daily cap, or 0 for none.
+    #[prost(uint64, tag = "3")]
+    pub daily_cap_micros: u64,
+    /// The day on which the latest allowance begins.
+    #[prost(message, optional, tag = "4")]
+    pub day: ::core::option::Option<Day>,
+    /// The last day to which a token may belong.
+    #[prost(uint32, tag = "5")]
+    pub last_day: u32,
+    /// When the last late window ends, or 0 if no allowance has one.
+    #[prost(uint64, tag = "6")]
+    pub late_until_ms: u64,
+    /// This is set if the allowances were granted before feature level 5, on any day since the campaign's creation. It is
+    /// the longest late window that they may have. The other fields are then assumed from the settings.
+    #[prost(uint64, optional, tag = "7")]
+    pub assumed_window_ms: ::core::option::Option<u64>,
+}
+/// A record that statements need and that belongs to no campaign. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JournalEntry {
+    /// Exactly one.
+    #[prost(oneof = "journal_entry::Entry", tags = "1, 2")]
+    pub entry: ::core::option::Option<journal_entry::Entry>,
+}
+/// Nested message and enum types in `JournalEntry`.
+pub mod journal_entry {
+    /// Exactly one.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Entry {
+        /// Its key is the hash of its id.
+        #[prost(message, tag = "1")]
+        Adjustment(super::Adjustment),
+        /// Its key is a hash that identifies the restore or the recovery.
+        #[prost(message, tag = "2")]
+        Lost(super::LostTime),
+    }
+}
+/// An amount that an operator adds to what an owner owes. It belongs to the day of `at_ms` in UTC. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Adjustment {
+    /// The caller's id. The same adjustment with the same id is booked once.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// The owner.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// The amount. It is negative for a credit.
+    #[prost(sint64, tag = "3")]
+    pub amount_micros: i64,
+    /// The reason.
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+    /// The name of the caller's access token.
+    #[prost(string, tag = "5")]
+    pub author: ::prost::alloc::string::String,
+    /// The proposer's time.
+    #[prost(uint64, tag = "6")]
+    pub at_ms: u64,
+}
+/// A time whose commands a restore or a forced recovery may have lost. Feature level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostTime {
+    /// The time up to which the data is complete.
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    /// The time of the restore or the recovery.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+    /// The longest late window of the campaigns. A lost outcome may belong to a token that is this much older.
+    #[prost(uint64, tag = "3")]
+    pub late_window_ms: u64,
 }
 /// A record of the archive in a backup. Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1199,6 +1327,12 @@ pub struct Allowance {
     /// The tokens with `measures_late` whose stream has been counted for lift. Feature level 5.
     #[prost(bytes = "vec", tag = "24")]
     pub measured_streams: ::prost::alloc::vec::Vec<u8>,
+    /// When its tokens stop billing, if a recovery has extended it to hold its money back. Feature level 5.
+    #[prost(uint64, tag = "25")]
+    pub lapses_ms: u64,
+    /// Whether that time has come. Feature level 5.
+    #[prost(bool, tag = "26")]
+    pub has_lapsed: bool,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
 /// same upper 12 bits. From feature level 4 on, there are also overflow groups, whose number is 4,096 plus the upper 15
@@ -1420,6 +1554,10 @@ pub struct FeedRow {
     /// What a change has changed.
     #[prost(message, repeated, tag = "15")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+    /// The amount of an adjustment, or one owner's part of a campaign's totals. A row of an adjustment has no campaign.
+    /// Feature level 5.
+    #[prost(sint64, optional, tag = "16")]
+    pub amount_micros: ::core::option::Option<i64>,
 }
 /// The kinds of outcomes. Each token has one bit for each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1618,6 +1756,8 @@ pub enum Refusal {
     Restoring = 10,
     /// The request's id belongs to another request that was applied. Feature level 3.
     RequestReused = 11,
+    /// A forced change would give up more than its caller has accepted. `loss_micros` gives the amount. Feature level 5.
+    LossNotAccepted = 12,
     /// The caller's stamp is not above the shard's fence. Feature level 5.
     Fenced = 22,
 }
@@ -1640,6 +1780,7 @@ impl Refusal {
             Self::UnknownCommand => "REFUSAL_UNKNOWN_COMMAND",
             Self::Restoring => "REFUSAL_RESTORING",
             Self::RequestReused => "REFUSAL_REQUEST_REUSED",
+            Self::LossNotAccepted => "REFUSAL_LOSS_NOT_ACCEPTED",
             Self::Fenced => "REFUSAL_FENCED",
         }
     }
@@ -1658,6 +1799,7 @@ impl Refusal {
             "REFUSAL_UNKNOWN_COMMAND" => Some(Self::UnknownCommand),
             "REFUSAL_RESTORING" => Some(Self::Restoring),
             "REFUSAL_REQUEST_REUSED" => Some(Self::RequestReused),
+            "REFUSAL_LOSS_NOT_ACCEPTED" => Some(Self::LossNotAccepted),
             "REFUSAL_FENCED" => Some(Self::Fenced),
             _ => None,
         }
@@ -1793,6 +1935,8 @@ pub enum FeedEvent {
     Deleted = 9,
     /// A campaign's totals when it was restored from a backup.
     Restored = 10,
+    /// An adjustment was booked. Feature level 5.
+    Adjusted = 11,
 }
 impl FeedEvent {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1812,6 +1956,7 @@ impl FeedEvent {
             Self::Updated => "FEED_EVENT_UPDATED",
             Self::Deleted => "FEED_EVENT_DELETED",
             Self::Restored => "FEED_EVENT_RESTORED",
+            Self::Adjusted => "FEED_EVENT_ADJUSTED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1828,6 +1973,7 @@ impl FeedEvent {
             "FEED_EVENT_UPDATED" => Some(Self::Updated),
             "FEED_EVENT_DELETED" => Some(Self::Deleted),
             "FEED_EVENT_RESTORED" => Some(Self::Restored),
+            "FEED_EVENT_ADJUSTED" => Some(Self::Adjusted),
             _ => None,
         }
     }

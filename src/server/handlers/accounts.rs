@@ -6,7 +6,7 @@ use andante_campaign::{
     proto::{Adjustment, Caller, Refusal},
     spec::is_text,
 };
-use andante_files::value::{clean, money_text};
+use andante_files::value::money_text;
 use tokio::time::Instant;
 use tonic::Extensions;
 
@@ -15,7 +15,7 @@ use crate::{
     access::{Denied, Grant, Role},
     calendar,
     campaigns::WriteError,
-    feature,
+    feature, owners,
     peer::v1::ReadReport,
     settings::Currency,
 };
@@ -27,7 +27,7 @@ pub(super) async fn adjust(
     deadline: Instant,
 ) -> Result<v1::BookAdjustmentResponse, ApiError> {
     let v1::BookAdjustmentRequest { id, owner, amount_micros, reason } = request.clone();
-    let (mut bad, owner) = (Violations::default(), clean(&owner));
+    let (mut bad, owner) = (Violations::default(), owners::normal(&owner).into_owned());
     let texts = [
         ("id", &id, REQUEST_ID_BYTES_MAX),
         ("owner", &owner, OWNER_BYTES_MAX),

@@ -5,9 +5,9 @@ use andante_campaign::{
     day::DAY_MS,
     proto::{
         Adjustment, Allowance, Author, Caller, Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete,
-        FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, Outcome, OwnerCommand, Recall, Restore, RestoreBegin,
-        RestoreCampaigns, RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State, Tick, Update,
-        command::Kind, feed_command::Action, owner_command, restore::Step,
+        FeedBatch, Fence, FieldChange, Kind as OutcomeKind, LostTime, Outcome, OwnerCommand, Recall, Restore,
+        RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse, SetShardTime, SetState, Settle, Shrink, Spec, State,
+        Tick, Update, command::Kind, feed_command::Action, owner_command, restore::Step,
     },
     token::{TRACK_MASK, campaign_key, track_key},
     traffic::HOUR_MS,
