@@ -244,3 +244,24 @@ async fn both_spellings_of_a_name_are_one_owner() {
     }
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_operator_can_give_up_late_plays() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    label.create(CampaignSpec { price_micros: 1, ..bare("a", 9) }).await;
+    let accepted_loss_micros = Some(UNIT);
+    let delete = v1::DeleteCampaignRequest { name: "a".into(), accepted_loss_micros, ..Default::default() };
+    let cut = v1::UpdateCampaignRequest {
+        spec: Some(bare("a", 1)),
+        update_mask: Some(FieldMask { paths: vec!["budget_micros".into()] }),
+        accepted_loss_micros,
+        ..Default::default()
+    };
+    assert_eq!(why::<()>(label.call(Method::UpdateCampaign, cut.clone()).await).1, reason::ROLE_NEEDED);
+    assert_eq!(why::<()>(label.call(Method::DeleteCampaign, delete.clone()).await).1, reason::ROLE_NEEDED);
+    operator.call::<_, ()>(Method::UpdateCampaign, cut).await.expect("cuts");
+    operator.call::<_, ()>(Method::DeleteCampaign, delete).await.expect("deletes");
+    served.stop().await;
+}
