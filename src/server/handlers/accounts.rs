@@ -10,7 +10,7 @@ use andante_files::value::money_text;
 use tokio::time::Instant;
 use tonic::Extensions;
 
-use super::{access::book_caller, call::Api, error::ApiError, validate::Violations};
+use super::{access::book_caller, admission, call::Api, error::ApiError, validate::Violations};
 use crate::{
     access::{Denied, Grant, Role},
     calendar,
@@ -47,6 +47,10 @@ pub(super) async fn adjust(
     let (author, at_ms) = (caller.author.unwrap_or_default().name, api.node.agreed_ms());
     match api.node.campaigns().adjust(Adjustment { id, owner, amount_micros, reason, author, at_ms }, deadline).await {
         Ok((booked, repeated)) => {
+            // A charge uses credit without a reservation. The caller can safely repeat the call if the count fails.
+            if admission::record(api, &booked.owner).credit_limit_micros.is_some() {
+                Box::pin(admission::recount(api, &booked.owner, deadline)).await.map_err(|_| WriteError::Unknown)?;
+            }
             Ok(v1::BookAdjustmentResponse { day: calendar::date(booked.day()).to_string(), repeated })
         }
         Err(WriteError::Refused { refusal: Refusal::ShardFull, detail, .. }) => {

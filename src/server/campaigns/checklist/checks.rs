@@ -68,6 +68,9 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
     let (CampaignState { spec, ledger, state, .. }, now_ms) = (facts.campaign, facts.pacing.now_ms);
     let (state_name, remedy) = match state {
         State::Active | State::Unspecified => ("active", ""),
+        State::Paused if facts.campaign.pause_locked => {
+            ("paused", "Resume the campaign. An owner under terms must ask the service, which has paused it.")
+        }
         State::Paused => ("paused", "Resume the campaign."),
         State::Ended => ("ended", "Create a new campaign."),
         State::Deleting => ("being deleted", "Create a new campaign when this one is gone."),

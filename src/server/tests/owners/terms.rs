@@ -265,3 +265,20 @@ async fn only_an_operator_can_give_up_late_plays() {
     operator.call::<_, ()>(Method::DeleteCampaign, delete).await.expect("deletes");
     served.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_charge_uses_credit_at_once() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
+    operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
+    let create = |name, budget| label.try_create(CampaignSpec { price_micros: 1, ..bare(name, budget) });
+    create("a", 1).await.expect("fits");
+    let (id, owner, reason) = ("lost".into(), "label".into(), "lost plays".into());
+    let charge = v1::BookAdjustmentRequest { id, owner, amount_micros: 8_000_000, reason };
+    operator.call::<_, ()>(Method::BookAdjustment, charge).await.expect("books");
+    assert!(is_limited(create("b", 2).await));
+    create("c", 1).await.expect("fits");
+    served.stop().await;
+}
