@@ -75,8 +75,11 @@ impl Oracle for Days {
         for (_, shard) in world.replicas() {
             for (history, _) in shard.book().histories_after("", usize::MAX).0.iter().map(|stored| stored.read()) {
                 let Some(billed) = self.billed.get(&history.campaign.key) else { continue };
-                let rows = history.periods(Dimension::Day).filter(|day| day.tally.micros != 0);
-                let kept: BTreeMap<u32, u64> = rows.map(|day| (day.number, day.tally.micros.cast_unsigned())).collect();
+                // A day has one row for each owner.
+                let mut kept: BTreeMap<u32, u64> = BTreeMap::new();
+                for day in history.periods(Dimension::Day).filter(|day| day.tally.micros != 0) {
+                    *kept.entry(day.number).or_default() += day.tally.micros.cast_unsigned();
+                }
                 if kept != *billed {
                     return Err(format!("{}: a history has the days {kept:?}, but {billed:?} were billed", shard.id));
                 }
