@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, slice, sync::Arc};
 
 use andante_campaign::{
     book::{Book, Effect},
-    history::Dimension,
+    history::{Dimension, History},
     proto::OutcomeStatus,
     statement::Period,
 };
@@ -70,6 +70,12 @@ impl Oracle for Statements {
                     let terms =
                         applied.book.campaign(key).map(|state| (state.spec.owner.clone(), state.spec.price_micros));
                     self.granted.extend(terms.map(|terms| ((key, incarnation, number), terms)));
+                    // A restored campaign begins with the amounts of its backup.
+                    self.amounts.entry((key, incarnation)).or_insert_with(|| {
+                        let state = applied.book.campaign(key);
+                        let stored = state.and_then(|state| applied.book.history_of(&state.spec.name, incarnation));
+                        stored.map(|stored| amounts_of(&stored.read().0)).unwrap_or_default()
+                    });
                 }
                 Effect::Changed { key, incarnation } => self.check_open(applied.book, key, incarnation)?,
                 _ => {}
@@ -97,17 +103,11 @@ impl Oracle for Statements {
     fn audit(&mut self, world: &World) -> Found {
         for (_, shard) in world.replicas() {
             for stored in shard.book().histories_after("", usize::MAX).0 {
-                let (history, mut kept) = (stored.read().0, Amounts::new());
+                let history = stored.read().0;
                 let Some(expected) = self.amounts.get(&(history.campaign.key, history.campaign.incarnation)) else {
                     continue;
                 };
-                for day in
-                    history.periods(Dimension::Day).filter(|day| day.tally.micros != 0 || day.tally.reversed != 0)
-                {
-                    let (billed, credited) = kept.entry(day.owner.to_owned()).or_default();
-                    *billed += day.tally.micros.cast_unsigned();
-                    *credited += day.tally.credited_micros.cast_unsigned();
-                }
+                let kept = amounts_of(&history);
                 if kept != *expected {
                     return Err(format!("{} has billed and credited {kept:?} instead of {expected:?}", stored.name));
                 }
@@ -115,4 +115,15 @@ impl Oracle for Statements {
         }
         Ok(())
     }
+}
+
+/// What a history has billed and credited to each owner.
+fn amounts_of(history: &History) -> Amounts {
+    let mut amounts = Amounts::new();
+    for day in history.periods(Dimension::Day).filter(|day| day.tally.micros != 0 || day.tally.reversed != 0) {
+        let (billed, credited) = amounts.entry(day.owner.to_owned()).or_default();
+        *billed += day.tally.micros.cast_unsigned();
+        *credited += day.tally.credited_micros.cast_unsigned();
+    }
+    amounts
 }
