@@ -100,7 +100,8 @@ pub fn concerns(lost: &LostTime, days: &RangeInclusive<u32>) -> bool {
         && u64::from(*days.start()) * DAY_MS <= lost.until_ms.saturating_add(EAST_MS + ALLOWANCE_LIFE_MAX_MS)
 }
 
-/// Until when the tokens of a date can bill within their hold time. An allowance may last beyond midnight.
+/// The latest time at which a token of this day can bill without being late. It allows for the westernmost time zone,
+/// for an allowance that lasts beyond midnight, and for the longest hold time.
 fn billable_until_ms(day: u32) -> u64 {
     (u64::from(day) + 1) * DAY_MS + WEST_MS + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS
 }

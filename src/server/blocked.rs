@@ -53,7 +53,7 @@ impl OwnerBlocks {
             || self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| one == owner))
     }
 
-    /// Whether any owner may not promote this track. It spares the score path from reading a campaign's owner.
+    /// Whether some owner is suspended or has blocked this track. If not, scoring need not look up a campaign's owner.
     #[inline]
     pub(crate) fn concern(&self, track: u64) -> bool {
         !self.suspended.is_empty() || self.by_track.contains_key(&track)

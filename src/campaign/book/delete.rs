@@ -78,7 +78,7 @@ impl Book {
         })
     }
 
-    /// The most that late plays could still bill if the campaign stayed.
+    /// The most money that is lost by removing the campaign now, because its late plays could then no longer bill.
     fn loss_by_removal(&self, state: &CampaignState) -> u64 {
         let open = state.open.values().filter(|allowance| allowance.late_window_ms > 0 && !state.spec.counts_plays);
         self.awaited_micros(state) + open.map(|allowance| allowance.outstanding_micros()).sum::<u64>()

@@ -37,7 +37,7 @@ impl Method {
         Self(FIRST_SHARE + above as u8 - u8::from(rounds_down))
     }
 
-    /// Whether its stream counts for as long as the book knows the token.
+    /// Whether the token's stream also counts for lift if it is reported late.
     pub fn measures_late(self) -> bool {
         self.0 > 0
     }

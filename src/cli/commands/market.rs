@@ -101,8 +101,8 @@ pub(crate) struct Args {
     /// Let the callers ask that candidates down to this rank are not promoted, from 1 to 500.
     #[arg(long, value_name = "N", requires = "slate_length", value_parser = clap::value_parser!(u32).range(1..=500))]
     organic_depth: Option<u32>,
-    /// Let visits have about this many slates without repeats, from 1 to 5. After each slate, a visit ends with a chance
-    /// of one in N. It has at most five slates.
+    /// The mean number of slates in a listener's visit, from 1 to 5. After each slate, the visit ends with a chance of
+    /// one in N, and at the latest after five slates. No track is played twice in a visit.
     #[arg(long, value_name = "N", default_value_t = 1.0, value_parser = value::decimal)]
     slates: f64,
     /// Multiply all budgets by this factor, from 0.0001 to 1,000.

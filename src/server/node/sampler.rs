@@ -161,7 +161,7 @@ async fn count_under_replicated(host: &Host, metrics: &Metrics) {
     }
 }
 
-/// Computes one digest at a time, so that they never take more than one core.
+/// Computes the shards' digests one after the other, so that this work never uses more than one core.
 async fn compute_digests(Sampled { topology, blocking, .. }: &Sampled) {
     loop {
         sleep(EVERY).await;

@@ -1,4 +1,4 @@
-//! What the cluster's status tells about calls, backups and replicas that differ, and how callers share it.
+//! Tests that the cluster's status reports calls, backups and differing replicas, and that callers share one status.
 
 use andante_api::v1::{
     self, backup_service_client::BackupServiceClient, cluster_service_client::ClusterServiceClient,

@@ -45,8 +45,8 @@ impl Popularity {
 /// Draws campaigns from each class in turn, and returns the tracks and the plays of each. A campaign has one or two
 /// tracks of its own. There are fewer campaigns than the options ask for if too few tracks have enough reach.
 ///
-/// A track's *reach* is the streams that it would gain if it alone always had the default boost cap. `requests` are a
-/// sample, of which each one stands for `weight` requests.
+/// A track's *reach* is the number of streams that it would gain if it were the only promoted track and always had the
+/// highest boost of the default cap. `requests` are a sample, in which each request stands for `weight` requests.
 pub(super) fn draw(
     options: &Options,
     length: usize,
