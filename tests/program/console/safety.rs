@@ -20,7 +20,8 @@ fn a_login_lasts_until_the_logout_or_the_revocation_and_its_token_stays_secret()
     }
 
     let token = node.run("access token create office --role reader");
-    let secret = token.rsplit('_').next().expect("a secret");
+    // The secret may contain underscores itself.
+    let secret = token.splitn(3, '_').nth(2).expect("a secret");
     let refused = stranger.post("/login", &format!("token={token}0"));
     assert!(refused.header("set-cookie").is_empty() && refused.body.contains("token is wrong"), "{refused:?}");
     let login = stranger.post("/login", &format!("token={token}&next=%2Fowners"));
