@@ -1,12 +1,14 @@
 //! Merges what campaigns offer for the candidates of one request and picks the winners. Pure and deterministic.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, ops::Range};
 
 /// A campaign's offer for a candidate.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Offer {
     /// Position of the candidate in the request.
     pub candidate: u32,
+    /// Position of the campaign among the candidate's campaigns. Only the caller reads it.
+    pub place: u32,
     /// Campaign's key.
     pub campaign: u64,
     /// Promotion score, above 0.
@@ -49,14 +51,44 @@ pub fn best_per_candidate(candidates: usize, offers: &[Offer]) -> Vec<Option<Off
 
 /// Picks winners round by round: the caller takes tokens for a round's winners, reports refused takes, and gets the
 /// next round, until there are no more winners.
+///
+/// A track can have thousands of campaigns, so a candidate's offers are sorted only after its best one was refused.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// Ranked; those before `next` are decided.
+    /// The offers of each candidate lie together.
     offers: Vec<Offer>,
-    next: usize,
+    /// The candidates with offers, by their highest score.
+    queues: Vec<Queue>,
+    /// An offer with less than this share of its candidate's highest score comes last.
+    weak_share: f64,
     /// What the winner of each candidate pays, micros; `None`: it has no winner.
     winners: Vec<Option<u64>>,
     free: usize,
+}
+
+/// The offers for one candidate.
+#[derive(Clone, Debug)]
+struct Queue {
+    candidate: u32,
+    highest_score: f64,
+    /// The position of its first offer, and those of the offers that have not won yet.
+    first: usize,
+    waiting: Range<usize>,
+}
+
+impl Queue {
+    /// Removes the offer that gets the candidate next.
+    fn pop(&mut self, offers: &mut [Offer], weak_share: f64) -> Option<Offer> {
+        let is_weak = |offer: &Offer| offer.score < weak_share * self.highest_score;
+        let order = |a: &Offer, b: &Offer| is_weak(a).cmp(&is_weak(b)).then_with(|| a.prevails(b));
+        let waiting = &mut offers[self.waiting.clone()];
+        match self.waiting.start - self.first {
+            0 => waiting.swap(0, (0..waiting.len()).min_by(|a, b| order(&waiting[*a], &waiting[*b]))?),
+            1 => waiting.sort_unstable_by(order),
+            _ => {}
+        }
+        self.waiting.next().map(|position| offers[position])
+    }
 }
 
 impl Selection {
@@ -74,43 +106,40 @@ impl Selection {
 
     fn ranked(candidates: usize, mut offers: Vec<Offer>, max_placements: usize, weak_share: f64) -> Self {
         offers.retain(|o| o.score > 0.0 && (o.candidate as usize) < candidates);
-        let mut scores = vec![0.0f64; candidates];
-        for offer in &offers {
-            let score = &mut scores[offer.candidate as usize];
-            *score = score.max(offer.score);
+        // This takes linear time, because the offers nearly always come in this order.
+        offers.sort_by_key(|offer| offer.candidate);
+        let (mut queues, mut first) = (Vec::with_capacity(offers.len().min(candidates)), 0);
+        for rivals in offers.chunk_by(|a, b| a.candidate == b.candidate) {
+            let highest_score = rivals.iter().map(|offer| offer.score).fold(0.0, f64::max);
+            queues.push(Queue {
+                candidate: rivals[0].candidate,
+                highest_score,
+                first,
+                waiting: first..first + rivals.len(),
+            });
+            first += rivals.len();
         }
-        // Candidates by their highest score, and the offers of each by who gets it.
-        let is_weak = |offer: &Offer| offer.score < weak_share * scores[offer.candidate as usize];
-        offers.sort_unstable_by(|a, b| {
-            let by_score = scores[b.candidate as usize].total_cmp(&scores[a.candidate as usize]);
-            by_score.then(a.candidate.cmp(&b.candidate)).then_with(|| is_weak(a).cmp(&is_weak(b)).then(a.prevails(b)))
-        });
-        let winners = vec![None; candidates];
-        Selection { offers, next: 0, winners, free: max_placements.min(candidates) }
+        queues.sort_unstable_by(|a, b| b.highest_score.total_cmp(&a.highest_score).then(a.candidate.cmp(&b.candidate)));
+        Selection { offers, queues, weak_share, winners: vec![None; candidates], free: max_placements.min(candidates) }
     }
 
     /// The best offers for the free slots, highest first, at most one per candidate. Each counts as a winner unless
     /// refused. Empty: the selection is complete.
     pub fn winners(&mut self) -> Vec<Offer> {
-        let mut winners = Vec::with_capacity(self.free.min(self.offers.len() - self.next));
-        let mut skipped = Vec::new();
-        while self.free > 0 && self.next < self.offers.len() {
-            let offer = self.offers[self.next];
-            self.next += 1;
-            let winner = &mut self.winners[offer.candidate as usize];
-            if winner.is_some() {
-                // Second best for its candidate: comes back if the winner's take is refused.
-                skipped.push(offer);
-                continue;
+        let mut winners = Vec::with_capacity(self.free.min(self.queues.len()));
+        for queue in &mut self.queues {
+            if self.free == 0 {
+                break;
             }
-            *winner = Some(offer.price_micros);
-            self.free -= 1;
-            winners.push(offer);
+            let winner = &mut self.winners[queue.candidate as usize];
+            if winner.is_none()
+                && let Some(offer) = queue.pop(&mut self.offers, self.weak_share)
+            {
+                *winner = Some(offer.price_micros);
+                self.free -= 1;
+                winners.push(offer);
+            }
         }
-        // Skipped offers go before the rest, still in rank order.
-        let rest = self.next - skipped.len();
-        self.offers[rest..self.next].copy_from_slice(&skipped);
-        self.next = rest;
         winners
     }
 
@@ -132,8 +161,8 @@ impl Selection {
     }
 
     /// Offers that are not winners and were not refused: they lost to others or found no slot.
-    pub fn losers(&self) -> &[Offer] {
-        &self.offers[self.next..]
+    pub fn losers(&self) -> impl Iterator<Item = &Offer> {
+        self.queues.iter().flat_map(|queue| &self.offers[queue.waiting.clone()])
     }
 }
 
@@ -145,7 +174,7 @@ mod tests {
 
     /// Chance prefers higher scores here, so that they decide alone.
     fn offer(candidate: u32, campaign: u64, score: f64) -> Offer {
-        Offer { candidate, campaign, score, price_micros: 5, chance: u64::MAX - (score * 1e6) as u64 }
+        Offer { candidate, place: 0, campaign, score, price_micros: 5, chance: u64::MAX - (score * 1e6) as u64 }
     }
 
     #[test]
@@ -153,7 +182,7 @@ mod tests {
         let dear = Offer { price_micros: 6, ..offer(0, 1, 0.1) };
         let mut selection = Selection::new(1, vec![offer(0, 2, 0.9), dear, offer(0, 3, 0.9)], 1);
         assert_eq!(selection.winners(), vec![dear]);
-        assert!(selection.losers().iter().all(|loser| selection.is_shared(loser)));
+        assert!(selection.losers().all(|loser| selection.is_shared(loser)));
 
         let wins = |campaign| {
             let contest = |seed: u64| {
@@ -172,7 +201,7 @@ mod tests {
         let offers = vec![cheap, offer(0, 2, 0.2), offer(1, 3, 0.5)];
         let mut selection = Selection::new(2, offers, 1);
         assert_eq!(selection.winners(), vec![offer(0, 2, 0.2)]);
-        let shared: Vec<bool> = selection.losers().iter().map(|loser| selection.is_shared(loser)).collect();
+        let shared: Vec<bool> = selection.losers().map(|loser| selection.is_shared(loser)).collect();
         assert_eq!(shared, [true, false], "the other one found no slot");
     }
 
@@ -182,7 +211,7 @@ mod tests {
             let offers = vec![Offer { price_micros: 6, ..offer(0, 1, score) }, offer(0, 2, 0.6)];
             let mut selection = Selection::for_ranker(1, offers, 1);
             assert_eq!(selection.winners()[0].campaign, winner);
-            assert!(selection.is_taken(&selection.losers()[0]));
+            assert!(selection.is_taken(selection.losers().next().expect("one loses")));
         }
     }
 
@@ -192,7 +221,7 @@ mod tests {
         let mut selection = Selection::new(4, offers.clone(), 2);
         assert_eq!(selection.winners(), vec![offer(1, 1, 0.9), offer(0, 2, 0.6)]);
         assert_eq!(selection.winners(), vec![]);
-        assert_eq!(selection.losers(), [offer(0, 1, 0.5), offer(2, 3, 0.1)]);
+        assert_eq!(Vec::from_iter(selection.losers().copied()), [offer(0, 1, 0.5), offer(2, 3, 0.1)]);
         let best = best_per_candidate(5, &offers);
         assert_eq!(best[0], Some(offer(0, 2, 0.6)));
         assert_eq!(best[4], None);
@@ -209,7 +238,7 @@ mod tests {
         selection.refuse(&offer(0, 2, 0.8));
         assert_eq!(selection.winners(), vec![offer(2, 4, 0.6)]);
         assert_eq!(selection.winners(), vec![]);
-        assert_eq!(selection.losers(), []);
+        assert_eq!(selection.losers().count(), 0);
     }
 
     #[test]
@@ -236,6 +265,18 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn the_offers_of_a_candidate_win_in_their_order_while_takes_are_refused(offers in offers()) {
+            let mut rivals: Vec<Offer> = offers.into_iter().filter(|o| o.candidate == 0 && o.score > 0.0).collect();
+            let mut selection = Selection::new(1, rivals.clone(), 1);
+            rivals.sort_by(Offer::prevails);
+            for rival in rivals {
+                prop_assert_eq!(selection.winners(), [rival]);
+                selection.refuse(&rival);
+            }
+            prop_assert_eq!(selection.winners(), []);
+        }
+
         #[test]
         fn the_order_of_the_answers_does_not_matter(offers in offers(), slots in 0usize..10, turn in 0usize..40) {
             let mut turned = offers.clone();
@@ -275,7 +316,7 @@ mod tests {
                 let taken = placed.iter().any(|p| p.candidate == offer.candidate);
                 prop_assert!(taken || placed.len() == slots, "{offer:?} was left out");
             }
-            prop_assert_eq!(selection.losers().len() + placed.len() + refused.len(),
+            prop_assert_eq!(selection.losers().count() + placed.len() + refused.len(),
                 offers.iter().filter(|o| o.score > 0.0).count());
         }
     }

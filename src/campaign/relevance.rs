@@ -48,16 +48,49 @@ pub struct SourceScale {
     latest: VecDeque<f64>,
 }
 
+/// The median relevance of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestLevel {
+    median: f64,
+    /// The logarithm of the median.
+    level: f64,
+    samples: usize,
+}
+
+impl RequestLevel {
+    /// The level of a request with these relevances. It is `None` if no candidate is relevant at all.
+    pub fn of(relevances: impl ExactSizeIterator<Item = f64>) -> Option<Self> {
+        let step = relevances.len().div_ceil(SAMPLES).max(1);
+        let relevant = relevances.step_by(step).filter(|relevance| relevance.is_finite() && *relevance > 0.0);
+        median(relevant).map(|(median, samples)| Self { median, level: median.ln(), samples })
+    }
+}
+
+/// The typical relevance by which those of a request are divided, given the [`SourceScale::summary`] of its source.
+pub fn typical(request: Option<RequestLevel>, [mean, reach]: [f64; 2]) -> f64 {
+    let own = request.filter(|request| request.samples >= OWN_SCALE_CANDIDATES && request.level - mean > reach);
+    own.map_or_else(|| mean.exp(), |request| request.median)
+}
+
 impl SourceScale {
     /// Learns from a request's candidates, and returns the typical relevance that theirs is to be divided by. It is 1
     /// while no candidate was relevant at all.
     pub fn learn(&mut self, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
-        let step = relevances.len().div_ceil(SAMPLES).max(1);
-        let relevant = relevances.step_by(step).filter(|relevance| relevance.is_finite() && *relevance > 0.0);
-        let Some((own, samples)) = median(relevant) else { return self.mean.exp() };
-        let level = own.ln();
-        self.observe(level);
-        if samples >= OWN_SCALE_CANDIDATES && level - self.mean > self.reach() { own } else { self.mean.exp() }
+        let request = RequestLevel::of(relevances);
+        typical(request, self.learn_level(request))
+    }
+
+    /// Learns from a request's level, and returns the new [`SourceScale::summary`].
+    pub fn learn_level(&mut self, request: Option<RequestLevel>) -> [f64; 2] {
+        if let Some(request) = request {
+            self.observe(request.level);
+        }
+        self.summary()
+    }
+
+    /// The mean level, and how far above it a request is still judged on this scale.
+    pub fn summary(&self) -> [f64; 2] {
+        [self.mean, self.reach()]
     }
 
     fn observe(&mut self, level: f64) {

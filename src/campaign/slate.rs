@@ -117,12 +117,16 @@ impl Organic {
             }
         }
         let boosted = |bid: &Offer| relevances[bid.candidate as usize] * (1.0 + bid.score);
-        let mut bids: Vec<(f64, Offer)> = bids.iter().map(|bid| (boosted(bid), *bid)).collect();
-        bids.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
+        // A track can have thousands of campaigns, so only the highest of its adjacent bids is sorted.
+        let rivals = bids.chunk_by(|a, b| a.candidate == b.candidate);
+        let highest =
+            rivals.filter_map(|rivals| rivals.iter().max_by(|a, b| a.score.total_cmp(&b.score).then(b.prevails(a))));
+        let mut highest: Vec<(f64, Offer)> = highest.map(|bid| (boosted(bid), *bid)).collect();
+        highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
 
         let mut places = vec![None; relevances.len()];
         let (mut winners, mut last_in, mut best_out) = (Vec::new(), f64::INFINITY, 0.0f64);
-        for &(value, bid) in &bids {
+        for &(value, bid) in &highest {
             if places[bid.candidate as usize].is_some() {
                 continue;
             }
@@ -139,12 +143,12 @@ impl Organic {
             }
         }
         // Every campaign whose own boost is enough competes for the track.
-        for &(value, bid) in &bids {
+        for bid in bids {
             if let Some(place) = places[bid.candidate as usize].map(usize::from)
-                && value > best_out
+                && boosted(bid) > best_out
                 && bid.prevails(&winners[place]).is_lt()
             {
-                winners[place] = bid;
+                winners[place] = *bid;
             }
         }
         let next = displaceable.get(winners.len()).map_or(f64::INFINITY, |(_, relevance)| *relevance);
@@ -218,7 +222,7 @@ mod tests {
     const RELEVANCES: [f64; 7] = [1.0, 0.9, 0.8, 0.7, 0.6, 0.5, f64::NAN];
 
     fn bid(candidate: u32, score: f64) -> Offer {
-        Offer { candidate, campaign: candidate.into(), score, price_micros: 5, chance: 0 }
+        Offer { candidate, place: 0, campaign: candidate.into(), score, price_micros: 5, chance: 0 }
     }
 
     fn of_length(length: usize) -> Organic {

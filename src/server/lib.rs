@@ -35,6 +35,7 @@ mod documented;
 mod exchange;
 pub mod feature;
 pub mod handlers;
+mod learner;
 mod listener_cost;
 pub mod metrics;
 pub mod node;

@@ -1,11 +1,11 @@
 //! The listener cost of each surface on this node, with the ceiling that holds it at its limit.
 
-use std::sync::Arc;
+use andante_campaign::{
+    key_hash::KeyState,
+    listener_cost::{Ceiling, CostMeter, SlateCost},
+};
 
-use andante_campaign::{key_hash::KeyState, listener_cost::CostMeter};
-use parking_lot::Mutex;
-
-use crate::{metrics::Metrics, records::SurfaceCost};
+use crate::{learner::Learner, metrics::Metrics, records::SurfaceCost};
 
 /// The most surfaces with a meter of their own. Further ones share a meter with this name, which no surface can have.
 const SURFACES_MAX: usize = 1_024;
@@ -16,32 +16,55 @@ const SHOWN_SLATES: f64 = 0.1;
 const KEPT_SLATES: f64 = 1e-5;
 
 /// One surface's meter.
-pub(crate) struct SurfaceMeter {
+struct SurfaceMeter {
     name: String,
-    pub(crate) meter: Mutex<CostMeter>,
+    /// It publishes its limit or 0, the ceiling's boost, and the usual price.
+    meter: Learner<CostMeter, 3>,
 }
 
 /// The meters by the hash of their surface.
 #[derive(Default)]
-pub(crate) struct ListenerCosts(papaya::HashMap<u64, Arc<SurfaceMeter>, KeyState>);
+pub(crate) struct ListenerCosts(papaya::HashMap<u64, SurfaceMeter, KeyState>);
+
+fn summary(meter: &mut CostMeter, limit: Option<f64>) -> [f64; 3] {
+    let Ceiling { boost, usual_micros } = meter.ceiling(limit);
+    [limit.unwrap_or(0.0), boost, usual_micros]
+}
 
 impl ListenerCosts {
-    /// The meter of the surface with this hash and name.
-    pub(crate) fn of(&self, hash: u64, name: &str) -> Arc<SurfaceMeter> {
+    /// The ceiling for the next slate of the surface with this hash and name.
+    pub(crate) fn ceiling(&self, surface: (u64, &str), limit: Option<f64>) -> Ceiling {
+        let [_, boost, usual_micros] = self.with_meter(surface, |meter| match meter.published() {
+            published if published[0] == limit.unwrap_or(0.0) => published,
+            _ => meter.change(|meter| summary(meter, limit)),
+        });
+        Ceiling { boost, usual_micros }
+    }
+
+    /// Counts a slate of the surface with this hash and name.
+    pub(crate) fn observe(&self, surface: (u64, &str), slate: SlateCost, monotonic_ms: u64) {
+        let observe = |meter: &mut CostMeter| {
+            meter.observe(slate, monotonic_ms);
+            summary(meter, meter.limit())
+        };
+        self.with_meter(surface, |meter| meter.teach(observe));
+    }
+
+    fn with_meter<T>(&self, (hash, name): (u64, &str), read: impl FnOnce(&Learner<CostMeter, 3>) -> T) -> T {
         let meters = self.0.pin();
-        meters.get(&hash).cloned().unwrap_or_else(|| {
+        let surface = meters.get(&hash).unwrap_or_else(|| {
             let (key, name) = if meters.len() < SURFACES_MAX { (hash, name) } else { (0, OTHERS) };
-            meters
-                .get_or_insert_with(key, || Arc::new(SurfaceMeter { name: name.into(), meter: Mutex::default() }))
-                .clone()
-        })
+            let meter = || Learner::new(CostMeter::default(), summary(&mut CostMeter::default(), None));
+            meters.get_or_insert_with(key, || SurfaceMeter { name: name.into(), meter: meter() })
+        });
+        read(&surface.meter)
     }
 
     /// The surfaces with recent slates, sorted by name. This also updates their metrics, and forgets unused surfaces.
     pub(crate) fn sample(&self, monotonic_ms: u64, metrics: &Metrics) -> Vec<SurfaceCost> {
         let mut shown = Vec::new();
         self.0.pin().retain(|_, surface| {
-            let meter = surface.meter.lock();
+            let meter = surface.meter.copy();
             let (slates, cost) = meter.recent(monotonic_ms);
             if slates >= SHOWN_SLATES {
                 let (limit, ceiling) = (meter.limit().unwrap_or(0.0), meter.binding_ceiling().unwrap_or(0.0));
@@ -58,8 +81,6 @@ impl ListenerCosts {
 
 #[cfg(test)]
 mod tests {
-    use andante_campaign::listener_cost::SlateCost;
-
     use super::*;
 
     #[test]
@@ -67,7 +88,7 @@ mod tests {
         let (costs, metrics) = (ListenerCosts::default(), Metrics::new());
         for hash in 1..=2 * SURFACES_MAX as u64 {
             let slate = SlateCost { cost: 0.02, ..SlateCost::default() };
-            costs.of(hash, &format!("s{hash}")).meter.lock().observe(slate, 0);
+            costs.observe((hash, &format!("s{hash}")), slate, 0);
         }
         let shown = costs.sample(0, &metrics);
         assert_eq!((shown.len(), &*shown[0].surface, shown[0].slates), (SURFACES_MAX + 1, OTHERS, 1_024.0));

@@ -131,7 +131,7 @@ fn merge(c: &mut Criterion) {
         .map(|(candidate, campaign)| {
             let mixed = (u64::from(candidate) * 31 + campaign).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             let score = (mixed >> 11) as f64 / (1u64 << 53) as f64;
-            Offer { candidate, campaign, score, price_micros: 1_000, chance: mixed }
+            Offer { candidate, place: 0, campaign, score, price_micros: 1_000, chance: mixed }
         })
         .collect();
     c.bench_function("score/merge_50_candidates", |b| {

@@ -110,6 +110,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "access",
             "rpc",
             "metrics",
+            "learner",
             "listener_cost",
             "config",
             "telemetry",

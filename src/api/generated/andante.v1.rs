@@ -7483,6 +7483,10 @@ pub struct ScoreResponse {
     /// placements.
     #[prost(string, repeated, tag = "7")]
     pub slate: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of decisions that are left out, because `decisions` would exceed 3 MiB. The promotions are never left out.
+    /// Ask about fewer candidates to see the others.
+    #[prost(uint32, tag = "8")]
+    pub decisions_omitted: u32,
 }
 /// A campaign's bid to promote one candidate, or to protect it. It reserves no money until it is claimed.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8747,6 +8751,9 @@ pub struct DecisionRecord {
     /// The decision of each campaign that contains a candidate, in the order of the candidates.
     #[prost(message, repeated, tag = "12")]
     pub bids: ::prost::alloc::vec::Vec<BidRecord>,
+    /// The number of decisions that are left out, because `bids` would exceed 3 MiB. The promotions are never left out.
+    #[prost(uint32, tag = "13")]
+    pub bids_omitted: u32,
 }
 /// What one campaign decided about one candidate.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -25,7 +25,7 @@ use super::{
 use crate::shared::{
     failure::Failure,
     look::counted,
-    score::{self, why_missing},
+    score::{self, omitted_decisions, why_missing},
     wording::{Wording, field_of},
 };
 
@@ -210,6 +210,7 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
     let missing = response.coverage.iter().flat_map(|coverage| &coverage.missing);
     let missing =
         missing.map(|one| format!("The campaigns of shard {} are missing: {}.", one.shard, why_missing(one.reason())));
+    let missing = missing.chain(omitted_decisions(response));
     let (wanted, all) = (tracks.iter().filter(|track| track.score > 0.0).count(), tracks.len() + others.len());
     Scored {
         summary: format!("Campaigns want to promote {wanted} of {}", counted(all as u64, "candidate")),
@@ -226,7 +227,7 @@ fn offer(decisions: &[&CampaignDecision]) -> String {
         let bid = |(decision, campaign): (&&CampaignDecision, u64)| {
             // A goal in plays competes with a price of 1 micro.
             let price_micros = decision.price_micros.max(1);
-            Offer { candidate: 0, campaign, score: decision.score, price_micros, chance: chance(campaign) }
+            Offer { candidate: 0, place: 0, campaign, score: decision.score, price_micros, chance: chance(campaign) }
         };
         let winners = Selection::for_ranker(1, decisions.iter().zip(0..).map(bid).collect(), 1).winners();
         winners.first().map(|offer| &decisions[offer.campaign as usize].campaign)

@@ -1,7 +1,7 @@
 //! Score requests as people type them, and the words for missing shards.
 
 use super::connect::new_request_id;
-use andante_api::v1::{Candidate, MissingReason, ScoreRequest};
+use andante_api::v1::{Candidate, MissingReason, ScoreRequest, ScoreResponse};
 use andante_files::value;
 
 /// Where tracks appear if neither an option nor the file says it.
@@ -46,6 +46,13 @@ pub(crate) fn why_missing(reason: MissingReason) -> &'static str {
         MissingReason::Overloaded => "the leader is overloaded",
         MissingReason::Unspecified => "the reason is unknown",
     }
+}
+
+/// The sentence for a reply whose explanation was cut.
+pub(crate) fn omitted_decisions(response: &ScoreResponse) -> Option<String> {
+    let omitted = response.decisions_omitted;
+    (omitted > 0)
+        .then(|| format!("The reply had no room for {omitted} more decisions. Ask about fewer candidates to see them."))
 }
 
 #[cfg(test)]

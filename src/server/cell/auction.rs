@@ -43,12 +43,14 @@ pub struct SlateBid {
 }
 
 impl SlateBid {
-    /// The bid as it enters the contest. It is `None` if it cannot win.
+    /// The bid as it enters the contest. `position` has its [candidate](Offer::candidate) and its
+    /// [place](Offer::place). The result is `None` if it cannot win.
     #[inline]
-    pub fn offer(&self, query: &ScoreQuery, terms: SlateTerms, candidate: u32, campaign: u64) -> Option<Offer> {
-        let Self { score, price_micros, .. } = *self;
+    pub fn offer(&self, query: &ScoreQuery, terms: SlateTerms, position: (u32, u32), campaign: u64) -> Option<Offer> {
+        let (Self { score, price_micros, .. }, (candidate, place)) = (*self, position);
         (self.refusal.is_none() && score > need(self.relevance, terms.cutoff)).then(|| Offer {
             candidate,
+            place,
             campaign,
             score,
             price_micros,
@@ -147,7 +149,7 @@ impl Cell {
     /// Takes both steps for a contest on another node. The campaign counts as the only bidder.
     pub(crate) fn bid_alone(&self, query: &ScoreQuery, terms: SlateTerms, candidate: (u64, f64)) -> Option<Bid> {
         let bid = self.bid_for_slate(query, terms, candidate, false).ok()?;
-        let winner = bid.offer(query, terms, 0, self.key).map(|offer| offer.campaign);
+        let winner = bid.offer(query, terms, (0, 0), self.key).map(|offer| offer.campaign);
         self.conclude(query, &bid, Standing { cutoff: terms.cutoff, winner }, false);
         winner.map(|_| Bid { score: bid.score, price_micros: bid.price_micros })
     }

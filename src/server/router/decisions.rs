@@ -10,6 +10,11 @@ use crate::{
 use andante_api::v1::{self, DecisionReason};
 use andante_campaign::{merge::Offer, score::Intent};
 
+/// The most bytes of decisions in a reply or a logged record. gRPC clients refuse messages above 4 MiB by default.
+const DECISIONS_BYTES_MAX: usize = 3 << 20;
+/// The most bytes of a decision's numbers, tags and offer id.
+const FIXED_BYTES: usize = 80;
+
 /// What one campaign decided about the candidate at one position.
 #[derive(Clone, Copy)]
 pub(super) struct Decided<'a> {
@@ -25,9 +30,9 @@ pub(super) struct Decided<'a> {
 /// The decisions of all campaigns that contain a candidate, in the order of the candidates.
 pub(super) fn decided<'a, L: AsRef<[Entry]>>(scoring: &'a Scoring<L>, placing: &Placing) -> Vec<Decided<'a>> {
     let known = known_decisions(scoring, placing);
-    let mut decisions = Vec::new();
+    let (mut decisions, mut blocks) = (Vec::new(), scoring.blocked.iter().peekable());
     for position in 0..scoring.candidates.len() {
-        let blocked = scoring.blocked.iter().find(|(blocked, _)| *blocked == position);
+        let blocked = blocks.next_if(|(blocked, _)| *blocked == position);
         let unknown = if blocked.is_some() { DecisionReason::TrackBlocked } else { DecisionReason::Unknown };
         for Entry { cell } in blocked.map_or(scoring.entries(position), |(_, entries)| entries.as_ref()) {
             let (reason, score) = known.get(&(position as u32, cell.key)).copied().unwrap_or((unknown, 0.0));
@@ -39,6 +44,31 @@ pub(super) fn decided<'a, L: AsRef<[Entry]>>(scoring: &'a Scoring<L>, placing: &
         }
     }
     decisions
+}
+
+/// Drops decisions until the others fit into a message, and returns how many it has dropped. The promotions stay, and
+/// every candidate may keep equally many other decisions.
+pub(super) fn cut_to_fit<L>(decisions: &mut Vec<Decided>, scoring: &Scoring<L>) -> u32 {
+    let mut turns = Vec::with_capacity(decisions.len());
+    for rivals in decisions.chunk_by(|a, b| a.position == b.position) {
+        turns
+            .extend((1..).zip(rivals).map(|(turn, one)| if one.reason == DecisionReason::Promoted { 0 } else { turn }));
+    }
+    let mut bytes_of_turn = vec![0; turns.iter().max().map_or(0, |last| last + 1)];
+    for (turn, Decided { position, cell, reason, .. }) in turns.iter().zip(&*decisions) {
+        let settings = &cell.view().settings;
+        // A reply has the track and the detail, and a logged record has the owner.
+        let texts = (scoring.candidates.track_id(*position).len() + detail(*reason).len()).max(settings.owner.len());
+        bytes_of_turn[*turn] += FIXED_BYTES + settings.name.len() + texts;
+    }
+    let mut bytes = 0;
+    let fits = |more: &&usize| {
+        bytes += **more;
+        bytes <= DECISIONS_BYTES_MAX
+    };
+    let (turns_kept, all, mut turns) = (bytes_of_turn.iter().take_while(fits).count(), turns.len(), turns.into_iter());
+    decisions.retain(|_| turns.next().is_some_and(|turn| turn < turns_kept));
+    (all - decisions.len()) as u32
 }
 
 /// The values of [`Decided`] that do not depend on chance.
@@ -87,7 +117,7 @@ fn known_decisions<L>(scoring: &Scoring<L>, placing: &Placing) -> BTreeMap<(u32,
         // A bid that neither wins nor loses got no token.
         Intent::Slots | Intent::Offers => ((bid.candidate, bid.campaign), (DecisionReason::NoAllowance, 0.0)),
     }));
-    known.extend(placing.selection.losers().iter().map(|loser| {
+    known.extend(placing.selection.losers().map(|loser| {
         let is_outbid = placing.selection.is_taken(loser);
         with_score(loser, if is_outbid { DecisionReason::Outbid } else { DecisionReason::NoSlot })
     }));

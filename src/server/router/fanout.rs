@@ -223,9 +223,11 @@ impl<'a> FanOut<'a> {
         let prices = response.prices_micros.iter().copied().chain(repeat(0));
         for (((candidate, campaign), score), price_micros) in offers.zip(prices) {
             let Some(candidate) = part.candidates.get(*candidate as usize) else { continue };
-            let offer = offer(&self.scoring.query, *candidate as usize, *campaign, Bid { score: *score, price_micros });
-            let Some(entry) = self.scoring.entry(&offer) else { continue };
-            let route = self.routes.get(&entry.shard());
+            let entries = self.scoring.entries(*candidate as usize);
+            let Ok(place) = entries.binary_search_by_key(campaign, Entry::key) else { continue };
+            let bid = Bid { score: *score, price_micros };
+            let offer = offer(&self.scoring.query, (*candidate, place as u32), *campaign, bid);
+            let route = self.routes.get(&entries[place].shard());
             if score.is_finite() && *score > 0.0 && route == Some(&Route::Remote(node)) {
                 self.offers.push(offer);
             }

@@ -1,6 +1,12 @@
 //! Makes the response of a score request from its winners.
 
-use super::{Router, decisions::decided, mint::Token, place::Placing, score::Scoring};
+use super::{
+    Router,
+    decisions::{cut_to_fit, decided},
+    mint::Token,
+    place::Placing,
+    score::Scoring,
+};
 use crate::topology::Entry;
 use andante_api::v1;
 use andante_campaign::{
@@ -14,13 +20,14 @@ impl Router {
     pub(super) fn response<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, mut placing: Placing) -> v1::ScoreResponse {
         let mut offers =
             if scoring.query.intent == Intent::Offers { self.offers(scoring, &mut placing.shown) } else { Vec::new() };
-        let decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };
+        let mut decided = if scoring.explains { decided(scoring, &placing) } else { Vec::new() };
+        let omitted = cut_to_fit(&mut decided, scoring);
         let decisions = decided.iter().filter(|_| scoring.request.explain).map(|one| one.explained(scoring)).collect();
         let (paid_offers, mut slate) = (offers.len(), Vec::new());
         if let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) {
             let placed: Vec<Offer> = placing.placed.iter().map(|(offer, _)| *offer).collect();
             let has_slots = scoring.query.intent == Intent::Slots;
-            auction.measure(scoring, awarded, if has_slots { &placed } else { &placing.shown });
+            auction.measure(self, scoring, awarded, if has_slots { &placed } else { &placing.shown });
             if has_slots && scoring.request.cutoff == 0.0 {
                 slate = awarded.slate(scoring, &placed);
             }
@@ -53,10 +60,11 @@ impl Router {
             offers_expire_ms: if offers.is_empty() { 0 } else { scoring.query.now_ms + QUOTE_LIFE_MS },
             offers,
             decisions,
+            decisions_omitted: if scoring.request.explain { omitted } else { 0 },
             slate,
         };
         if scoring.explains && !scoring.request.dry_run && self.topology.decisions.samples(scoring.query.listener) {
-            self.log_score(scoring, &decided, &response);
+            self.log_score(scoring, &decided, omitted, &response);
         }
         response
     }

@@ -9,7 +9,13 @@ use crate::decision_log::Record;
 
 impl Router {
     /// Logs a score request with its response.
-    pub(super) fn log_score<L>(&self, scoring: &Scoring<L>, decided: &[Decided], response: &v1::ScoreResponse) {
+    pub(super) fn log_score<L>(
+        &self,
+        scoring: &Scoring<L>,
+        decided: &[Decided],
+        bids_omitted: u32,
+        response: &v1::ScoreResponse,
+    ) {
         let Scoring { request, query, candidates, .. } = scoring;
         let bid = |&Decided { position, cell, reason, score, steady_score, relevance_needed }: &Decided| {
             let view = cell.view();
@@ -53,6 +59,7 @@ impl Router {
             track_ids: (0..candidates.len()).map(|position| candidates.track_id(position).into()).collect(),
             relevances: candidates.given_relevances().to_vec(),
             bids: decided.iter().map(bid).collect(),
+            bids_omitted,
         };
         self.topology.decisions.add(query.listener, Record::Decision(record));
     }

@@ -92,7 +92,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
 
     /// The campaign behind an offer.
     pub(super) fn entry(&self, offer: &Offer) -> Option<&Entry> {
-        self.entries(offer.candidate as usize).iter().find(|entry| entry.key() == offer.campaign)
+        self.entries(offer.candidate as usize).get(offer.place as usize)
     }
 
     /// Appends the bids of this node's cells in the shards that `is_local` accepts.
@@ -119,13 +119,13 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     (None, Some(auction)) => {
                         entry.cell.bid_for_slate(query, auction.terms, (track, relevance), is_dry_run).map(|bid| {
                             auction.bids.push((i as u32, place, bid));
-                            bid.offer(query, auction.terms, i as u32, entry.key())
+                            bid.offer(query, auction.terms, (i as u32, place), entry.key())
                         })
                     }
                     (None, None) => entry
                         .cell
                         .bid_as(query, track, relevance, is_dry_run)
-                        .map(|bid| Some(offer(query, i, entry.key(), bid))),
+                        .map(|bid| Some(offer(query, (i as u32, place), entry.key(), bid))),
                 };
                 match bid {
                     Ok(offer) => offers.extend(offer),
@@ -308,8 +308,8 @@ pub(super) fn intent(request: &v1::ScoreRequest) -> Intent {
     }
 }
 
-/// A campaign's offer for the candidate at this position.
-pub(super) fn offer(query: &ScoreQuery, candidate: usize, campaign: u64, bid: Bid) -> Offer {
+/// The offer of the campaign that has this place among those of the candidate at this position.
+pub(super) fn offer(query: &ScoreQuery, (candidate, place): (u32, u32), campaign: u64, bid: Bid) -> Offer {
     let Bid { score, price_micros } = bid;
-    Offer { candidate: candidate as u32, campaign, score, price_micros, chance: chance(query.seed, campaign) }
+    Offer { candidate, place, campaign, score, price_micros, chance: chance(query.seed, campaign) }
 }

@@ -1,7 +1,5 @@
 //! Picks the winners of a request that says where its slate ends, and measures what they cost its listener.
 
-use std::sync::Arc;
-
 use andante_api::v1::{self, DecisionReason};
 use andante_campaign::{
     merge::Offer,
@@ -12,7 +10,6 @@ use andante_campaign::{
 use super::{Router, score::Scoring};
 use crate::{
     cell::{SlateBid, SlateTerms, Standing},
-    listener_cost::SurfaceMeter,
     settings::ClusterSettings,
     topology::Entry,
 };
@@ -20,7 +17,6 @@ use crate::{
 /// The bids for a slate so far.
 pub(super) struct Auction {
     pub(super) terms: SlateTerms,
-    meter: Arc<SurfaceMeter>,
     protects_rivals: bool,
     /// The bids of this node's cells, each with its candidate and its place among that candidate's campaigns.
     pub(super) bids: Vec<(u32, u32, SlateBid)>,
@@ -29,8 +25,8 @@ pub(super) struct Auction {
 /// The result of an auction.
 pub(super) struct Awarded {
     pub(super) contest: Contest,
-    /// The protected candidates, each with the key of a campaign that protects it.
-    protected: Vec<(u32, u64)>,
+    /// The protected candidates, each with the place of a campaign that protects it.
+    protected: Vec<(u32, usize)>,
     /// If the request is explained, the candidate, the campaign, the decision and the score of each bid that did not win.
     pub(super) losers: Vec<(u32, u64, DecisionReason, f64)>,
 }
@@ -44,10 +40,9 @@ pub(super) fn organic(request: &v1::ScoreRequest, relevances: &[f64]) -> Organic
 impl Auction {
     /// Begins the auction of a request on the surface with this hash.
     pub(super) fn new(router: &Router, settings: &ClusterSettings, surface: (u64, &str), organic: &Organic) -> Self {
-        let meter = router.topology.listener_costs.of(surface.0, surface.1);
-        let ceiling = meter.meter.lock().ceiling(settings.cost_limit(surface.1));
+        let ceiling = router.topology.listener_costs.ceiling(surface, settings.cost_limit(surface.1));
         let terms = SlateTerms { cutoff: organic.cutoff(), ceiling };
-        Self { terms, meter, protects_rivals: settings.protect_rivals, bids: Vec::new() }
+        Self { terms, protects_rivals: settings.protect_rivals, bids: Vec::new() }
     }
 
     /// Lets at most `room` of the offers enter the slate, and tells this node's cells what their candidates needed.
@@ -58,11 +53,11 @@ impl Auction {
         bidders.sort_unstable();
         let contest = scoring.organic.contest(&candidates.relevances, offers, room, |position| {
             // A campaign never pays to displace a track of its own.
-            let protector = scoring.entries(position as usize).iter().find(|entry| {
+            let protector = scoring.entries(position as usize).iter().position(|entry| {
                 (self.protects_rivals || bidders.binary_search(&entry.key()).is_ok())
                     && entry.cell.protects(query, candidates.tracks[position as usize])
             });
-            protected.extend(protector.map(|entry| (position, entry.key())));
+            protected.extend(protector.map(|place| (position, place)));
             protector.is_some()
         });
         let mut losers = Vec::new();
@@ -78,11 +73,12 @@ impl Auction {
     }
 
     /// Counts the cost of the slate in which these winners are played.
-    pub(super) fn measure<L>(&self, scoring: &Scoring<L>, awarded: &Awarded, played: &[Offer]) {
+    pub(super) fn measure<L>(&self, router: &Router, scoring: &Scoring<L>, awarded: &Awarded, played: &[Offer]) {
         if scoring.query.intent != Intent::Preview {
             let cost = awarded.contest.cost(&scoring.candidates.relevances, played);
             let slate = SlateBid::summary(self.bids.iter().map(|(.., bid)| bid), cost);
-            self.meter.meter.lock().observe(slate, scoring.query.monotonic_ms);
+            let surface = (scoring.surface.hash, scoring.request.surface.as_str());
+            router.topology.listener_costs.observe(surface, slate, scoring.query.monotonic_ms);
         }
     }
 }
@@ -90,10 +86,9 @@ impl Auction {
 impl Awarded {
     /// The offers that keep the protected tracks in the slate while this many paid offers enter it.
     pub(super) fn protections<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, entering: usize) -> Vec<v1::Offer> {
-        let protection = |((candidate, score), (_, campaign)): ((u32, f64), &(u32, u64))| {
-            let entry = scoring.entries(candidate as usize).iter().find(|entry| entry.key() == *campaign)?;
-            let settings = &*entry.cell.view().settings;
-            Some(v1::Offer {
+        let protection = |((candidate, score), (_, place)): ((u32, f64), &(u32, usize))| {
+            let settings = &*scoring.entries(candidate as usize)[*place].cell.view().settings;
+            v1::Offer {
                 candidate,
                 track_id: scoring.candidates.track_id(candidate as usize).into(),
                 score,
@@ -101,9 +96,9 @@ impl Awarded {
                 owner: String::from(&*settings.owner),
                 protects: true,
                 ..v1::Offer::default()
-            })
+            }
         };
-        self.contest.protections(entering).zip(&self.protected).filter_map(protection).collect()
+        self.contest.protections(entering).zip(&self.protected).map(protection).collect()
     }
 
     /// The tracks to play. Candidates with an invalid relevance fill a slate that would otherwise be too short.

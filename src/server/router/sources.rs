@@ -1,49 +1,63 @@
 //! The scales on which callers give relevance, by source: surface and model.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use andante_campaign::{key_hash::KeyState, merge::chance, relevance::SourceScale};
-use parking_lot::Mutex;
+use andante_campaign::{
+    key_hash::KeyState,
+    merge::chance,
+    relevance::{RequestLevel, SourceScale, typical},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Sources told apart. Callers have some dozens; further ones share the scale of all that are too many.
-const SOURCES_MAX: usize = 1_024;
+use crate::learner::Learner;
 
-/// The key of the sources that are too many.
-const OTHERS: u64 = 0;
+/// The most sources. A further one replaces the source that has been unused for longest.
+const SOURCES_MAX: usize = 1_024;
 
 /// What is typical for each source, as this node has seen it.
 #[derive(Default)]
 pub(super) struct Sources {
-    scales: papaya::HashMap<u64, Arc<Mutex<SourceScale>>, KeyState>,
+    scales: papaya::HashMap<u64, Source, KeyState>,
     /// Requests since the start.
     requests: AtomicU64,
 }
 
+struct Source {
+    scale: Learner<SourceScale, 2>,
+    /// The value of [`Sources::requests`] at its latest lesson.
+    used: AtomicU64,
+}
+
 fn source(surface: u64, model: &str) -> u64 {
-    (xxh3_64(model.as_bytes()) ^ surface.rotate_left(32)).max(OTHERS + 1)
+    xxh3_64(model.as_bytes()) ^ surface.rotate_left(32)
 }
 
 impl Sources {
     /// Learns from a request, and returns the typical relevance of its source.
     pub(super) fn typical(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
-        let (source, scales) = (source(surface, model), self.scales.pin());
-        let scale = scales.get(&source).cloned().unwrap_or_else(|| {
-            let key = if scales.len() < SOURCES_MAX { source } else { OTHERS };
-            scales.get_or_insert_with(key, Arc::default).clone()
+        let (key, request, scales) = (source(surface, model), RequestLevel::of(relevances), self.scales.pin());
+        let now = self.requests.load(Ordering::Relaxed);
+        let source = scales.get(&key).unwrap_or_else(|| {
+            // Concurrent requests may each have added one too many.
+            for _ in SOURCES_MAX..=scales.len() {
+                let oldest = scales.iter().map(|(key, source)| (source.used.load(Ordering::Relaxed), *key)).min();
+                oldest.inspect(|(_, key)| _ = scales.remove(key));
+            }
+            let scale = SourceScale::default();
+            let summary = scale.summary();
+            scales.get_or_insert(key, Source { scale: Learner::new(scale, summary), used: now.into() })
         });
-        scale.lock().learn(relevances)
+        let summary = source.scale.teach(|scale| {
+            source.used.store(now, Ordering::Relaxed);
+            scale.learn_level(request)
+        });
+        typical(request, summary)
     }
 
     /// Returns what [`Sources::typical`] would return, without learning anything.
     pub(super) fn peek(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
-        let scales = self.scales.pin();
-        let others = || scales.get(&OTHERS).filter(|_| scales.len() >= SOURCES_MAX);
-        let scale = scales.get(&source(surface, model)).or_else(others);
-        scale.map(|scale| scale.lock().clone()).unwrap_or_default().learn(relevances)
+        let scale = self.scales.pin().get(&source(surface, model)).map(|source| source.scale.copy());
+        scale.unwrap_or_default().learn(relevances)
     }
 
     /// A number that differs from request to request.
@@ -82,11 +96,20 @@ mod tests {
     }
 
     #[test]
-    fn names_without_end_cost_no_memory_without_end() {
+    fn old_models_make_room_for_new_ones_and_a_model_in_use_keeps_its_scale() {
         let sources = Sources::default();
-        for i in 0..3 * SOURCES_MAX {
-            sources.typical(1, &i.to_string(), [1.0].into_iter());
+        let ask = |model: &str, relevance: f64| {
+            let typical = sources.typical(1, model, [relevance].into_iter());
+            sources.seed(0);
+            typical
+        };
+        for day in 0..3 * SOURCES_MAX {
+            assert!((ask(&day.to_string(), 100.0) / 100.0 - 1.0).abs() < 1e-9, "day {day}");
+            if day % 100 == 0 {
+                ask("steady", 0.01);
+            }
         }
-        assert!(sources.scales.len() <= SOURCES_MAX + 1);
+        assert_eq!(sources.scales.len(), SOURCES_MAX);
+        assert!((ask("steady", 5.0) / 0.01 - 1.0).abs() < 1e-9, "one odd request does not change a known scale");
     }
 }

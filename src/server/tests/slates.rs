@@ -143,3 +143,31 @@ async fn a_surface_holds_its_own_limit_and_explain_names_it() {
     assert_eq!(offers(&score(&served, v1::ScoreRequest { surface: "mix".into(), ..request() }).await), "d");
     served.stop().await;
 }
+
+#[tokio::test]
+async fn an_explanation_that_would_not_fit_into_a_message_is_cut_evenly_and_keeps_the_promotions() {
+    const CAMPAIGNS: usize = 40;
+    let served = Served::start().await;
+    let track_ids: Vec<String> = (0..500).map(|track| format!("{track:064}")).collect();
+    for campaign in 0..CAMPAIGNS {
+        let name = format!("c{campaign:062}");
+        served.create(v1::CampaignSpec { track_ids: track_ids.clone(), budget_micros: 1 << 40, ..spec(&name) }).await;
+    }
+    let candidate = |track: &String| v1::Candidate { track_id: track.clone(), relevance: 1.0 };
+    let asking = |tracks: usize| v1::ScoreRequest {
+        candidates: track_ids[..tracks].iter().map(candidate).collect(),
+        slate_length: 0,
+        ..request()
+    };
+    let whole = score(&served, asking(100)).await;
+    assert_eq!((whole.decisions.len(), whole.decisions_omitted), (100 * CAMPAIGNS, 0));
+
+    let cut = score(&served, asking(500)).await;
+    assert!(cut.decisions_omitted > 0 && prost::Message::encoded_len(&cut) < 4 << 20);
+    assert_eq!(cut.decisions.len() + cut.decisions_omitted as usize, 500 * CAMPAIGNS);
+    let promoted = cut.decisions.iter().filter(|decision| decision.reason() == DecisionReason::Promoted);
+    assert!(!cut.offers.is_empty() && promoted.map(|one| &one.campaign).eq(cut.offers.iter().map(|one| &one.campaign)));
+    let kept = Vec::from_iter(cut.decisions.chunk_by(|a, b| a.candidate == b.candidate).map(<[_]>::len));
+    assert!(kept.len() == 500 && kept.iter().all(|count| count.abs_diff(kept[0]) <= 1), "{kept:?}");
+    assert_eq!(score(&served, v1::ScoreRequest { explain: false, ..asking(500) }).await.decisions_omitted, 0);
+}

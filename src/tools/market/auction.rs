@@ -39,7 +39,7 @@ impl Awarded {
                 if organic.contains(position, relevance) {
                     cell.pass_organic(query, track, false);
                 } else if let Ok(bid) = cell.bid_for_slate(query, terms, (track, relevance), false) {
-                    offers.extend(bid.offer(query, terms, position, cell.key));
+                    offers.extend(bid.offer(query, terms, (position, 0), cell.key));
                     bids.push((position, cell, bid));
                 }
             }

@@ -286,7 +286,7 @@ impl<'a> Market<'a> {
                 self.record.opportunity(campaign, query.value(cell.key, track, relevance));
                 if let Ok(Bid { score, price_micros }) = cell.bid(query, track, relevance) {
                     let (campaign, chance) = (campaign as u64, chance(query.seed, cell.key));
-                    offers.push(Offer { candidate, campaign, score, price_micros, chance });
+                    offers.push(Offer { candidate, place: 0, campaign, score, price_micros, chance });
                 }
             }
         }

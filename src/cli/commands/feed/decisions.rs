@@ -87,11 +87,12 @@ fn decision(record: &DecisionRecord) -> Value {
         track_ids,
         relevances,
         bids,
+        bids_omitted,
     } = record;
     json!({
         "type": "decision", "decision_id": decision_id, "at_ms": at_ms, "request_id": request_id, "listener": listener,
         "surface": surface, "market": market, "model": model, "arm": arm, "mode": mode, "track_ids": track_ids,
-        "relevances": relevances, "bids": bids.iter().map(bid).collect::<Value>(),
+        "relevances": relevances, "bids": bids.iter().map(bid).collect::<Value>(), "bids_omitted": bids_omitted,
     })
 }
 

@@ -3,7 +3,7 @@
 use crate::shared::{
     json,
     look::{self, in_line, money},
-    score::why_missing,
+    score::{omitted_decisions, why_missing},
     time,
 };
 use andante_api::{
@@ -16,6 +16,7 @@ pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> Stri
     let mut lines = vec![if request.offers { ranking(request, response) } else { scores(response) }];
     if request.explain {
         lines.push(decisions(&response.decisions));
+        lines.extend(omitted_decisions(response));
     }
     lines.extend(response.placements.iter().map(placement));
     if !response.slate.is_empty() {
