@@ -73,7 +73,7 @@ impl Oracle for Days {
 
     fn audit(&mut self, world: &World) -> Found {
         for (_, shard) in world.replicas() {
-            for (history, _) in shard.book().histories_after("", usize::MAX).0.iter().map(|stored| stored.read()) {
+            for (history, _) in shard.book().histories_after(&[], "", usize::MAX).0.iter().map(|stored| stored.read()) {
                 let Some(billed) = self.billed.get(&history.campaign.key) else { continue };
                 // A day has one row for each owner.
                 let mut kept: BTreeMap<u32, u64> = BTreeMap::new();

@@ -199,7 +199,7 @@ impl Feed {
 
     /// Checks a reader's totals against the ledgers, also those of removed campaigns.
     fn check_ledgers(&self, book: &Book, received: &Received) -> Found {
-        for stored in book.histories_after("", usize::MAX).0 {
+        for stored in book.histories_after(&[], "", usize::MAX).0 {
             let campaign = stored.read().0.campaign;
             let ledger = (campaign.settled_micros, campaign.counters.unwrap_or_default().credited_micros);
             if let Some(totals) = received.totals((campaign.key, campaign.incarnation)).filter(|read| *read != ledger) {

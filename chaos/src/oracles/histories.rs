@@ -34,7 +34,7 @@ fn check(history: &History) -> Found {
 }
 
 fn check_all(node: usize, shard: ShardId, book: &Book) -> Found {
-    book.histories_after("", usize::MAX).0.iter().try_for_each(|stored| {
+    book.histories_after(&[], "", usize::MAX).0.iter().try_for_each(|stored| {
         check(&stored.read().0).map_err(|what| format!("node-{}, {shard}, {}: {what}", node + 1, stored.name))
     })
 }

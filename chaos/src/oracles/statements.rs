@@ -102,7 +102,7 @@ impl Oracle for Statements {
 
     fn audit(&mut self, world: &World) -> Found {
         for (_, shard) in world.replicas() {
-            for stored in shard.book().histories_after("", usize::MAX).0 {
+            for stored in shard.book().histories_after(&[], "", usize::MAX).0 {
                 let history = stored.read().0;
                 let Some(expected) = self.amounts.get(&(history.campaign.key, history.campaign.incarnation)) else {
                     continue;

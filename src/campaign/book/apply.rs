@@ -253,6 +253,7 @@ impl Book {
                 state.replan(now_ms);
             }
         });
+        self.list_owners(&spec.name, [spec.owner.as_str()]);
         self.mark(at, Part::Settings);
         Ok(())
     }

@@ -16,7 +16,7 @@ use crate::{
         allowance::{Allowance, Note},
         apply::refused,
         archive::{Archive, Records},
-        check::removed_campaign,
+        check::removed_history,
         expiring::Expiring,
         journal,
         keys::campaign_key,
@@ -246,6 +246,9 @@ impl Book {
             let open: Vec<u32> = state.open.keys().copied().collect();
             let at = self.insert(state);
             self.archive.put_all((key, incarnation), &history);
+            if let Some(history) = self.state(at).check_history(&history).expect(VALID) {
+                self.list_history(&history);
+            }
             self.feed_totals(
                 FeedEvent::Restored,
                 &self.state(at).to_proto(),
@@ -273,10 +276,12 @@ impl Book {
         }
         let (id, history) = ((removed.key, removed.incarnation), history_of(removed));
         if !history.is_empty() && self.archive.records(id).is_empty() {
-            let campaign = removed_campaign(id, &history).expect(VALID);
-            self.removed.add(&campaign, &mut self.archive);
+            let read = removed_history(id, &history).expect(VALID);
+            let forgotten = self.removed.add(&read.campaign, &mut self.archive);
+            self.unlist_unused(forgotten);
+            self.list_history(&read);
             self.archive.put_all(id, &history);
-            self.feed_totals(FeedEvent::Restored, &campaign, self.shard_time_ms, splits_owners);
+            self.feed_totals(FeedEvent::Restored, &read.campaign, self.shard_time_ms, splits_owners);
         }
     }
 
@@ -299,7 +304,7 @@ pub fn is_final_ledger(removed: &proto::Campaign) -> bool {
     if let Some(entry) = &removed.journal {
         return entry.is_valid(removed.key);
     }
-    let history = || removed_campaign((removed.key, removed.incarnation), &Records::from_backup(&removed.archive)?);
+    let history = || removed_history((removed.key, removed.incarnation), &Records::from_backup(&removed.archive)?);
     match (removed.spec.is_some(), removed.archive.is_empty()) {
         (has_ledger, false) => (!has_ledger || removed.is_valid()) && history().is_ok(),
         (_, true) => removed.is_valid(),

@@ -6,13 +6,14 @@ use crate::{
         archive::{CampaignId, Records},
         feed::Feed,
         histories,
+        history::History,
         keys::campaign_key,
         ledger::Totals,
         limits::*,
         safe::check_safe,
         tails::Tails,
     },
-    proto::{Campaign, State},
+    proto::State,
 };
 
 impl Book {
@@ -32,7 +33,8 @@ impl Book {
             let state = &slot.stored().state();
             let name = &state.spec.name;
             totals.add(state.money());
-            self.check_campaign(state)?;
+            let history = self.check_campaign(state)?;
+            self.check_listed(state.key, history.iter().flat_map(History::owners).chain([&*state.spec.owner]))?;
             if self.by_key.get(&state.key) != Some(&at) {
                 return Err(format!("campaign {name}: its key points elsewhere"));
             }
@@ -57,7 +59,9 @@ impl Book {
         if totals != self.totals {
             return Err(format!("its totals are {:?}, not {totals:?}", self.totals));
         }
-        if self.removed_campaigns()?.len() != self.removed.len() {
+        let removed = self.removed_campaigns();
+        removed.iter().try_for_each(|id| self.check_listed(id.0, self.check_removed(*id)?.owners()))?;
+        if removed.len() != self.removed.len() {
             return Err("the index of removed campaigns does not match the archive".into());
         }
         if Tails::load(&self.archive)? != self.tails {
@@ -68,6 +72,7 @@ impl Book {
         }
         self.check_tails()?;
         self.check_journal()?;
+        self.check_owners()?;
         self.check_deleted()
     }
 
@@ -83,19 +88,18 @@ impl Book {
         }
     }
 
-    /// Checks the histories that belong to no existing campaign, and returns their campaigns.
-    pub(super) fn removed_campaigns(&self) -> Result<Vec<Campaign>, String> {
+    /// The histories that belong to no existing campaign.
+    pub(super) fn removed_campaigns(&self) -> Vec<CampaignId> {
         let is_removed =
             |&(key, incarnation): &CampaignId| self.stored(key).is_none_or(|c| c.incarnation() != incarnation);
-        let removed = self.archive.campaigns().into_iter().filter(is_removed);
-        removed.map(|id| self.check_removed(id, &self.archive.records(id))).collect()
+        self.archive.campaigns().into_iter().filter(is_removed).collect()
     }
 
-    /// Checks the history of a removed campaign, and returns that campaign.
-    fn check_removed(&self, id: CampaignId, records: &Records) -> Result<Campaign, String> {
-        let checked = removed_campaign(id, records).and_then(|campaign| {
+    /// Checks the history of a removed campaign, and returns it.
+    pub(super) fn check_removed(&self, id: CampaignId) -> Result<History, String> {
+        let checked = removed_history(id, &self.archive.records(id)).and_then(|history| {
             let is_assigned = (1..self.next_incarnation).contains(&id.1);
-            if is_assigned { Ok(campaign) } else { Err("its incarnation has not been assigned yet".into()) }
+            if is_assigned { Ok(history) } else { Err("its incarnation has not been assigned yet".into()) }
         });
         checked.map_err(|broken| format!("removed campaign {:016x}: {broken}", id.0))
     }
@@ -115,8 +119,8 @@ impl Book {
         Ok(())
     }
 
-    /// Checks one campaign and its entries in the indexes.
-    pub(super) fn check_campaign(&self, state: &CampaignState) -> Result<(), String> {
+    /// Checks one campaign and its entries in the indexes. Returns its history, if it has one.
+    pub(super) fn check_campaign(&self, state: &CampaignState) -> Result<Option<History>, String> {
         let checked = state.check().and_then(|()| self.check_indexed(state));
         let checked = checked.and_then(|()| state.check_history(&self.archive.records(state.id())));
         checked.map_err(|broken| format!("campaign {}: {broken}", state.spec.name))
@@ -143,20 +147,24 @@ impl Book {
     }
 }
 
-/// Checks the history of a removed campaign by itself, and returns that campaign.
-pub(super) fn removed_campaign(id: CampaignId, records: &Records) -> Result<Campaign, String> {
+/// Checks the history of a removed campaign by itself, and returns it.
+pub(super) fn removed_history(id: CampaignId, records: &Records) -> Result<History, String> {
     let history = histories::read(None, records)?;
     history.check()?;
-    let campaign = history.campaign;
+    let campaign = &history.campaign;
     let key = campaign.spec.as_ref().map(|spec| campaign_key(&spec.name));
     let is_own = (campaign.key, campaign.incarnation) == id && key == Some(id.0) && campaign.deleted_ms > 0;
-    if is_own { Ok(campaign) } else { Err("its history belongs to another campaign".into()) }
+    if is_own { Ok(history) } else { Err("its history belongs to another campaign".into()) }
 }
 
 impl CampaignState {
-    /// Checks that these records can be read and add up to the ledger.
-    pub(super) fn check_history(&self, records: &Records) -> Result<(), String> {
-        if records.is_empty() { Ok(()) } else { histories::read(Some(self), records)?.check() }
+    /// Checks that these records can be read and add up to the ledger. Returns their history, unless they are empty.
+    pub(super) fn check_history(&self, records: &Records) -> Result<Option<History>, String> {
+        if records.is_empty() {
+            return Ok(None);
+        }
+        let history = histories::read(Some(self), records)?;
+        history.check().map(|()| Some(history))
     }
 
     /// Checks the invariants that concern only this campaign.

@@ -14,7 +14,8 @@ impl Book {
         let keep_ms = close.skew_margin_ms.saturating_add(close.retry_window_ms);
         self.deletions.expire(now_ms, keep_ms, &mut self.changes);
         self.final_ledgers.expire(now_ms, close.purge_after_ms, &mut self.changes);
-        self.removed.expire(now_ms, close.purge_after_ms, &mut self.archive);
+        let forgotten = self.removed.expire(now_ms, close.purge_after_ms, &mut self.archive);
+        self.unlist_unused(forgotten);
 
         let mut closed = 0;
         while closed < CLOSINGS_PER_COMMAND_MAX

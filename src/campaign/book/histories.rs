@@ -21,6 +21,13 @@ use crate::{
     proto::{Caller, Campaign, Change, ChangeLog, FieldChange, Outcome, PastHistory, Plan, RecentHistory, Spec, State},
 };
 
+/// The rows of a [`PastHistory`], without its other fields.
+#[derive(prost::Message)]
+struct PastRows {
+    #[prost(uint64, repeated, tag = "1")]
+    rows: Vec<u64>,
+}
+
 /// The history of a campaign at one moment, not yet decoded. Cloning it copies only references.
 #[derive(Debug, Clone)]
 pub struct StoredHistory {
@@ -76,8 +83,19 @@ impl Book {
     }
 
     /// The histories of the next names after `after` in order, for at most `limit` existing and about as many removed
-    /// campaigns. The second result is the last of these names, if more may follow.
-    pub fn histories_after(&self, after: &str, limit: usize) -> (Vec<StoredHistory>, Option<Arc<str>>) {
+    /// campaigns. The second result is the last of these names, if more may follow. With `owners`, only the names that
+    /// one of them has or had are read.
+    pub fn histories_after(
+        &self,
+        owners: &[String],
+        after: &str,
+        limit: usize,
+    ) -> (Vec<StoredHistory>, Option<Arc<str>>) {
+        if !owners.is_empty() {
+            let names = self.campaigns_of(owners, after, limit);
+            let until = names.last().filter(|_| names.len() == limit).map(|(name, _)| name.clone());
+            return (names.iter().flat_map(|(name, _)| self.histories_of(name)).collect(), until);
+        }
         let from = Bound::Excluded(after);
         let existing = self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(name, _)| name);
         let removed = self.removed.within(from, None).map(|(name, _)| name);
@@ -106,13 +124,30 @@ impl Book {
 
     /// The money that was billed for a campaign's tokens of this day.
     pub fn settled_on(&self, campaign: &CampaignState, day: u32) -> u64 {
+        let Some((recent, past)) = self.rows_with(campaign, day).filter(|_| !mutant!(CapForgetsBillings)) else {
+            return 0;
+        };
+        recent.rows.micros_on(day).saturating_add(past.micros_on(day))
+    }
+
+    /// The latest owner whose billings of this day, less their credits, reach this amount.
+    pub(super) fn owner_billed_on(&self, campaign: &CampaignState, day: u32, micros: u64) -> Option<String> {
+        let (recent, mut rows) = self.rows_with(campaign, day)?;
+        rows.merge(&recent.rows);
+        let covers = |tally: &Tally| tally.micros.saturating_sub(tally.credited_micros) >= micros.cast_signed();
+        let (key, _) = rows.of(Dimension::Day).filter(|(key, tally)| key.period() == day && covers(tally)).last()?;
+        Some(recent.owners.get(key.owner()).cloned().unwrap_or_default())
+    }
+
+    /// A campaign's recent history, and its past rows if they can contain this day. The change log is not read.
+    fn rows_with(&self, campaign: &CampaignState, day: u32) -> Option<(Arc<Recent>, Rows)> {
         let records = self.archive.records(campaign.id());
-        let Some(recent) = records.recent().expect(CHECKED).filter(|_| !mutant!(CapForgetsBillings)) else { return 0 };
+        let recent = records.recent().expect(CHECKED)?;
         let past = (day <= recent.past_until_day).then(|| {
-            let past: PastHistory = records.decode(Section::Past).expect(CHECKED);
-            Rows::decode(&past.rows).expect(CHECKED).micros_on(day)
+            let past: PastRows = records.decode(Section::Past).expect(CHECKED);
+            Rows::decode(&past.rows).expect(CHECKED)
         });
-        recent.rows.micros_on(day).saturating_add(past.unwrap_or(0))
+        Some((recent, past.unwrap_or_default()))
     }
 
     /// Enters an outcome that the campaign's ledger and counters already contain, for its owner or for `other_owner`. A
@@ -230,7 +265,8 @@ impl Book {
         // Shard time does not advance while nothing is due, so the delete request may be later.
         let deleted_ms = state.updated_ms.max(self.shard_time_ms).clamp(1, TIME_MAX_MS);
         let removed = Campaign { spec: Some(spec), deleted_ms, requests: Vec::new(), ..state.to_proto() };
-        self.removed.add(&removed, &mut self.archive);
+        let forgotten = self.removed.add(&removed, &mut self.archive);
+        self.unlist_unused(forgotten);
         self.change_past(state.id(), |past| {
             past.former_tracks.retain(|track| has_row(&recent, track));
             past.removed = Some(removed);

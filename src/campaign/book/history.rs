@@ -105,6 +105,20 @@ impl History {
         Ok(Self { campaign, opening, changes, rows, recent, former_tracks: past.former_tracks })
     }
 
+    /// The name of the campaign.
+    pub(crate) fn name(&self) -> &str {
+        self.campaign.spec.as_ref().map_or("", |spec| &spec.name)
+    }
+
+    /// Every owner that a report can find in it. An owner may come several times.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = &str> {
+        let present = self.campaign.spec.iter().map(|spec| &spec.owner);
+        let payers = self.campaign.token_terms.iter().map(|terms| &terms.owner);
+        let billed = self.recent.owners.iter().chain(self.opening.iter().map(|opening| &opening.owner));
+        let planned = self.changes.iter().flat_map(|change| &change.plan).map(|plan| &plan.owner);
+        present.chain(payers).chain(billed).chain(planned).map(String::as_str)
+    }
+
     /// The rows of [`Dimension::Hour`] or [`Dimension::Day`].
     pub fn periods(&self, dimension: Dimension) -> impl Iterator<Item = Period<'_>> {
         self.rows.of(dimension).map(|(key, &tally)| {

@@ -20,6 +20,7 @@
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
 //! | `archive` | The map of encoded records that holds the histories, the tails, the feed and the journal. |
+//! | `by_owner` | Finds the campaigns and the histories of an owner. |
 //! | `plays` | Counts the recent plays of each track. |
 //! | `heard` | Records plays for frequency caps. |
 //! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
@@ -59,6 +60,7 @@ mod archive;
 mod backup;
 mod billing;
 mod bitmap;
+mod by_owner;
 mod campaign;
 mod check;
 mod close;
@@ -144,6 +146,7 @@ pub struct Book {
     by_key: HashMap<u64, u32, KeyState>,
     /// The position of each campaign by name, in the order in which campaigns are listed.
     by_name: BTreeMap<Arc<str>, u32>,
+    by_owner: by_owner::ByOwner,
     /// Open allowances by the time at which their last token expires.
     closings: BTreeSet<Due>,
     /// Closed allowances by the time from which their retry window counts.
@@ -201,6 +204,7 @@ impl Book {
             free_slots: Vec::new(),
             by_key: HashMap::default(),
             by_name: BTreeMap::new(),
+            by_owner: by_owner::ByOwner::default(),
             closings: BTreeSet::new(),
             closed_expiries: BTreeSet::new(),
             purges: BTreeSet::new(),
@@ -352,6 +356,8 @@ impl Book {
         for allowance in state.closed.values() {
             self.closed_expiries.insert(Due::forgetting(key, allowance));
         }
+        let payers = state.token_terms.iter().map(|terms| terms.owner.as_str());
+        self.by_owner.add(&name, payers.chain([state.spec.owner.as_str()]));
         self.totals.add(state.money());
         self.longest_late_window_ms = self.longest_late_window_ms.max(state.longest_late_window_ms);
         let slot = Some(Slot::new(Arc::new(state)));
@@ -411,6 +417,7 @@ impl Book {
         self.deletions.campaign_removed(state, self.shard_time_ms, &mut self.changes);
         self.final_ledgers.campaign_removed(state, self.shard_time_ms, &mut self.changes);
         self.record_removal(state);
+        self.unlist_unused([state.spec.name.as_str().into()]);
         self.tails.remove(state.id(), &mut self.archive);
         let (key, incarnation, spec) = (state.key, state.incarnation, state.spec.clone());
         self.effects.events.push(Effect::Removed { key, incarnation, spec });

@@ -30,12 +30,12 @@ pub(super) struct RemovedHistories {
 }
 
 impl RemovedHistories {
-    /// Adds a removed campaign. To stay within the limit, it may forget an older one, but never this one.
-    pub(super) fn add(&mut self, removed: &Campaign, archive: &mut Archive) {
-        if removed.settled_micros == 0 && self.unbilled.len() >= FINAL_LEDGERS_KEPT {
-            self.forget_oldest(false, archive);
-        }
+    /// Adds a removed campaign. To stay within the limit, it may forget an older one, whose name it returns.
+    pub(super) fn add(&mut self, removed: &Campaign, archive: &mut Archive) -> Option<Arc<str>> {
+        let is_full = removed.settled_micros == 0 && self.unbilled.len() >= FINAL_LEDGERS_KEPT;
+        let forgotten = if is_full { self.forget_oldest(false, archive) } else { None };
         self.load(removed);
+        forgotten
     }
 
     /// Adds a removed campaign that is already on disk.
@@ -65,16 +65,18 @@ impl RemovedHistories {
         [false, true].into_iter().filter_map(|is_billed| self.oldest_due_ms(is_billed, purge_after_ms)).min()
     }
 
-    /// Forgets the histories that are old enough, up to the limit for one command.
-    pub(super) fn expire(&mut self, now_ms: u64, purge_after_ms: u64, archive: &mut Archive) {
+    /// Forgets the histories that are old enough, up to the limit for one command. Returns their names.
+    pub(super) fn expire(&mut self, now_ms: u64, purge_after_ms: u64, archive: &mut Archive) -> Vec<Arc<str>> {
+        let mut forgotten = Vec::new();
         for is_billed in [false, true] {
             for _ in 0..PURGES_PER_COMMAND_MAX {
                 if self.oldest_due_ms(is_billed, purge_after_ms).is_none_or(|due_ms| due_ms > now_ms) {
                     break;
                 }
-                self.forget_oldest(is_billed, archive);
+                forgotten.extend(self.forget_oldest(is_billed, archive));
             }
         }
+        forgotten
     }
 
     fn oldest_due_ms(&self, is_billed: bool, purge_after_ms: u64) -> Option<u64> {
@@ -82,14 +84,15 @@ impl RemovedHistories {
         by_age.first().map(|(removed_ms, ..)| removed_ms.saturating_add(purge_after_ms).saturating_add(longer_ms))
     }
 
-    fn forget_oldest(&mut self, is_billed: bool, archive: &mut Archive) {
+    fn forget_oldest(&mut self, is_billed: bool, archive: &mut Archive) -> Option<Arc<str>> {
         let by_age = if is_billed { &mut self.billed } else { &mut self.unbilled };
-        let Some((_, name, incarnation)) = by_age.pop_first() else { return };
+        let (_, name, incarnation) = by_age.pop_first()?;
         archive.remove((campaign_key(&name), incarnation));
         let incarnations = self.by_name.get_mut(&name).expect("both indexes have the same campaigns");
         incarnations.remove(&incarnation);
         if incarnations.is_empty() {
             self.by_name.remove(&name);
         }
+        Some(name)
     }
 }

@@ -145,7 +145,9 @@ impl Reader {
             let key = *key;
             let own = iter::from_fn(|| records.next_if(|(next, _)| *next == key)).map(|(_, record)| record);
             let at = book.insert(campaign(key, own)?);
-            book.check_campaign(book.state(at))?;
+            if let Some(history) = book.check_campaign(book.state(at))? {
+                book.list_history(&history);
+            }
             each(book.state(at));
             if book.len().is_multiple_of(PACKED_AT_ONCE) {
                 book.pack();
@@ -156,9 +158,12 @@ impl Reader {
         book.by_name = mem::take(&mut book.by_name).into_iter().collect();
         book.purges = mem::take(&mut book.purges).into_iter().collect();
         book.changes.meta = false;
-        for removed in book.removed_campaigns()? {
-            book.removed.load(&removed);
+        for id in book.removed_campaigns() {
+            let history = book.check_removed(id)?;
+            book.removed.load(&history.campaign);
+            book.list_history(&history);
         }
+        book.by_owner.compact();
         book.check_deleted()?;
         book.check_tails()?;
         book.check_journal()?;

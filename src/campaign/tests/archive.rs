@@ -178,6 +178,40 @@ fn a_history_outlives_its_campaign_and_a_backup_and_keeps_the_names_of_former_tr
 }
 
 #[test]
+fn an_owner_s_reads_find_what_it_has_or_had_and_nothing_of_others() {
+    let mut stage = Stage::new(0);
+    stage.update(&[], |spec| spec.owner = "former".into());
+    stage.bill(2);
+    stage.update(&[], |spec| spec.owner = "present".into());
+    for (name, owner) in [("b", "other"), ("c", "present"), ("d", "other"), ("e", "present")] {
+        stage.create(&[], Spec { name: name.into(), owner: owner.into(), end_ms: 2 * stage.now_ms, ..spec(0) });
+    }
+    let read = |stage: &Stage, owners: &[&str]| {
+        let owners = Vec::from_iter(owners.iter().map(|owner| (*owner).to_owned()));
+        let (mut names, mut after) = (String::new(), Some(std::sync::Arc::from("")));
+        while let Some(last) = after {
+            let (histories, until) = stage.book.histories_after(&owners, &last, 2);
+            names.extend(histories.iter().map(|stored| &*stored.name));
+            after = until;
+        }
+        names
+    };
+    let all = |stage: &Stage| {
+        [&["former"][..], &["present"], &["former", "other", "present"], &["nobody"]].map(|of| read(stage, of))
+    };
+    assert_eq!(all(&stage), ["a", "ace", "abcde", ""]);
+    stage.delete(&[], "a");
+    stage.book = Book::restore(stage.book.snapshot()).unwrap();
+    assert_eq!(all(&stage), ["a", "ace", "abcde", ""]);
+    stage.restore_backup();
+    assert_eq!(all(&stage), ["a", "ace", "abcde", ""]);
+    assert!(matches!(&stage.book.campaigns_of(&["former".into()], "", 9)[..], [(_, None)]));
+    stage.wait(HISTORY_KEPT_MS + DAY_MS);
+    assert_eq!(all(&stage), ["", "ce", "bcde", ""]);
+    assert!(stage.book.campaigns_of(&["former".into()], "", 9).is_empty());
+}
+
+#[test]
 fn to_a_bound_caller_the_campaign_of_another_owner_is_only_a_name_that_is_taken() {
     let mut stage = Stage::new(0);
     let (digest, south) = (stage.book.digest(), &["south"]);

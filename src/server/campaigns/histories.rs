@@ -122,7 +122,7 @@ impl Campaigns {
     pub(super) fn report_here(&self, query: &ReadReport) -> Option<ReportPart> {
         let shard = self.topology.shards.get(ShardId(query.shard))?;
         let (histories, until) = match &*query.campaign {
-            "" => shard.book().histories_after(&query.after, PART_NAMES),
+            "" => shard.book().histories_after(&query.owners, &query.after, PART_NAMES),
             name => (shard.book().histories_of(name), None),
         };
         let (mut report, mut until) = (Report::default(), until.map(|name| name.to_string()));

@@ -184,8 +184,8 @@ impl Campaigns {
         if let Some(at_ms) = query.behind_at_ms {
             let mut firsts = BTreeMap::<Position, _>::new();
             for shard in replicas {
-                let mut scan = Scan::new(vec![&**shard], "");
-                while let Some(campaign) = scan.next(&query.filter, at_ms).await {
+                let mut scan = Scan::new(vec![&**shard], &query.filter, "");
+                while let Some(campaign) = scan.next(at_ms).await {
                     total += 1;
                     let place = (rank(&campaign, shard, at_ms), campaign.spec.name.as_str());
                     let last = firsts.last_key_value().filter(|_| firsts.len() >= query.limit);
@@ -203,9 +203,10 @@ impl Campaigns {
                 }
             }
         } else {
-            let mut scan = Scan::new(replicas.into_iter().map(|shard| &**shard).collect(), &query.after.name);
+            let mut scan =
+                Scan::new(replicas.into_iter().map(|shard| &**shard).collect(), &query.filter, &query.after.name);
             let now_ms = self.topology.clock.now_ms();
-            while let Some(campaign) = scan.next(&query.filter, now_ms).await
+            while let Some(campaign) = scan.next(now_ms).await
                 && add(0, &campaign)
             {}
         }

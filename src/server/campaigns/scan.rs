@@ -24,23 +24,24 @@ const YIELD_EVERY: usize = 256;
 
 pub(super) struct Scan<'a> {
     shards: Vec<&'a Shard>,
-    /// What was read of each shard and not looked at yet.
-    read: Vec<VecDeque<(Arc<str>, StoredCampaign)>>,
+    filter: &'a ListFilter,
+    /// What was read of each shard and not looked at yet. An owner's name may have only a history left.
+    read: Vec<VecDeque<(Arc<str>, Option<StoredCampaign>)>>,
     /// The first of these names, with the shard's position.
     firsts: BinaryHeap<Reverse<(Arc<str>, usize)>>,
     looked_at: usize,
 }
 
 impl<'a> Scan<'a> {
-    pub(super) fn new(shards: Vec<&'a Shard>, after: &str) -> Self {
+    pub(super) fn new(shards: Vec<&'a Shard>, filter: &'a ListFilter, after: &str) -> Self {
         let mut scan =
-            Self { read: vec![VecDeque::new(); shards.len()], shards, firsts: BinaryHeap::new(), looked_at: 0 };
+            Self { read: vec![VecDeque::new(); shards.len()], shards, filter, firsts: BinaryHeap::new(), looked_at: 0 };
         (0..scan.shards.len()).for_each(|at| scan.advance(at, after));
         scan
     }
 
     /// The next campaign that passes the filter at this time.
-    pub(super) async fn next(&mut self, filter: &ListFilter, now_ms: u64) -> Option<Arc<CampaignState>> {
+    pub(super) async fn next(&mut self, now_ms: u64) -> Option<Arc<CampaignState>> {
         loop {
             let Reverse((name, at)) = self.firsts.pop()?;
             let (_, campaign) = self.read[at].pop_front()?;
@@ -49,9 +50,9 @@ impl<'a> Scan<'a> {
             if self.looked_at.is_multiple_of(YIELD_EVERY) {
                 yield_now().await;
             }
-            if passes_head(filter, &campaign) {
+            if let Some(campaign) = campaign.filter(|campaign| passes_head(self.filter, campaign)) {
                 let campaign = campaign.state();
-                if passes_rest(filter, &campaign, now_ms) {
+                if passes_rest(self.filter, &campaign, now_ms) {
                     return Some(campaign);
                 }
             }
@@ -61,8 +62,8 @@ impl<'a> Scan<'a> {
     fn advance(&mut self, at: usize, after: &str) {
         let read = &mut self.read[at];
         if read.is_empty() {
-            let book = self.shards[at].book();
-            read.extend(book.campaigns_after(Some(after)).take(READ_AT_ONCE).map(|(name, c)| (name.clone(), c)));
+            let owners = self.filter.owner.as_ref().map_or(&self.filter.owners[..], std::slice::from_ref);
+            read.extend(self.shards[at].book().campaigns_of(owners, after, READ_AT_ONCE));
         }
         self.firsts.extend(read.front().map(|(name, _)| Reverse((name.clone(), at))));
     }

@@ -6,11 +6,8 @@ use crate::{
     book::{
         Book,
         allowance::{Allowance, Marks},
-        archive::CHECKED,
         delete::DeletedCampaign,
         heard::groups::FrequencyLimit,
-        histories,
-        history::{Dimension, Tally},
         limits::TIME_MAX_MS,
         tails::{self, Found, remembered::Fate},
     },
@@ -138,11 +135,7 @@ impl Book {
     /// is the latest one whose billings of that day cover the credit.
     fn billed_owner(&self, at: u32, token: &Token) -> String {
         let state = self.state(at);
-        let history = histories::read(Some(state), &self.archive.records(state.id())).expect(CHECKED);
-        let covers =
-            |tally: Tally| tally.micros.saturating_sub(tally.credited_micros) >= token.price_micros.cast_signed();
-        let billed = history.periods(Dimension::Day).filter(|row| row.number == token.day && covers(row.tally)).last();
-        billed.map_or(&*state.spec.owner, |row| row.owner).to_owned()
+        self.owner_billed_on(state, token.day, token.price_micros).unwrap_or_else(|| state.spec.owner.clone())
     }
 }
 

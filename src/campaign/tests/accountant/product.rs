@@ -141,7 +141,7 @@ impl Product {
     }
 
     pub(super) fn statements(&self) -> Statements<'_> {
-        let histories = self.book.histories_after("", usize::MAX).0.iter().map(|stored| stored.read()).collect();
+        let histories = self.book.histories_after(&[], "", usize::MAX).0.iter().map(|stored| stored.read()).collect();
         Statements { product: self, histories }
     }
 }
