@@ -17,6 +17,7 @@ mod encoded;
 mod etcd;
 mod feed;
 mod figures;
+mod growth;
 mod nodes;
 mod process;
 mod programs;
@@ -56,6 +57,12 @@ enum With {
     Slots,
     /// Settles on the second of `--programs` with settles on the first, in calls of 1 and of 100 outcomes.
     Settles,
+    /// On each of `--programs`, a request whose tracks have 5,000 campaigns with one whose tracks have 500.
+    Crowded,
+    /// On each of `--programs`, a small owner's report beside 200,000 other campaigns with that beside 2,000.
+    SmallOwner,
+    /// On each of `--programs`, the latency with 200,000 active campaigns with that with 2,000.
+    Active,
     /// Scores and settles with a reader of the feed and a 1 % decision log, with the same work without them. It also
     /// prints the reader's lag.
     Feed,
@@ -63,19 +70,18 @@ enum With {
 
 impl With {
     fn needs_programs(self) -> bool {
-        matches!(self, Self::Offers | Self::Slots | Self::Settles)
+        matches!(self, Self::Offers | Self::Slots | Self::Settles | Self::Crowded | Self::SmallOwner | Self::Active)
     }
 }
 
 /// Compares Andante with others, side by side.
 #[derive(Debug, clap::Parser)]
 struct Args {
-    /// The comparisons to run. By default these are `offers`, `slots` and `settles` if `--programs` is given, and
-    /// otherwise all others.
+    /// The comparisons to run. By default these are all that need `--programs` if it is given, and otherwise all others.
     with: Vec<With>,
     /// Optimised programs to compare. The first one is the baseline. A relative path starts at the root of the
     /// repository.
-    #[arg(long, num_args = 2.., value_name = "PROGRAM", value_parser = program)]
+    #[arg(long, num_args = 1.., value_name = "PROGRAM", value_parser = program)]
     programs: Vec<PathBuf>,
     /// Interleaved rounds.
     #[arg(long, default_value_t = 3)]
@@ -117,8 +123,10 @@ fn main() -> anyhow::Result<()> {
     let chosen: Vec<&With> = With::value_variants().iter().filter(is_chosen).collect();
     anyhow::ensure!(
         has_programs || !chosen.iter().any(|with| with.needs_programs()),
-        "`offers`, `slots` and `settles` need --programs"
+        "this comparison needs --programs"
     );
+    let is_pair = |with: &&With| matches!(with, With::Offers | With::Slots | With::Settles);
+    anyhow::ensure!(args.programs.len() > 1 || !chosen.iter().any(is_pair), "this comparison needs two --programs");
     // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
     let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     for with in chosen {
@@ -130,6 +138,9 @@ fn main() -> anyhow::Result<()> {
             With::Offers => one_thread.block_on(programs::offers(&args))?,
             With::Slots => one_thread.block_on(programs::slots(&args))?,
             With::Settles => runtime.block_on(settles::compare(&args))?,
+            With::Crowded => one_thread.block_on(growth::crowded(&args))?,
+            With::SmallOwner => one_thread.block_on(growth::small_owner(&args))?,
+            With::Active => runtime.block_on(growth::active(&args))?,
             With::Feed => feed::compare(&args, &runtime, &one_thread)?,
         });
     }

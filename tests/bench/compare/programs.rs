@@ -50,8 +50,13 @@ pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
         println!("{}: a reply has {reply_bytes:.0} bytes with {offers:.1} offers", name(side));
     }
     drop(packed);
-    let claiming = [Side::start(baseline, mix(Flow::Offers)).await?, Side::start(program, mix(Flow::Offers)).await?];
-    rows.extend(measure(args, &claiming, |_| "50 candidates, offers and five claims".into()).await?);
+    let claiming = [
+        Side::start(baseline, mix(Flow::Offers)).await?,
+        Side::start(program, mix(Flow::Offers)).await?,
+        Side::with_slates(program, mix(Flow::Slots), SLATE_LENGTH).await?,
+    ];
+    let name = |side: usize| format!("50 candidates, {}", ["offers and five claims", "a finished slate"][side - 1]);
+    rows.extend(measure(args, &claiming, name).await?);
     Ok(rows)
 }
 

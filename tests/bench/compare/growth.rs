@@ -1,0 +1,174 @@
+//! How the cost of a request grows with campaigns that it has little to do with. Each program runs a small node and a
+//! large one, which take turns.
+
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use andante_api::v1::{
+    CampaignSpec, GetReportRequest, ImportCampaignsRequest, ScoreRequest,
+    campaign_service_client::CampaignServiceClient,
+};
+use andante_client::ClientConfig;
+use andante_cluster::env::{Clock as _, SystemClock};
+use andante_tools::{
+    bench::{Load, Mix, Options},
+    load::Flow,
+};
+use anyhow::ensure;
+
+use super::{
+    Args,
+    cluster::Cluster,
+    figures::{Figure, Meter, Row},
+    scores::{Scored, mix},
+    turns,
+};
+
+const FLIGHT_MS: u64 = 30 * 24 * 3_600_000;
+/// The campaigns that all have the same ten tracks.
+const CROWDS: [usize; 2] = [500, 5_000];
+const CROWDED_TRACKS: usize = 10;
+/// The campaigns of the small and of the large node, and those of the small owner beside them.
+const SIZES: [usize; 2] = [2_000, 200_000];
+const SMALL_OWNER: usize = 20;
+/// The rate at which latency is measured, and the load that first makes the campaigns active.
+const RATE_PER_S: f64 = 2_000.0;
+const WAKING: Duration = Duration::from_secs(45);
+
+struct Node {
+    scored: Scored,
+    cluster: Cluster,
+}
+
+impl Node {
+    async fn start(program: &Path, specs: Vec<CampaignSpec>) -> anyhow::Result<Self> {
+        let cluster = turns::node(program);
+        let scored = Scored::new(&cluster.addresses(), cluster.members[0].pid().into_iter().collect())?;
+        let rows = specs.into_iter().map(|spec| ImportCampaignsRequest { spec: Some(spec), ..Default::default() });
+        let mut client = CampaignServiceClient::new(scored.channels[0].clone());
+        let imported = client.import_campaigns(tokio_stream::iter(rows)).await?.into_inner();
+        ensure!(imported.failed == 0, "{:?}", imported.failures.first());
+        Ok(Self { scored, cluster })
+    }
+}
+
+fn specs(campaigns: usize, name: &str) -> Vec<CampaignSpec> {
+    Mix { campaigns, name: name.into(), ..mix(Flow::Offers) }.specs(SystemClock::default().now_ms() + FLIGHT_MS)
+}
+
+/// Sends one call after the other to each node in turn, after a round of warm-up. The small node is the baseline.
+async fn compare(
+    args: &Args,
+    what: String,
+    nodes: &[Node],
+    call: impl AsyncFn(&Scored) -> anyhow::Result<()>,
+) -> anyhow::Result<Row> {
+    let mut row = Row::new(what);
+    for round in 0..=args.rounds {
+        let mut figures: Vec<Figure> = Vec::new();
+        for Node { scored, .. } in nodes {
+            let (meter, started, mut calls) = (Meter::start(&scored.pids), Instant::now(), 0);
+            while started.elapsed().as_secs() < args.seconds.into() {
+                call(scored).await?;
+                calls += 1;
+            }
+            figures.push(meter.stop(calls));
+        }
+        if round > 0 {
+            row.add(figures[1], figures[0]);
+        }
+    }
+    Ok(row)
+}
+
+/// A request for offers whose tracks have ten times as many campaigns.
+pub(crate) async fn crowded(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let track_ids: Vec<String> = (0..CROWDED_TRACKS).map(|track| format!("hit-{track}")).collect();
+    let request = ScoreRequest {
+        track_ids: track_ids.clone(),
+        relevances: vec![1.0; CROWDED_TRACKS],
+        candidates: Vec::new(),
+        ..mix(Flow::Offers).request(0)
+    };
+    let mut rows = Vec::new();
+    for program in &args.programs {
+        let mut nodes = Vec::new();
+        for campaigns in CROWDS {
+            let crowd = specs(campaigns, "crowd").into_iter();
+            let crowd = crowd.map(|spec| CampaignSpec { track_ids: track_ids.clone(), ..spec });
+            nodes.push(Node::start(program, crowd.collect()).await?);
+        }
+        let what = format!("5,000 campaigns on its tracks, beside 500: {}", program.display());
+        rows.push(compare(args, what, &nodes, async |node| node.reply(&request).await.map(drop)).await?);
+        for node in &nodes {
+            ensure!(!node.scored.reply(&request).await?.offers.is_empty(), "no campaign made an offer");
+        }
+    }
+    Ok(rows)
+}
+
+/// The report of a small owner beside a hundred times as many other campaigns.
+pub(crate) async fn small_owner(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for program in &args.programs {
+        let mut nodes = Vec::new();
+        for others in SIZES {
+            let own = specs(SMALL_OWNER, "own").into_iter().map(|spec| CampaignSpec { owner: "small".into(), ..spec });
+            nodes.push(Node::start(program, own.chain(specs(others, "other")).collect()).await?);
+        }
+        let report = async |node: &Scored| {
+            let request = GetReportRequest { owner: "small".into(), ..GetReportRequest::default() };
+            let mut parts =
+                CampaignServiceClient::new(node.channels[0].clone()).get_report(request).await?.into_inner();
+            let mut rows = 0;
+            while let Some(part) = parts.message().await? {
+                rows += part.rows.len();
+            }
+            ensure!(rows > 0, "the report has no rows");
+            Ok(())
+        };
+        let what = format!("a small owner's report beside 200,000 campaigns, beside 2,000: {}", program.display());
+        rows.push(compare(args, what, &nodes, report).await?);
+    }
+    Ok(rows)
+}
+
+/// Prints the latency of the recommended flow at a fixed rate, with a hundred times as many active campaigns. Only one
+/// node runs at a time, because the steps of the other one's campaigns would take a processor.
+pub(crate) async fn active(args: &Args) -> anyhow::Result<Vec<Row>> {
+    for program in &args.programs {
+        let mut medians = Vec::new();
+        for campaigns in SIZES {
+            let node = Node::start(program, Vec::new()).await?;
+            let options = Options {
+                client: ClientConfig::new(node.cluster.addresses()),
+                connections: 4,
+                mix: Mix { campaigns, ..mix(Flow::Offers) },
+                rate_per_s: RATE_PER_S,
+                p99_max: None,
+                length: Duration::from_secs(args.seconds.into()),
+                warm_up: Duration::ZERO,
+            };
+            let (load, mix) = (Load::prepare(&options).await?, options.mix.clone());
+            let waking = WAKING.mul_f64((campaigns as f64 / SIZES[1] as f64).sqrt());
+            node.scored.measure_with(move |number| mix.request(number), args.clients, waking).await?;
+            let mut p99s_micros = Vec::new();
+            for round in 1..=args.rounds {
+                let trial = load.measure(RATE_PER_S, &|_| {}).await?;
+                let active = node.cluster.members[0].metric("andante_running_actors").unwrap_or(f64::NAN);
+                let (latency, failed) = (trial.latency, trial.failed + trial.shed);
+                println!(
+                    "round {round}: {active} of {campaigns} campaigns are active: p50 {} us, p99 {} us, {failed} failed",
+                    latency.p50_micros, latency.p99_micros
+                );
+                p99s_micros.push(latency.p99_micros);
+            }
+            p99s_micros.sort_unstable();
+            medians.push(p99s_micros[p99s_micros.len() / 2] as f64);
+        }
+        println!("{}: median p99 {medians:?} us, ratio {:.2}", program.display(), medians[1] / medians[0]);
+    }
+    Ok(Vec::new())
+}
