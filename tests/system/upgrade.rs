@@ -424,6 +424,25 @@ fn a_held_upgrade_from_level_4_can_go_back_until_it_is_finalized() {
 }
 
 #[test]
+fn a_node_that_joins_with_a_hold_takes_the_clusters_level_and_can_go_back() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (released_level, commit) = LEVEL_4;
+    let Some(released) = or_skip("a join during a held upgrade", unpack(commit, dir.path())) else { return };
+    let mut cluster = Cluster::start(Setup::new(&released, 2, 1));
+    let new = cluster.add();
+    (cluster.members[new].binary, cluster.members[new].args) =
+        (env!("CARGO_BIN_EXE_andante").into(), vec!["--hold-upgrade".into()]);
+    cluster.restart(new);
+    let status = cluster.until_status("the new node to get its replica", |status| status.survives == 1);
+    assert!(status.nodes.iter().all(|node| node.feature_level == released_level), "{:?}", status.nodes);
+
+    cluster.terminate(new);
+    (cluster.members[new].binary, cluster.members[new].args) = (released, Vec::new());
+    cluster.restart(new);
+    assert_eq!(cluster.until_healthy().feature_level, released_level);
+}
+
+#[test]
 fn this_program_edits_an_export_of_a_cluster_of_level_3_and_says_what_that_cluster_lacks() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let (_, commit) = LEVEL_3;

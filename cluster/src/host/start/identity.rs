@@ -143,10 +143,10 @@ pub(crate) fn new_identity(
     }
 }
 
-/// The identity of a node that has not joined its cluster yet.
-pub(crate) fn joining_identity(join_nonce: [u8; 16], feature_level: u32) -> NodeIdentity {
+/// The identity of a node that has not joined its cluster yet. The join marks it with its level.
+pub(crate) fn joining_identity(join_nonce: [u8; 16]) -> NodeIdentity {
     let join_nonce = Bytes::copy_from_slice(&join_nonce);
-    NodeIdentity { joined: true, join_nonce, ..new_identity(0, [0; 16], 0, feature_level) }
+    NodeIdentity { joined: true, join_nonce, ..new_identity(0, [0; 16], 0, 0) }
 }
 
 /// A CRC (4 bytes, little-endian), then the message.

@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use tonic::Code;
 
-use super::{identity::DataDir, stores::check_shards};
+use super::{
+    identity::{DataDir, format_of},
+    stores::check_shards,
+};
 use crate::{
     NodeId,
     directory::MAX_SHARDS,
     env::Env,
-    host::{config::HostConfig, error::StartError},
-    peer,
+    host::{config::HostConfig, error::StartError, upgrade::level_at_start},
+    peer::{self, JoinError},
     proto::{JoinRequest, JoinResponse, NodeIdentity},
     security::{JoinToken, MutualTls, NodeCertificate, NodeKey, PeerSecurity, SecurityError},
 };
@@ -34,7 +38,7 @@ pub(super) async fn join(
     let refused = |why: &dyn ToString| StartError::Join(why.to_string());
     let mut request = JoinRequest {
         address: address.to_owned(),
-        feature_level: config.feature_level,
+        feature_level: level_at_start(config.feature_level, config.hold_upgrade, identity.format_version),
         nonce: identity.join_nonce.clone(),
         zone: config.zone.clone(),
         ..Default::default()
@@ -49,8 +53,18 @@ pub(super) async fn join(
         Some((token, key))
     };
     let token = secure.as_ref().map(|(token, _)| token);
-    let answer = peer::join(env, join, token, request, Instant::now() + config.join_timeout).await;
-    let answer = answer.map_err(|e| refused(&e))?;
+    let deadline = Instant::now() + config.join_timeout;
+    // A node that holds an upgrade takes the cluster's level, which is the lowest one that the cluster admits.
+    let answer = loop {
+        match peer::join(env, join, token, request.clone(), deadline).await {
+            Err(JoinError::Refused(status))
+                if status.code() == Code::FailedPrecondition && request.feature_level < config.feature_level =>
+            {
+                request.feature_level += 1;
+            }
+            answer => break answer.map_err(|e| refused(&e))?,
+        }
+    };
     check(&answer, identity).map_err(|e| refused(&e))?;
 
     let certificate = match secure {
@@ -71,6 +85,7 @@ pub(super) async fn join(
         None => None,
         Some(certificate) => Some(save(env, config, certificate).await.map_err(|e| refused(&e))?),
     };
+    identity.format_version = identity.format_version.max(format_of(request.feature_level));
     identity.node_id = answer.node_id;
     identity.cluster_id = answer.cluster_id;
     identity.shard_count = answer.shard_count;

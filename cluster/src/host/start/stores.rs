@@ -15,6 +15,7 @@ use crate::{
     host::{
         config::{DEFAULT_SHARDS, HostConfig},
         error::StartError,
+        upgrade::level_at_start,
     },
     proto::NodeIdentity,
     raft::{
@@ -45,12 +46,14 @@ pub(super) fn boot(config: &HostConfig, random_id: [u8; 16]) -> Result<(DataDir,
     let mut identity = match (data.read_identity(config.feature_level)?, &config.join) {
         (Some(found), _) => found,
         (None, None) => new_identity(FIRST_NODE, random_id, shards.unwrap_or(DEFAULT_SHARDS), config.feature_level),
-        (None, Some(_)) => joining_identity(random_id, config.feature_level),
+        (None, Some(_)) => joining_identity(random_id),
     };
     check_shards(&identity, shards)?;
     if !identity.formed {
-        // The cluster learns this program's level together with the new node.
-        identity.format_version = identity.format_version.max(format_of(config.feature_level));
+        // The cluster learns the node's level together with the new node.
+        let level =
+            level_at_start(config.feature_level, config.hold_upgrade && identity.joined, identity.format_version);
+        identity.format_version = identity.format_version.max(format_of(level));
     }
     if identity.gives_up_data {
         for part in [LOG_DIR, STATE_DIR, SNAPSHOT_DIR] {

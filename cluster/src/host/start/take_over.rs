@@ -121,7 +121,7 @@ async fn rejoin(env: &Env, config: &HostConfig) -> Result<(), StartError> {
 
     let mut nonce = [0; 16];
     env.rng.fill(&mut nonce);
-    let new = joining_identity(nonce, config.feature_level);
+    let new = joining_identity(nonce);
     let mut identity = NodeIdentity { boot_id, gives_up_data: true, ..new };
     // The next start asks again, with the address where it then listens.
     let address = config.advertise.clone().unwrap_or_else(|| config.peer_addr.to_string());
