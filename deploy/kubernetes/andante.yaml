@@ -162,8 +162,12 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
+            - { name: temporary, mountPath: /tmp }
             - { name: secrets, mountPath: /run/andante, readOnly: true }
       volumes:
+        # Commands such as `campaign export` need temporary files.
+        - name: temporary
+          emptyDir: { sizeLimit: 2Gi }
         # The secret must contain a join token, but it may have expired. Only a node with an empty volume needs a valid
         # one. See "Join a node" in deploy/install.md.
         - name: secrets
