@@ -17,3 +17,4 @@ mod toy;
 mod trio;
 #[allow(dead_code, unreachable_pub, reason = "andante-testkit includes this file and uses more of it")]
 mod wires;
+mod zones;

@@ -83,6 +83,7 @@ tests:
       - { alertname: AndanteSnapshotsFail, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteShardsDontArrive, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteShardsUnderReplicated, eval_time: 45m, exp_alerts: [] }
+      - { alertname: AndanteZoneIsCritical, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteNodeCopied, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteOperationFailed, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteOperationOpen, eval_time: 45m, exp_alerts: [] }
@@ -499,6 +500,21 @@ tests:
             exp_annotations:
               summary: "2 shard(s) have been moving to other nodes for 30 minutes"
               runbook: deploy/alerts.md#andanteshardsdontarrive
+
+  - name: a majority that stays in one zone
+    interval: 1m
+    input_series:
+      - { series: 'andante_critical_zones{job="andante",instance="node-1:7401"}', values: '0 1x40' }
+      - { series: 'andante_critical_zones{job="andante",instance="node-2:7401"}', values: '0x40' }
+    alert_rule_test:
+      - { alertname: AndanteZoneIsCritical, eval_time: 25m, exp_alerts: [] }
+      - alertname: AndanteZoneIsCritical
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: { job: andante, severity: warning }
+            exp_annotations:
+              summary: "For 30 minutes, the cluster has had 1 zone(s) whose loss it would not survive"
+              runbook: deploy/alerts.md#andantezoneiscritical
 
   - name: a dead node whose replicas nobody takes, and whose replacement failed
     interval: 1m

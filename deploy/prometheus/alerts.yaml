@@ -91,6 +91,15 @@ groups:
           summary: "{{ $value }} shard(s) have had too few working replicas for 15 minutes"
           runbook: deploy/alerts.md#andanteshardsunderreplicated
 
+      - alert: AndanteZoneIsCritical
+        # Only the directory's leader counts these zones. The other nodes report 0.
+        expr: max by (job) (andante_critical_zones) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "For 30 minutes, the cluster has had {{ $value }} zone(s) whose loss it would not survive"
+          runbook: deploy/alerts.md#andantezoneiscritical
+
       - alert: AndanteNodeCopied
         # The metric stays above 0 for some minutes after the copy's last attempt to connect.
         expr: max by (job) (andante_refused_copies) > 0

@@ -6,6 +6,7 @@
 //! - [`differences`]: replicas whose books differ.
 //! - `listener_cost`: what promotion costs the listeners of each surface.
 //! - `network`: links between nodes that do not work.
+//! - `zones`: what the loss of each zone would stop.
 //! - [`why_not_stop`]: whether a node can be restarted.
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
 
@@ -16,6 +17,7 @@ pub(crate) mod network;
 mod progress;
 mod restart;
 mod troubles;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,6 +137,8 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let (troubles, mut notes) = (shown.troubles(), shown.notes());
     let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
     notes.extend(listener_cost::advice(&listener_costs));
+    let zones = zones::of(directory, &shards, &root);
+    notes.extend(zones::notes(&zones));
     GetClusterStatusResponse {
         health: health.into(),
         verdict,
@@ -149,6 +153,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         backups: Vec::new(),
         collected_ms: seen.now_ms,
         listener_costs,
+        zones,
     }
 }
 
@@ -159,6 +164,13 @@ pub fn under_replicated(directory: &Directory, replication_factor: u32, reports:
     let groups = shards.chain([(GroupId::DIRECTORY, Vec::new())]);
     let status = |(group, target)| group_status(group, target, replication_factor, reports, stuck);
     groups.map(status).filter(|status| status.under_replicated).count()
+}
+
+/// Number of zones whose loss would stop a shard or the directory, as reported by their leaders.
+pub(crate) fn critical_zones(directory: &Directory, reports: &Reports, stuck: &Stuck) -> usize {
+    let status = |group| group_status(group, Vec::new(), 0, reports, stuck);
+    let shards: Vec<ShardStatus> = directory.replicas.keys().map(|shard| status(shard.group())).collect();
+    zones::critical(&zones::of(directory, &shards, &status(GroupId::DIRECTORY)))
 }
 
 fn cordon(cordon: andante_cluster::directory::Cordon) -> v1::Cordon {

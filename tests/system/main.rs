@@ -21,3 +21,4 @@ mod terminal;
 mod traces;
 mod upgrade;
 mod verdict;
+mod zones;

@@ -124,6 +124,8 @@ struct LeaderState {
     heals: BTreeMap<NodeId, Instant>,
     /// When a command of an operation was last refused.
     refused: BTreeMap<u64, Instant>,
+    /// Since when shards could have been spread over more zones.
+    crowded_since: Option<Instant>,
 }
 
 /// The operation that a command is about.
@@ -179,11 +181,17 @@ impl Shared {
         if is_there { None } else { self.leaders.away(node) }
     }
 
-    /// The nodes that have been away for so long that nothing waits for them, and those that are away and, as an
-    /// operator has said, will not return.
+    /// The nodes that have been away for so long that nothing waits for them, and those that are away and will not
+    /// return, because an operator has said so or a newer node answers at their address.
     pub(super) fn gone(&self, directory: &Directory) -> BTreeSet<NodeId> {
         let (awaited, leaving) = (self.heal_after().unwrap_or(GONE_AFTER), directory.leaving());
-        let is_gone = |node: &NodeId| self.away(*node).is_some_and(|away| away >= awaited || leaving.contains(node));
+        let has_successor = |node: &NodeId| {
+            let mut newer = directory.nodes.range(node + 1..);
+            newer.any(|(new, info)| info.address == directory.nodes[node].address && self.away(*new).is_none())
+        };
+        let is_gone = |node: &NodeId| {
+            self.away(*node).is_some_and(|away| away >= awaited || leaving.contains(node) || has_successor(node))
+        };
         directory.nodes.keys().copied().filter(is_gone).collect()
     }
 
@@ -231,6 +239,7 @@ fn next(shared: &Shared, directory: &Directory, state: &mut LeaderState) -> Opti
     seen.under_way = state.under_way(directory, &seen);
     state.refused.retain(|_, at| at.elapsed() < SKIP_REFUSED_FOR);
     seen.refused = state.refused.keys().copied().collect();
+    seen.is_spread_due = state.is_spread_due(shared.heal_after(), &seen.observed(directory));
     if let Some(command) = execute::next(directory, &seen) {
         match &command {
             Command::AdvanceStep(step) if step.state() == StepState::Moving => {
@@ -313,6 +322,12 @@ impl LeaderState {
             .collect()
     }
 
+    /// Whether shards could have been spread for half of the healing delay. A zone that comes and goes moves nothing.
+    fn is_spread_due(&mut self, heal_after: Option<Duration>, observed: &PlanInput) -> bool {
+        self.crowded_since = automatic::can_spread(observed).then(|| self.crowded_since.unwrap_or_else(Instant::now));
+        self.crowded_since.zip(heal_after).is_some_and(|(since, after)| since.elapsed() >= after / 2)
+    }
+
     /// Begins to heal the next node that has been away for longer than `after`, if the others can take its replicas.
     fn heal(&mut self, after: Duration, directory: &Directory, seen: &Observation) -> Option<Command> {
         self.heals.retain(|node, _| seen.away.contains_key(node));
@@ -349,6 +364,24 @@ impl LeaderState {
 mod tests {
     use super::*;
     use crate::directory::{NodeInfo, OperationKind, Replicas};
+
+    #[tokio::test(start_paused = true)]
+    async fn shards_are_spread_when_a_zone_has_been_back_for_a_while_unless_healing_is_off() {
+        let node = |zone: &str| NodeInfo { zone: zone.into(), ..NodeInfo::default() };
+        let here = Replicas { nodes: vec![1, 2, 3], target: vec![1, 2, 3], ..Default::default() };
+        let nodes = (1..).zip(["a", "a", "b", "c"].map(node)).collect();
+        let directory = Directory { nodes, replicas: [(ShardId(0), here)].into(), ..Default::default() };
+        let (mut state, after) = (LeaderState::default(), Duration::from_secs(300));
+        let mut is_due = async |waited_s: u64, away: &[NodeId], heal_after| {
+            tokio::time::advance(Duration::from_secs(waited_s)).await;
+            let observed = PlanInput::of(&directory, 0, &away.iter().copied().collect(), &BTreeSet::new());
+            state.is_spread_due(heal_after, &observed)
+        };
+        assert!(!is_due(0, &[], Some(after)).await && !is_due(149, &[], Some(after)).await);
+        assert!(!is_due(1, &[4], Some(after)).await, "the zone is away again");
+        assert!(!is_due(1, &[], Some(after)).await && is_due(150, &[], Some(after)).await);
+        assert!(!is_due(1, &[], None).await);
+    }
 
     #[test]
     fn a_node_is_done_without_when_it_has_been_away_for_long_and_not_before() {

@@ -189,7 +189,7 @@ impl Host {
             Begin::Cordon | Begin::Goal(Goal::Lead { .. }) => Default::default(),
             // The operator has chosen the nodes: only the sizes are needed, for display.
             Begin::Plan(_) | Begin::Goal(Goal::Move { .. }) => survey(&self.shared, soon(SIZES_TIMEOUT)).await,
-            Begin::Goal(Goal::Empty(_) | Goal::Remove(_) | Goal::Replicate | Goal::Replicas(_)) => {
+            Begin::Goal(Goal::Empty(_) | Goal::Remove(_) | Goal::Replicate | Goal::Spread | Goal::Replicas(_)) => {
                 survey(&self.shared, soon(SURVEY_TIMEOUT)).await
             }
             Begin::Goal(Goal::Balance) => survey_measured(&self.shared, SURVEY_TIMEOUT, deadline).await,

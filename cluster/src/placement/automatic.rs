@@ -103,11 +103,20 @@ pub(super) fn free_steps(
     Ok((!is_later).then(|| steps.into_iter().map(OperationStep::from).collect()))
 }
 
-/// The goal of an automatic rebalance. Once a join is dealt with, operators decide where replicas are, and only missing ones
-/// are added.
-fn goal(directory: &Directory) -> Goal {
+/// The goal of an automatic rebalance. Once a join is dealt with, operators decide where replicas are, as long as the shards
+/// have all of them and no zone has too many.
+fn goal(directory: &Directory, seen: &Observation) -> Goal {
     let balanced = directory.cluster.as_ref().map_or(0, |cluster| cluster.balanced_node_id);
-    if directory.nodes.keys().next_back() > Some(&balanced) { Goal::Balance } else { Goal::Replicate }
+    match directory.nodes.keys().next_back() > Some(&balanced) {
+        true => Goal::Balance,
+        false if seen.is_spread_due => Goal::Spread,
+        false => Goal::Replicate,
+    }
+}
+
+/// Whether replicas of a shard share a zone although a node in another zone would take one, as after a zone's outage.
+pub fn can_spread(observed: &PlanInput) -> bool {
+    plan(observed, Goal::Spread) != plan(observed, Goal::Replicate)
 }
 
 /// The steps to a goal that can be taken now, one for each shard. Preferred leaders change without a move only when all moves
@@ -137,7 +146,7 @@ pub fn rebalance(directory: &Directory, seen: &Observation) -> Option<Command> {
     if latest.is_some_and(|latest| latest.is_open()) {
         return None;
     }
-    let goal = goal(directory);
+    let goal = goal(directory, seen);
     let mut steps = next_steps(&seen.observed(directory), goal);
     if steps.is_empty() {
         // A node that may be back soon still gets its share, and so does one whose shards can't move now.
@@ -170,6 +179,7 @@ pub fn rebalance(directory: &Directory, seen: &Observation) -> Option<Command> {
     let operation = Operation {
         reason: match goal {
             Goal::Balance => format!("node {newest} has joined"),
+            Goal::Spread if !lacks_replicas => "replicas of a shard share a zone".to_owned(),
             _ => format!("shards do not have {} replicas", directory.replication()),
         },
         steps: steps.into_iter().map(OperationStep::from).collect(),
@@ -195,7 +205,7 @@ pub(super) fn further_steps(directory: &Directory, operation: &Operation, seen: 
         _ => false,
     };
     let given_up: BTreeSet<u32> = operation.steps.iter().filter(is_given_up).map(|step| step.shard).collect();
-    let mut steps = next_steps(&seen.observed(directory), goal(directory));
+    let mut steps = next_steps(&seen.observed(directory), goal(directory, seen));
     steps.retain(|step| directory.operation_on(step.shard).is_none() && !given_up.contains(&step.shard.0));
     steps.truncate(free);
     if steps.is_empty() {

@@ -98,7 +98,7 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
     let mut wanted = replicas.iter().map(|(shard, here)| (shard, &here.target));
     let reached = match goal {
         // The planner's property tests check the balance itself: a second plan must change nothing.
-        Goal::Balance | Goal::Replicate => {
+        Goal::Balance | Goal::Replicate | Goal::Spread => {
             let is_crowded = |(shard, nodes): &(&ShardId, &Vec<NodeId>)| {
                 let before = observed.replicas[shard].target.iter().copied();
                 let before: Vec<NodeId> = before.filter(|node| !is_lost_standby(observed, **shard, *node)).collect();

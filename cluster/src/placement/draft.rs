@@ -155,19 +155,20 @@ impl<'a> Draft<'a> {
         self.balance_leaders();
     }
 
-    /// Moves replicas apart that share a zone, while a node in another zone accepts them.
-    fn keep_zones_apart(&mut self) {
+    /// Moves replicas out of a zone that they share, while a node in a zone with fewer of them accepts them.
+    pub(super) fn keep_zones_apart(&mut self) {
         let nodes = self.nodes;
         for (_, target) in self.targets.iter_mut().filter(|(shard, _)| !self.stuck.contains(shard)) {
             loop {
-                let crowded = target.iter().copied().filter(|node| neighbours(nodes, target, *node) > 0);
-                let Some(from) = crowded.max_by_key(|node| (Some(node) != target.first(), self.counts[node])) else {
-                    break;
-                };
+                let crowding =
+                    |node: &NodeId| (neighbours(nodes, target, *node), Some(node) != target.first(), self.counts[node]);
+                let Some(from) = target.iter().copied().max_by_key(crowding) else { break };
                 let others: Vec<NodeId> = target.iter().filter(|node| **node != from).copied().collect();
                 let free = self.counts.iter().filter(|(node, _)| !target.contains(node) && nodes[*node].takes);
-                let apart = free.filter(|(node, _)| neighbours(nodes, &others, **node) == 0);
-                let Some(to) = apart.min_by_key(|(_, load)| **load).map(|(node, _)| *node) else { break };
+                let best = free.map(|(node, load)| (neighbours(nodes, &others, *node), *load, *node)).min();
+                let Some((.., to)) = best.filter(|(crowd, ..)| *crowd < neighbours(nodes, &others, from)) else {
+                    break;
+                };
                 target.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
                 *self.counts.entry(from).or_default() -= 1;
                 *self.counts.entry(to).or_default() += 1;

@@ -7,7 +7,7 @@
 //! The members of a shard are those that the directory names. The directory itself has a copy on every node; its leader
 //! chooses the voters among those that answer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     leaders::SUCCESSOR_LAG,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     NodeId,
-    directory::{Directory, Replicas},
+    directory::{Directory, REPLICATION, Replicas},
     mutant,
 };
 
@@ -55,13 +55,39 @@ pub struct Electorate {
     pub gone: BTreeSet<NodeId>,
     /// The voters that an operation asks for.
     pub requested: Option<BTreeSet<NodeId>>,
+    /// The zone of each node that has one.
+    pub zones: BTreeMap<NodeId, String>,
+    /// The number of replicas of each shard.
+    pub replication: usize,
 }
 
 impl Electorate {
     /// The nodes of the directory, of which some are gone.
     pub fn new(directory: &Directory, gone: BTreeSet<NodeId>) -> Self {
         let nodes = directory.nodes.keys().copied().collect();
-        Self { nodes, leaving: directory.leaving(), requested: requested_voters(directory, &gone), gone }
+        let zoned = directory.nodes.iter().filter(|(_, info)| !info.zone.is_empty());
+        let zones = zoned.map(|(node, info)| (*node, info.zone.clone())).collect();
+        let (requested, replication) = (requested_voters(directory, &gone), directory.replication());
+        Self { nodes, leaving: directory.leaving(), gone, requested, zones, replication }
+    }
+
+    /// Reorders sorted candidates, so that each next one comes from a zone that has the fewest so far.
+    fn spread(&self, able: &mut [Candidate]) {
+        let mut of_zone: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut turn = |node: &NodeId| {
+            self.zones.get(node).map_or(1, |zone| *of_zone.entry(zone).and_modify(|count| *count += 1).or_insert(1))
+        };
+        let turns: BTreeMap<NodeId, usize> = able.iter().map(|(.., node)| (*node, turn(node))).collect();
+        able.sort_by_key(|(fitness, _, node)| (*fitness == Fitness::Gone, turns[node]));
+    }
+
+    /// Whether these voters keep a majority without any one zone.
+    fn survives_zones(&self, voters: &[Candidate]) -> bool {
+        self.zones.values().all(|lost| {
+            let is_left =
+                |(fitness, _, node): &&Candidate| *fitness != Fitness::Gone && self.zones.get(node) != Some(lost);
+            survives(voters.iter().filter(is_left).count(), voters.len()) >= 0
+        })
     }
 }
 
@@ -75,6 +101,9 @@ enum Fitness {
     /// It votes, but is gone: it gives its vote to one that is ready.
     Gone,
 }
+
+/// A node's fitness, whether it is silent, and the node.
+type Candidate = (Fitness, bool, NodeId);
 
 /// How many of these voters may fail, when some of them are there, while a majority remains. Negative: there is none.
 fn survives(there: usize, voters: usize) -> isize {
@@ -107,8 +136,11 @@ impl Members {
     /// The membership of the directory: every node. An odd number of them votes, at most five. A voter stays one until
     /// its node is being removed, or is gone and another one is ready. Of two nodes the older one votes, as for shards:
     /// the cluster goes on without the other one.
+    ///
+    /// Voters also change if the loss of a zone would stop the directory. Three voters replace five if only they survive
+    /// it, unless the shards have five replicas.
     pub fn of_directory(group: &Group, electorate: &Electorate) -> Self {
-        let Electorate { nodes, leaving, gone, requested } = electorate;
+        let Electorate { nodes, leaving, gone, requested, replication, .. } = electorate;
         let now = group.voter_sets.last().cloned().unwrap_or_default();
         let fitness = |node: NodeId| match (now.contains(&node), gone.contains(&node)) {
             (true, false) => Some(Fitness::Votes),
@@ -116,7 +148,7 @@ impl Members {
             (false, _) => can_vote(group, node).then_some(Fitness::Ready),
         };
         let staying = || nodes.difference(leaving).copied();
-        let mut able: Vec<(Fitness, bool, NodeId)> =
+        let mut able: Vec<Candidate> =
             staying().filter_map(|node| Some((fitness(node)?, !answers(group, node), node))).collect();
         able.sort_unstable();
         let there = able.iter().filter(|(fitness, ..)| *fitness != Fitness::Gone).count();
@@ -125,8 +157,14 @@ impl Members {
         let count = count.max_by_key(|count| survives(there.min(*count), *count)).unwrap_or(0);
         if count == 1 {
             able.sort_unstable_by_key(|(fitness, silent, node)| (*fitness == Fitness::Gone, *silent, *node));
+        } else if !electorate.survives_zones(&able[..count]) {
+            electorate.spread(&mut able);
         }
-        let chosen: BTreeSet<NodeId> = able.iter().take(count).map(|(.., node)| *node).collect();
+        let is_safe = |count: usize| electorate.survives_zones(&able[..count]);
+        let are_fewer_safer =
+            count > REPLICATION && *replication <= REPLICATION && !is_safe(count) && is_safe(REPLICATION);
+        let chosen = able.iter().take(if are_fewer_safer { REPLICATION } else { count });
+        let chosen: BTreeSet<NodeId> = chosen.map(|(.., node)| *node).collect();
 
         // A node that is still on its way may be worth waiting for.
         let expected = staying().filter(|node| !gone.contains(node)).count().min(DIRECTORY_VOTERS);

@@ -108,6 +108,8 @@ pub struct Observation {
     pub full: BTreeSet<NodeId>,
     /// The nodes that should lead nothing, see [`Place::yields`].
     pub yielding: BTreeSet<NodeId>,
+    /// Whether shards have [shared zones](super::automatic::can_spread) for so long that the cluster spreads them.
+    pub is_spread_due: bool,
     /// The directory's leader, if it is known.
     pub directory_leader: Option<NodeId>,
     /// The directory's voters; two sets while they change.

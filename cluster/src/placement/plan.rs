@@ -17,6 +17,8 @@ pub enum Goal {
     Balance,
     /// Every shard has its number of replicas, if there are nodes for them; nothing else moves.
     Replicate,
+    /// The same, and the replicas of a shard are in different zones as far as possible.
+    Spread,
     /// Every shard has this number of replicas, which becomes the cluster's replication factor.
     Replicas(usize),
     /// A node holds and leads nothing.
@@ -80,6 +82,7 @@ pub fn plan(observed: &PlanInput, goal: Goal) -> Result<Vec<Step>, String> {
     match goal {
         Goal::Balance => Ok(balance(observed)),
         Goal::Replicate => Ok(replicate(observed)),
+        Goal::Spread => Ok(spread(observed)),
         Goal::Replicas(factor) => change_replication(observed, factor),
         Goal::Empty(node) => empty(observed, node, false),
         Goal::Remove(node) => empty(observed, node, true),
@@ -113,6 +116,16 @@ fn replicate(observed: &PlanInput) -> Vec<Step> {
     let mut draft = Draft::new(observed);
     draft.fill();
     steps(observed, draft, |_, _| lacks_replicas(observed))
+}
+
+fn spread(observed: &PlanInput) -> Vec<Step> {
+    let mut draft = Draft::new(observed);
+    draft.fill();
+    draft.keep_zones_apart();
+    steps(observed, draft, |shard, to| match to.len() > observed.replicas[&shard].target.len() {
+        true => lacks_replicas(observed),
+        false => "spreads replicas over zones".to_owned(),
+    })
 }
 
 fn balance(observed: &PlanInput) -> Vec<Step> {

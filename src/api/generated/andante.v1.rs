@@ -4957,6 +4957,26 @@ pub struct GetClusterStatusResponse {
     /// The listener cost of each surface that has had requests with `slate_length` or `cutoff` in the last minutes.
     #[prost(message, repeated, tag = "13")]
     pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
+    /// What the loss of each zone would stop, in the order of the zones' names. Empty if the nodes have no zones.
+    #[prost(message, repeated, tag = "14")]
+    pub zones: ::prost::alloc::vec::Vec<ZoneStatus>,
+}
+/// What the loss of all nodes in one zone would stop now.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ZoneStatus {
+    /// The zone's name.
+    #[prost(string, tag = "1")]
+    pub zone: ::prost::alloc::string::String,
+    /// Whether every shard and the directory would keep a majority of up-to-date voters.
+    #[prost(bool, tag = "2")]
+    pub survives_loss: bool,
+    /// The shards that would not.
+    #[prost(uint32, repeated, tag = "3")]
+    pub stopped_shards: ::prost::alloc::vec::Vec<u32>,
+    /// Whether the directory would not.
+    #[prost(bool, tag = "4")]
+    pub stops_directory: bool,
 }
 /// What promotion has recently cost the listeners of one surface.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

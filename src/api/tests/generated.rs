@@ -196,6 +196,7 @@ const PRINTED: &[&str] = &[
     "RecentCalls",
     "Remark",
     "SurfaceCost",
+    "ZoneStatus",
     "ReplicaStatus",
     "ShardStatus",
 ];

@@ -230,6 +230,9 @@ metrics! {
         "Nodes that are cordoned and so receive no new replicas";
     pub leading_shards: Gauge = "leading", "shards",
         "Shards that this node leads with the support of a majority of their replicas";
+    pub critical_zones: Gauge = "critical", "zones",
+        "Zones whose loss would stop a shard or the directory, if the cluster has several zones. Only the directory's \
+         leader counts them, and other nodes report 0";
     pub under_replicated_shards: Gauge = "under_replicated", "shards",
         "Shards with fewer working replicas than required. Only the directory's leader counts them, and other nodes \
          report 0";

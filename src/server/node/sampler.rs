@@ -147,17 +147,19 @@ async fn count_under_replicated(host: &Host, metrics: &Metrics) {
     let mut before = Reports::new();
     loop {
         sleep(REPLICAS_EVERY).await;
-        let mut shards = 0;
+        let (mut shards, mut zones) = (0, 0);
         if matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. }) {
             let reports = host.reports_without_probes(Instant::now() + REPORT_TIMEOUT).await;
             let directory = host.directory().borrow().clone();
             let stuck = status::stuck(&before, &reports);
             shards = status::under_replicated(&directory, replication_factor(&directory), &reports, &stuck);
+            zones = status::critical_zones(&directory, &reports, &stuck);
             before = reports;
         } else {
             before.clear();
         }
         metrics.under_replicated_shards.set(shards as i64);
+        metrics.critical_zones.set(zones as i64);
     }
 }
 

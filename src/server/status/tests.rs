@@ -406,3 +406,23 @@ fn two_nodes_and_cordons_are_noted() {
         "node 3 (n3:1) receives no new replicas because it was cordoned by somebody (authentication is off): new disks";
     assert_eq!((cordon.text.as_str(), cordon.command.as_str()), (text, "andante cluster uncordon 3"));
 }
+
+#[test]
+fn the_status_says_what_the_loss_of_each_zone_would_stop() {
+    let in_zones = |mut view: View, zones: [&str; 3]| {
+        view.directory.nodes.values_mut().zip(zones).for_each(|(node, zone)| node.zone = zone.into());
+        let notes: Vec<String> = view.judged().notes.into_iter().map(|note| note.text).collect();
+        (notes.join("; "), critical_zones(&view.directory, &view.reports, &view.stuck))
+    };
+    assert_eq!(in_zones(View::of(3), ["", "", ""]), (String::new(), 0));
+    assert_eq!(in_zones(View::of(3), ["a", "b", "c"]), ("the cluster survives the loss of zone a or b or c".into(), 0));
+    assert_eq!(in_zones(View::of(3), ["a", "a", "a"]).1, 0);
+    let two = "the cluster survives the loss of zone b; the loss of zone a would stop 2 shards and the directory. Only a \
+               cluster in three zones survives the loss of any one";
+    assert_eq!(in_zones(View::of(3), ["a", "a", "b"]), (two.into(), 1));
+    let (notes, critical) = in_zones(View::with(3, &[(2, 0, 10), (3, 0, 60_000)]), ["a", "b", "c"]);
+    assert!(
+        critical == 2 && notes.starts_with("the cluster survives the loss of zone c; the loss of zone a"),
+        "{notes}"
+    );
+}
