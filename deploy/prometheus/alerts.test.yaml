@@ -387,6 +387,23 @@ tests:
               summary: "Node node-1:7401 is overloaded. Tasks wait for a CPU for 95ms"
               runbook: deploy/alerts.md#andanteoverloaded
 
+  - name: a busy node refuses reports, and one label exceeds its share of the watches
+    interval: 1m
+    input_series:
+      - { series: 'andante_work_shed_calls_total{job="andante",instance="node-1:7401",class="bulk",pool="reports",reason="overload"}', values: '0+5x30' }
+      - { series: 'andante_work_shed_calls_total{job="andante",instance="node-1:7401",class="bulk",pool="watches",reason="share"}', values: '0+50x30' }
+      - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="GetReport",code="RESOURCE_EXHAUSTED"}', values: '0+5x30' }
+      - { series: 'andante_rpc_requests_total{job="andante",instance="node-1:7401",method="WatchPacing",code="RESOURCE_EXHAUSTED"}', values: '0+50x30' }
+    alert_rule_test:
+      - { alertname: AndanteRequestsFail, eval_time: 20m, exp_alerts: [] }
+      - alertname: AndanteWorkRefused
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: "node-1:7401", job: andante, class: bulk, pool: reports, reason: overload, severity: warning }
+            exp_annotations:
+              summary: "Node node-1:7401 keeps refusing reports (overload)"
+              runbook: deploy/alerts.md#andanteworkrefused
+
   - name: a service that opens a connection for each request
     interval: 1m
     input_series:

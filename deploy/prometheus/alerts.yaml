@@ -184,10 +184,13 @@ groups:
           runbook: deploy/alerts.md#andanteoutcomesrefused
 
       - alert: AndanteRequestsFail
-        # Mistakes of the caller have other status codes and do not count.
+        # Mistakes of the caller have other status codes and do not count. AndanteWorkRefused covers refused bulk work.
         expr: |
           sum by (job, method) (
             rate(andante_rpc_requests_total{code=~"UNAVAILABLE|RESOURCE_EXHAUSTED|DEADLINE_EXCEEDED|UNKNOWN|INTERNAL|DATA_LOSS"}[5m])
+            unless andante_rpc_requests_total{
+              code="RESOURCE_EXHAUSTED",method=~"GetReport|GetLift|GetOwner|List(Campaigns|BlockedTracks|Owners)|ImportCampaigns|CheckImport|WatchPacing"
+            }
           ) / sum by (job, method) (rate(andante_rpc_requests_total[5m])) > 0.01
         for: 5m
         labels: { severity: critical }
@@ -237,13 +240,21 @@ groups:
           runbook: deploy/alerts.md#andanteclaimsunavailable
 
       - alert: AndanteOverloaded
-        # A node refuses requests once tasks wait for half of the score deadline. By default that is 125 ms.
+        # A node refuses scores once tasks wait for half of the score deadline. By default that is 125 ms.
         expr: histogram_quantile(0.9, sum by (job, instance, le) (rate(andante_queue_seconds_bucket[5m]))) > 0.05
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.instance }} is overloaded. Tasks wait for a CPU for {{ $value | humanizeDuration }}"
           runbook: deploy/alerts.md#andanteoverloaded
+
+      - alert: AndanteWorkRefused
+        expr: rate(andante_work_shed_calls_total{class="bulk",reason=~"overload|full"}[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.instance }} keeps refusing {{ $labels.pool }} ({{ $labels.reason }})"
+          runbook: deploy/alerts.md#andanteworkrefused
 
       - alert: AndanteConnectionsRunOut
         # The threshold is 80 % of the default `max_connections`, which is 1,024.

@@ -28,7 +28,7 @@ mod visit;
 use std::sync::Arc;
 
 use andante_cluster::env::{CallerEnv, Env};
-use andante_server::handlers::Pages;
+use andante_server::{handlers::Pages, work::Workload};
 use anyhow::Context as _;
 use axum::{
     Router,
@@ -36,13 +36,9 @@ use axum::{
     middleware::from_fn_with_state,
     routing::get,
 };
-use tokio::sync::Semaphore;
 
 use self::problem::Problem;
 use crate::shared::threads::Threads;
-
-/// Pages that a node renders at once. Further requests wait, so that visitors cannot crowd out the rankers.
-const PAGES_AT_ONCE: usize = 8;
 
 /// The client needs an address, although every address leads to this node.
 const OWN_URL: &str = "http://localhost:1";
@@ -80,8 +76,8 @@ struct Console {
     /// The environment of the visitors' clients. Its network connects every address to this node's API.
     env: CallerEnv,
     threads: Threads,
-    /// One permit for each of the [`PAGES_AT_ONCE`].
-    places: Arc<Semaphore>,
+    /// Each page takes a place there, so that visitors cannot crowd out the rankers or each other.
+    workload: Arc<Workload>,
 }
 
 /// The routes of some pages.
@@ -90,9 +86,9 @@ type Routes = Router<Arc<Console>>;
 pub(crate) fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> {
     let threads = Threads::for_console().context("cannot start the threads for the console")?;
     let (clock, rng) = (Arc::clone(&env.clock), Arc::clone(&env.rng));
-    Ok(Box::new(move |network| {
+    Ok(Box::new(move |network, workload| {
         let env = CallerEnv { clock, network, rng };
-        let console = Arc::new(Console { protection, env, threads, places: Arc::new(Semaphore::new(PAGES_AT_ONCE)) });
+        let console = Arc::new(Console { protection, env, threads, workload });
         let assets = ASSETS.into_iter().fold(Routes::new(), |routes, (path, kind, content)| {
             routes.route(path, get(async move || ([(CONTENT_TYPE, kind)], content)))
         });

@@ -1,5 +1,5 @@
-//! The RPCs of `andante.v1` in one table: which role a caller needs, and whether a call changes something.
-//! Authorization, metrics, deadlines and health checks derive from it.
+//! The RPCs of `andante.v1` in one table: which role a caller needs, whether a call changes something, and in which
+//! pool it takes a place. Authorization, admission, metrics, deadlines and health checks derive from it.
 
 use crate::access::Role;
 
@@ -8,8 +8,79 @@ const WRITES: bool = true;
 /// Any valid access token will do.
 const ANY: Option<Role> = None;
 
+/// The classes of work, in the order of their priority. [`work`](crate::work) says what that means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Class {
+    /// A listener waits for these calls.
+    Scores,
+    /// Outcomes, the feed, and calls that read or change one thing.
+    Changes,
+    /// Work that grows with the number of campaigns.
+    Bulk,
+}
+
+impl Class {
+    /// Its name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Scores => "scores",
+            Self::Changes => "changes",
+            Self::Bulk => "bulk",
+        }
+    }
+}
+
+macro_rules! pools {
+    ($($pool:ident: $class:ident, $name:literal, $holders:literal;)+) => {
+        /// A kind of work, of which a node does only so much at once.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Pool {
+            $(#[doc = concat!("The places of ", $holders, ".")] $pool,)+
+        }
+
+        impl Pool {
+            /// All pools, in the order of their numbers.
+            pub const ALL: &[Self] = &[$(Self::$pool,)+];
+
+            /// The class of its work.
+            pub fn class(self) -> Class {
+                [$(Class::$class,)+][self as usize]
+            }
+
+            /// Its name in metrics.
+            pub fn name(self) -> &'static str {
+                [$($name,)+][self as usize]
+            }
+
+            /// What takes its places, as error messages say it.
+            pub fn holders(self) -> &'static str {
+                [$($holders,)+][self as usize]
+            }
+        }
+    };
+}
+
+pools! {
+    Scores: Scores, "scores", "score requests";
+    Claims: Scores, "claims", "claims";
+    Outcomes: Changes, "outcomes", "outcome events";
+    Calls: Changes, "calls", "calls";
+    Feed: Changes, "feed", "streams of the feed";
+    PeerReads: Changes, "peer_reads", "reads for other nodes";
+    Reports: Bulk, "reports", "reports";
+    Queries: Bulk, "queries", "lists and small reports";
+    Imports: Bulk, "imports", "imports";
+    Watches: Bulk, "watches", "pacing watches";
+    Logins: Bulk, "logins", "checks of visitors' tokens";
+    Pages: Bulk, "pages", "pages";
+    Uploads: Bulk, "uploads", "uploads";
+    Backups: Bulk, "backups", "calls of backups and restores";
+    ShardCopies: Bulk, "shard_copies", "copies of shards for backups";
+    PeerScans: Bulk, "peer_scans", "lists and reports for other nodes";
+}
+
 macro_rules! rpcs {
-    ($($service:ident { $($method:ident: $role:expr, $writes:expr;)+ })+) => {
+    ($($service:ident { $($method:ident: $role:expr, $writes:expr, $pool:ident;)+ })+) => {
         /// An RPC of `andante.v1`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[allow(missing_docs)] // named as in the .proto files
@@ -46,6 +117,14 @@ macro_rules! rpcs {
             pub fn role(self) -> Option<Role> {
                 match self {
                     $($(Self::$method => $role,)+)+
+                }
+            }
+
+            /// The pool in which a call usually takes its place. A report about one campaign is only a query, and so is
+            /// a call for an owner's usage.
+            pub fn pool(self) -> Pool {
+                match self {
+                    $($(Self::$method => Pool::$pool,)+)+
                 }
             }
 
@@ -92,83 +171,83 @@ impl Method {
 
 rpcs! {
     ScoreService {
-        Score: Some(Role::Score), READS;
-        Claim: Some(Role::Score), READS;
+        Score: Some(Role::Score), READS, Scores;
+        Claim: Some(Role::Score), READS, Claims;
     }
     OutcomeService {
-        Report: Some(Role::Outcome), WRITES;
-        Reverse: Some(Role::Reversal), WRITES;
+        Report: Some(Role::Outcome), WRITES, Outcomes;
+        Reverse: Some(Role::Reversal), WRITES, Outcomes;
     }
     CampaignService {
-        CreateCampaign: Some(Role::Campaign), WRITES;
-        GetCampaign: Some(Role::Reader), READS;
-        ListCampaigns: Some(Role::Reader), READS;
-        UpdateCampaign: Some(Role::Campaign), WRITES;
-        PauseCampaign: Some(Role::Campaign), WRITES;
-        ResumeCampaign: Some(Role::Campaign), WRITES;
-        EndCampaign: Some(Role::Campaign), WRITES;
-        DeleteCampaign: Some(Role::Campaign), WRITES;
-        ImportCampaigns: Some(Role::Campaign), WRITES;
-        CheckImport: Some(Role::Campaign), READS;
-        ExplainCampaign: Some(Role::Reader), READS;
-        WatchPacing: Some(Role::Reader), READS;
-        ListCampaignChanges: Some(Role::Reader), READS;
-        GetReport: Some(Role::Reader), READS;
-        BookAdjustment: Some(Role::Operator), WRITES;
-        GetLift: Some(Role::Reader), READS;
-        BlockTrack: Some(Role::Campaign), WRITES;
-        UnblockTrack: Some(Role::Campaign), WRITES;
-        ListBlockedTracks: Some(Role::Reader), READS;
+        CreateCampaign: Some(Role::Campaign), WRITES, Calls;
+        GetCampaign: Some(Role::Reader), READS, Calls;
+        ListCampaigns: Some(Role::Reader), READS, Queries;
+        UpdateCampaign: Some(Role::Campaign), WRITES, Calls;
+        PauseCampaign: Some(Role::Campaign), WRITES, Calls;
+        ResumeCampaign: Some(Role::Campaign), WRITES, Calls;
+        EndCampaign: Some(Role::Campaign), WRITES, Calls;
+        DeleteCampaign: Some(Role::Campaign), WRITES, Calls;
+        ImportCampaigns: Some(Role::Campaign), WRITES, Imports;
+        CheckImport: Some(Role::Campaign), READS, Queries;
+        ExplainCampaign: Some(Role::Reader), READS, Calls;
+        WatchPacing: Some(Role::Reader), READS, Watches;
+        ListCampaignChanges: Some(Role::Reader), READS, Calls;
+        GetReport: Some(Role::Reader), READS, Reports;
+        BookAdjustment: Some(Role::Operator), WRITES, Calls;
+        GetLift: Some(Role::Reader), READS, Reports;
+        BlockTrack: Some(Role::Campaign), WRITES, Calls;
+        UnblockTrack: Some(Role::Campaign), WRITES, Calls;
+        ListBlockedTracks: Some(Role::Reader), READS, Queries;
     }
     OwnerService {
-        GetOwner: Some(Role::Reader), READS;
-        ListOwners: Some(Role::Operator), READS;
-        SetTerms: Some(Role::Operator), WRITES;
-        SetCreditLimit: Some(Role::Operator), WRITES;
-        RecordPayment: Some(Role::Operator), WRITES;
-        SetSuspension: Some(Role::Operator), WRITES;
+        GetOwner: Some(Role::Reader), READS, Calls;
+        ListOwners: Some(Role::Operator), READS, Queries;
+        SetTerms: Some(Role::Operator), WRITES, Calls;
+        SetCreditLimit: Some(Role::Operator), WRITES, Calls;
+        RecordPayment: Some(Role::Operator), WRITES, Calls;
+        SetSuspension: Some(Role::Operator), WRITES, Calls;
     }
     FeedService {
-        CreateFeedReader: Some(Role::Feed), WRITES;
-        DeleteFeedReader: Some(Role::Feed), WRITES;
-        GetFeedStatus: Some(Role::Feed), READS;
-        SetFeedLimit: Some(Role::Operator), WRITES;
-        ReadFeed: Some(Role::Feed), READS;
-        AcknowledgeFeed: Some(Role::Feed), WRITES;
-        ReserveFeedBatch: Some(Role::Feed), WRITES;
-        WatchDecisions: Some(Role::Feed), READS;
+        CreateFeedReader: Some(Role::Feed), WRITES, Calls;
+        DeleteFeedReader: Some(Role::Feed), WRITES, Calls;
+        GetFeedStatus: Some(Role::Feed), READS, Calls;
+        SetFeedLimit: Some(Role::Operator), WRITES, Calls;
+        ReadFeed: Some(Role::Feed), READS, Feed;
+        AcknowledgeFeed: Some(Role::Feed), WRITES, Calls;
+        ReserveFeedBatch: Some(Role::Feed), WRITES, Calls;
+        WatchDecisions: Some(Role::Feed), READS, Feed;
     }
     ServerService {
-        GetServerInfo: ANY, READS;
-        ConfirmClock: Some(Role::Operator), WRITES;
+        GetServerInfo: ANY, READS, Calls;
+        ConfirmClock: Some(Role::Operator), WRITES, Calls;
     }
     ClusterService {
-        GetClusterStatus: ANY, READS;
-        GetClusterSettings: Some(Role::Operator), READS;
-        UpdateClusterSettings: Some(Role::Operator), WRITES;
-        PlanOperation: Some(Role::Operator), READS;
-        StartOperation: Some(Role::Operator), WRITES;
-        GetOperation: Some(Role::Operator), READS;
-        ListOperations: Some(Role::Operator), READS;
-        UpdateOperation: Some(Role::Operator), WRITES;
-        Explain: Some(Role::Operator), READS;
-        FinalizeUpgrade: Some(Role::Operator), WRITES;
+        GetClusterStatus: ANY, READS, Calls;
+        GetClusterSettings: Some(Role::Operator), READS, Calls;
+        UpdateClusterSettings: Some(Role::Operator), WRITES, Calls;
+        PlanOperation: Some(Role::Operator), READS, Calls;
+        StartOperation: Some(Role::Operator), WRITES, Calls;
+        GetOperation: Some(Role::Operator), READS, Calls;
+        ListOperations: Some(Role::Operator), READS, Calls;
+        UpdateOperation: Some(Role::Operator), WRITES, Calls;
+        Explain: Some(Role::Operator), READS, Calls;
+        FinalizeUpgrade: Some(Role::Operator), WRITES, Calls;
     }
     AccessService {
-        CreateToken: Some(Role::Operator), WRITES;
-        ListTokens: Some(Role::Operator), READS;
-        RevokeToken: Some(Role::Operator), WRITES;
-        CreateJoinToken: Some(Role::Operator), WRITES;
-        GetAuthority: Some(Role::Operator), READS;
-        RotateTokenKeys: Some(Role::Operator), WRITES;
+        CreateToken: Some(Role::Operator), WRITES, Calls;
+        ListTokens: Some(Role::Operator), READS, Calls;
+        RevokeToken: Some(Role::Operator), WRITES, Calls;
+        CreateJoinToken: Some(Role::Operator), WRITES, Calls;
+        GetAuthority: Some(Role::Operator), READS, Calls;
+        RotateTokenKeys: Some(Role::Operator), WRITES, Calls;
     }
     BackupService {
-        DescribeCluster: Some(Role::Operator), READS;
-        ReadShard: Some(Role::Operator), READS;
-        BeginRestore: Some(Role::Operator), WRITES;
-        RestoreCampaigns: Some(Role::Operator), WRITES;
-        FinishRestore: Some(Role::Operator), WRITES;
-        ReportBackups: Some(Role::Operator), WRITES;
+        DescribeCluster: Some(Role::Operator), READS, Calls;
+        ReadShard: Some(Role::Operator), READS, Backups;
+        BeginRestore: Some(Role::Operator), WRITES, Backups;
+        RestoreCampaigns: Some(Role::Operator), WRITES, Backups;
+        FinishRestore: Some(Role::Operator), WRITES, Backups;
+        ReportBackups: Some(Role::Operator), WRITES, Calls;
     }
 }
 

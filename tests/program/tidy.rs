@@ -111,6 +111,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "rpc",
             "metrics",
             "learner",
+            "work",
             "listener_cost",
             "config",
             "telemetry",

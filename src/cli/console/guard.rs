@@ -16,6 +16,8 @@ use super::{Console, Protection, fields::Fields, problem::Problem, visit::Identi
 
 /// The longest time for a request, including an upload and the wait for a free place.
 const REQUEST_MAX: Duration = Duration::from_secs(120);
+/// When a script should ask again for a page that the cluster could not answer.
+const RETRY_AFTER_S: u32 = 1;
 
 const HEADERS: [(&str, &str); 7] = [
     (
@@ -47,6 +49,9 @@ pub(super) async fn guard(State(console): State<Arc<Console>>, mut request: Requ
     let mut response = answer.unwrap_or_else(|problem| problem.into_response());
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         response = problem.show(Fields::of_query(&uri).wants_json(), address, visitor.0.get());
+    }
+    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(RETRY_AFTER_S));
     }
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));

@@ -7,9 +7,14 @@ use std::{
 
 use andante_api::v1::{Campaign, GetServerInfoResponse, Role};
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
+use andante_server::{
+    rpc::Pool,
+    work::{Place, Tenant, Workload},
+};
 use askama::Template;
 use axum::{
-    body::to_bytes,
+    BoxError,
+    body::{Body, to_bytes},
     extract::{FromRequest, FromRequestParts, Request},
     http::{
         HeaderMap, StatusCode,
@@ -18,8 +23,8 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
+use futures::{StreamExt as _, stream};
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) use super::layout::Section;
 use super::{
@@ -33,6 +38,8 @@ use super::{
 const CALL_MAX: Duration = Duration::from_secs(10);
 /// The deadline for reading one campaign. It is long enough for its shard to elect a new leader.
 const LOOKUP_MAX: Duration = Duration::from_secs(4);
+/// The longest wait for a place.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The largest form without a file. An edit sends a campaign twice, as it was and as it was typed, and both copies
 /// must fit even with the most tracks.
@@ -56,22 +63,43 @@ pub(super) struct Visit {
     path: String,
     /// Whether the same request can be repeated by following a link.
     is_repeatable: bool,
-    _place: OwnedSemaphorePermit,
+    workload: Arc<Workload>,
+    tenant: Tenant,
+    _place: Arc<Place>,
 }
 
 impl FromRequestParts<Arc<Console>> for Visit {
     type Rejection = Problem;
 
     async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Self, Problem> {
-        let _place = Arc::clone(&console.places).acquire_owned().await.expect("the semaphore is never closed");
         let token = token(&console.protection, &request.headers);
         let (client, info) = connect(console, token).await?;
         if let Some(Identified(visitor)) = request.extensions.get::<Identified>() {
             visitor.get_or_init(|| info.clone());
         }
+        let tenant = Tenant::of_token(&info.token_name, &info.owners, info.roles.contains(&Role::Operator.into()));
+        let workload = Arc::clone(&console.workload);
+        let place = Arc::new(admit(&workload, Pool::Pages, tenant).await?);
+        request.extensions.insert(Arc::clone(&place));
         let (query, path) = (Fields::of_query(&request.uri), request.uri.path().to_owned());
-        Ok(Self { client, info, query, path, is_repeatable: request.method.is_safe(), _place })
+        Ok(Self { client, info, query, path, is_repeatable: request.method.is_safe(), workload, tenant, _place: place })
     }
+}
+
+async fn admit(workload: &Workload, pool: Pool, tenant: Tenant) -> Result<Place, Problem> {
+    let admitted = workload.admit(pool, tenant, PATIENCE).await;
+    admitted.map_err(|refused| Problem::new(StatusCode::SERVICE_UNAVAILABLE, refused.to_string()))
+}
+
+/// The body of a request. It breaks off if it stalls while its visit holds a place that is needed.
+pub(super) fn body(mut request: Request) -> Body {
+    let Some(place) = request.extensions_mut().remove::<Arc<Place>>() else { return request.into_body() };
+    let chunks =
+        stream::try_unfold((request.into_body().into_data_stream(), place), |(mut chunks, place)| async move {
+            let chunk = place.unless_stalled(chunks.next()).await?.transpose()?;
+            Ok::<_, BoxError>(chunk.map(|chunk| (chunk, (chunks, place))))
+        });
+    Body::from_stream(chunks.fuse())
 }
 
 /// The token of a request. A script sends it as it does to the API.
@@ -91,7 +119,7 @@ pub(super) fn cookie_name(protection: &Protection) -> &'static str {
 /// Reads the form in a request's body.
 pub(super) async fn read_form(request: Request, bytes_max: usize) -> Result<Fields, Problem> {
     let too_large = format!("The form was cut off or is larger than {} KiB.", bytes_max >> 10);
-    let body = to_bytes(request.into_body(), bytes_max).await;
+    let body = to_bytes(body(request), bytes_max).await;
     let body = body.map_err(|_| Problem::new(StatusCode::PAYLOAD_TOO_LARGE, too_large))?;
     if body.split(|byte| *byte == b'&').nth(FORM_FIELDS_MAX).is_some() {
         let too_many = format!("The form has more than {FORM_FIELDS_MAX} fields.");
@@ -113,6 +141,8 @@ pub(super) async fn connect(
     console: &Console,
     token: Option<&str>,
 ) -> Result<(Client, GetServerInfoResponse), Problem> {
+    // Until the token is checked, all visitors are one tenant.
+    let _place = admit(&console.workload, Pool::Logins, Tenant::OPERATOR).await?;
     let (token, deadlines) = (token.map(str::to_owned), Deadlines::each(CALL_MAX));
     let config = ClientConfig { token, deadlines, fail_fast: true, ..ClientConfig::new([OWN_URL]) };
     let client = Client::connect(console.env.clone(), config)
@@ -125,6 +155,11 @@ impl Visit {
     /// Whether the visitor may use a role. This only decides what is offered, because the API checks every call.
     pub(super) fn may(&self, role: Role) -> bool {
         self.info.roles.contains(&role.into())
+    }
+
+    /// Waits for a place among the node's uploads.
+    pub(super) async fn admit_upload(&self) -> Result<Place, Problem> {
+        admit(&self.workload, Pool::Uploads, self.tenant).await
     }
 
     /// Reads a campaign, and gives up early if its shard does not answer.

@@ -8,22 +8,24 @@ use futures::{
     stream::{self, BoxStream, Stream},
 };
 use prost::Message as _;
-use tokio::{sync::OwnedSemaphorePermit, task::yield_now, time::Instant};
+use tokio::time::{Duration, Instant};
 use tonic::Status;
 
 use super::{
     Campaigns, ReadError, WriteError,
     reads::{RETRY, part_of, pause, unavailable},
 };
-use crate::peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary};
+use crate::{
+    peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary},
+    rpc::Pool,
+    work::{Place, Tenant, checkpoint},
+};
 use andante_campaign::{
     backup::LedgersDigest,
     book::ShardBackup,
     proto::{Campaign, CampaignBackup, Restore, command::Kind, restore::Step},
 };
 
-/// Shards that a node reads for backups at once: each keeps its campaigns of that moment in memory.
-pub(super) const SHARDS_AT_ONCE: usize = 4;
 /// Bytes of campaigns in one part, unless a single one has more. Small enough that encoding it blocks no other task.
 const PART_BYTES: usize = 256 << 10;
 
@@ -79,8 +81,8 @@ impl Campaigns {
             .get(shard)
             .cloned()
             .ok_or_else(|| unavailable(format!("there is no shard {shard}")))?;
-        let permit = self.backups.clone().try_acquire_owned();
-        let permit = permit.map_err(|_| unavailable(format!("the node is reading {SHARDS_AT_ONCE} shards already")))?;
+        let place = self.workload.admit(Pool::ShardCopies, Tenant::OPERATOR, Duration::ZERO).await;
+        let place = place.map_err(|refused| unavailable(refused.to_string()))?;
         if !mutant!(StaleBackup) {
             self.topology.host.read_index(shard, deadline).await.map_err(failed)?;
         }
@@ -92,7 +94,7 @@ impl Campaigns {
                 shard.0
             )));
         }
-        Ok(parts(Reading::new(index, backup, permit), summary_only).map(Ok).boxed())
+        Ok(parts(Reading::new(index, backup, place), summary_only).map(Ok).boxed())
     }
 
     /// What a shard holds.
@@ -169,11 +171,11 @@ struct Reading {
     final_ledgers: Box<dyn Iterator<Item = Campaign> + Send>,
     summary: ShardSummary,
     digest: LedgersDigest,
-    _permit: OwnedSemaphorePermit,
+    _place: Place,
 }
 
 impl Reading {
-    fn new(index: Option<u64>, backup: ShardBackup, permit: OwnedSemaphorePermit) -> Self {
+    fn new(index: Option<u64>, backup: ShardBackup, place: Place) -> Self {
         let (campaigns, final_ledgers) = (Box::new(backup.campaigns()), Box::new(backup.removed()));
         let ShardBackup { next_incarnation, restoration, .. } = backup;
         let summary = ShardSummary {
@@ -183,15 +185,16 @@ impl Reading {
             next_incarnation,
             restoration,
         };
-        Self { campaigns, final_ledgers, summary, digest: LedgersDigest::default(), _permit: permit }
+        Self { campaigns, final_ledgers, summary, digest: LedgersDigest::default(), _place: place }
     }
 
     /// The next campaigns; empty at the end.
-    fn next_part(&mut self) -> Vec<Vec<u8>> {
+    async fn next_part(&mut self) -> Vec<Vec<u8>> {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while bytes < PART_BYTES
             && let Some(entry) = self.campaigns.next()
         {
+            checkpoint().await;
             let campaign = entry.encode_to_vec();
             self.digest = self.digest + LedgersDigest::of(&campaign);
             bytes += campaign.len();
@@ -201,11 +204,12 @@ impl Reading {
     }
 
     /// The next final ledgers; empty at the end.
-    fn next_ledgers(&mut self) -> Vec<Vec<u8>> {
+    async fn next_ledgers(&mut self) -> Vec<Vec<u8>> {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while bytes < PART_BYTES
             && let Some(ledger) = self.final_ledgers.next()
         {
+            checkpoint().await;
             bytes += ledger.encoded_len();
             part.push(ledger.encode_to_vec());
         }
@@ -217,8 +221,9 @@ fn parts(reading: Reading, summary_only: bool) -> impl Stream<Item = BackUpShard
     stream::unfold(Some(reading), move |reading| async move {
         let mut reading = reading?;
         loop {
-            let campaigns = reading.next_part();
-            let final_ledgers = if campaigns.is_empty() && !summary_only { reading.next_ledgers() } else { Vec::new() };
+            let campaigns = reading.next_part().await;
+            let final_ledgers =
+                if campaigns.is_empty() && !summary_only { reading.next_ledgers().await } else { Vec::new() };
             if campaigns.is_empty() && final_ledgers.is_empty() {
                 let digest = reading.digest.to_bytes().to_vec();
                 let summary = Some(ShardSummary { digest, ..reading.summary });
@@ -227,7 +232,6 @@ fn parts(reading: Reading, summary_only: bool) -> impl Stream<Item = BackUpShard
             if !summary_only {
                 return Some((BackUpShardResponse { campaigns, summary: None, final_ledgers }, Some(reading)));
             }
-            yield_now().await;
         }
     })
 }

@@ -3,19 +3,22 @@
 //! A shard answers in parts of a few hundred campaigns, so that no read holds up other work for long. Each campaign is
 //! read as of one moment after the call began.
 
+use std::future::ready;
+
 use andante_api::v1::GetReportResponse;
 use andante_campaign::{history::History, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use parking_lot::Mutex;
-use prost::Message as _;
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 
 use super::{Campaigns, Read, ReadError, reads::unavailable, report::Report};
-use crate::peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart};
+use crate::{
+    peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart},
+    work::checkpoint,
+};
 
-/// The names that one part covers at most. That is a few milliseconds of work.
-const PART_NAMES: usize = 500;
+/// The names that one part covers at most. They are looked up in one piece, under the lock of the book.
+const PART_NAMES: usize = 256;
 /// A part ends after the name with which it reaches this many rows, so that it fits into a message.
 const PART_ROWS: usize = 2_500;
 /// The campaigns of one name whose change logs are read.
@@ -64,29 +67,36 @@ impl Campaigns {
     pub(crate) async fn report(&self, query: ReadReport, deadline: Instant) -> Result<GetReportResponse, ReportError> {
         let report = Mutex::new(Report::default());
         let merge = |part: ReportPart| {
-            let rows = GetReportResponse::decode(&part.report[..]).map_err(|error| unavailable(error.to_string()))?;
-            if report.lock().merge(rows) > ROWS_MAX { Err(ReportError::TooLarge) } else { Ok(()) }
+            let report = &report;
+            async move {
+                let rows = report.lock().await.merge(part.report.into()).await;
+                if rows.map_err(|error| unavailable(error.to_string()))? > ROWS_MAX {
+                    Err(ReportError::TooLarge)
+                } else {
+                    Ok(())
+                }
+            }
         };
         self.read_parts(&query, &merge, deadline).await?;
-        Ok(report.into_inner().finish(&query))
+        Ok(report.into_inner().finish(&query).await)
     }
 
     /// Adds up the lift of the campaigns that a query selects.
     pub(crate) async fn lift(&self, query: ReadReport, deadline: Instant) -> Result<Lift, ReadError> {
-        let lift = Mutex::new(Lift::default());
+        let lift = parking_lot::Mutex::new(Lift::default());
         let add = |part: ReportPart| {
             *lift.lock() += Lift::from_numbers(&part.lift);
-            Ok::<_, ReadError>(())
+            ready(Ok::<_, ReadError>(()))
         };
         self.read_parts(&ReadReport { lift: true, ..query }, &add, deadline).await?;
         Ok(lift.into_inner())
     }
 
     /// Passes all parts of all shards that a query concerns to `take`.
-    async fn read_parts<E: From<ReadError>>(
+    async fn read_parts<E: From<ReadError>, Taken: Future<Output = Result<(), E>>>(
         &self,
         query: &ReadReport,
-        take: &(impl Fn(ReportPart) -> Result<(), E> + Sync),
+        take: &(impl Fn(ReportPart) -> Taken + Sync),
         deadline: Instant,
     ) -> Result<(), E> {
         let shards: Vec<u32> = match &*query.campaign {
@@ -98,19 +108,23 @@ impl Campaigns {
         stream::iter(shards).map(read).buffer_unordered(SHARDS_AT_ONCE).try_collect().await
     }
 
-    async fn read_shard_parts<E: From<ReadError>>(
+    async fn read_shard_parts<E: From<ReadError>, Taken: Future<Output = Result<(), E>>>(
         &self,
         mut query: ReadReport,
-        take: &(impl Fn(ReportPart) -> Result<(), E> + Sync),
+        take: &(impl Fn(ReportPart) -> Taken + Sync),
         deadline: Instant,
     ) -> Result<(), E> {
         let shard = ShardId(query.shard);
         loop {
-            let (read, remote) = (Read::Report(query.clone()), |response: ReadCampaignsResponse| response.report);
-            let part = Box::pin(self.read_one(shard, &read, deadline, || self.report_here(&query), remote)).await?;
+            let (read, remote) = (Read::Report(query.clone()), |response: ReadCampaignsResponse| Some(response.report));
+            // Without a reply from another node, the local replica has been confirmed.
+            let part = match Box::pin(self.read_one(shard, &read, deadline, || None, remote)).await? {
+                Some(remote) => remote,
+                None => self.report_here(&query).await,
+            };
             let mut part = part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the report")))?;
             let until = part.until.take();
-            take(part)?;
+            take(part).await?;
             match until {
                 Some(until) => query.after = until,
                 None => return Ok(()),
@@ -119,7 +133,8 @@ impl Campaigns {
     }
 
     /// A part of a report from the local replica. It is `None` if that replica has just been removed.
-    pub(super) fn report_here(&self, query: &ReadReport) -> Option<ReportPart> {
+    pub(super) async fn report_here(&self, query: &ReadReport) -> Option<ReportPart> {
+        checkpoint().await;
         let shard = self.topology.shards.get(ShardId(query.shard))?;
         let (histories, until) = match &*query.campaign {
             "" => shard.book().histories_after(&query.owners, &query.after, PART_NAMES),
@@ -132,6 +147,7 @@ impl Campaigns {
             report.add_journal(query, journal);
         }
         for (position, stored) in histories.iter().enumerate() {
+            checkpoint().await;
             let (history, state) = stored.read();
             if query.lift {
                 lift += if is_owned_by(&history, &query.owners) { history.lift() } else { Lift::default() };
@@ -145,8 +161,7 @@ impl Campaigns {
                 break;
             }
         }
-        let (report, lift) =
-            (report.into_part().encode_to_vec(), if query.lift { lift.to_numbers() } else { Vec::new() });
+        let (report, lift) = (report.into_part().await, if query.lift { lift.to_numbers() } else { Vec::new() });
         self.topology.host.has_replica(shard.id).then_some(ReportPart { report, until, lift })
     }
 }

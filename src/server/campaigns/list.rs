@@ -14,7 +14,7 @@ use super::{
     reads::{RETRY, part_of, pause, unavailable, view_from_wire},
     scan::{Scan, rank},
 };
-use crate::peer::v1;
+use crate::{peer::v1, work::checkpoint};
 
 /// Bytes of the campaigns in one page of a list: gRPC clients refuse answers above 4 MiB by default.
 const PAGE_BYTES: usize = 3 << 20;
@@ -76,6 +76,7 @@ pub(super) struct Part {
 pub(super) struct Entry {
     pub(super) position: Position,
     pub(super) view: CampaignView,
+    bytes: usize,
 }
 
 /// The campaigns of a list so far.
@@ -198,6 +199,7 @@ impl Campaigns {
                 }
             }
             for (position, campaign) in firsts {
+                checkpoint().await;
                 if !add(position.rank, &campaign) {
                     break;
                 }
@@ -225,11 +227,11 @@ impl Position {
 impl Entry {
     fn new(rank: u64, view: CampaignView) -> Self {
         let name = view.campaign.spec.as_ref().map(|spec| spec.name.clone()).unwrap_or_default();
-        Self { position: Position { rank, name }, view }
+        Self { position: Position { rank, name }, bytes: view.campaign.encoded_len(), view }
     }
 
     fn bytes(&self) -> usize {
-        self.view.campaign.encoded_len()
+        self.bytes
     }
 }
 

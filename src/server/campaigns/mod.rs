@@ -24,8 +24,6 @@ mod writes;
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
-
 pub use self::{
     backup::ShardParts,
     list::{ListPage, ListQuery, Position},
@@ -38,6 +36,7 @@ pub(crate) use self::{
 use crate::{
     settings::{Settings, SettingsInForce},
     topology::Topology,
+    work::Workload,
 };
 use andante_api::v1::CampaignPhase;
 use andante_campaign::proto;
@@ -47,8 +46,7 @@ pub struct Campaigns {
     topology: Arc<Topology>,
     settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
-    /// Limits how many shards are read for backups at once.
-    backups: Arc<Semaphore>,
+    workload: Arc<Workload>,
 }
 
 impl Campaigns {
@@ -61,13 +59,9 @@ impl Campaigns {
         topology: Arc<Topology>,
         settings: Arc<Settings>,
         cluster_settings: SettingsInForce,
+        workload: Arc<Workload>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            topology,
-            settings,
-            cluster_settings,
-            backups: Arc::new(Semaphore::new(backup::SHARDS_AT_ONCE)),
-        })
+        Arc::new(Self { topology, settings, cluster_settings, workload })
     }
 }
 

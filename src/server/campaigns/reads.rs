@@ -20,7 +20,9 @@ use super::{CampaignView, Campaigns, PacingView, ReadError, explanation, list::L
 use crate::{
     cell::HolderState,
     peer::{CallError, v1},
+    rpc::Pool,
     shard::Shard,
+    work::{Refused, checkpoint},
 };
 use andante_campaign::{pacing::Settings, proto, token::campaign_key};
 
@@ -78,6 +80,11 @@ impl Read {
         })
     }
 
+    /// The pool in which the read takes its place when another node asks for it.
+    pub(crate) fn pool(&self) -> Pool {
+        if matches!(self, Read::List(_) | Read::Report(_)) { Pool::PeerScans } else { Pool::PeerReads }
+    }
+
     pub(super) fn to_wire(&self) -> v1::ReadCampaignsRequest {
         use v1::read_campaigns_request::Read as Wire;
         let read = match self {
@@ -113,7 +120,10 @@ impl Campaigns {
         let confirmed: BTreeMap<ShardId, bool> = join_all(confirmed).await.into_iter().collect();
         let read = |name: &&str| {
             let (name, is_here) = ((*name).to_owned(), confirmed.get(&self.shard_of(name)) == Some(&true));
-            async move { if is_here { Ok(self.named_here(&name)) } else { self.find(&name, deadline).await } }
+            async move {
+                checkpoint().await;
+                if is_here { Ok(self.named_here(&name)) } else { self.find(&name, deadline).await }
+            }
         };
         stream::iter(names.iter().map(read)).buffered(READS_AT_ONCE).collect().await
     }
@@ -184,7 +194,10 @@ impl Campaigns {
                             };
                         }
                     },
-                    Err(CallError::Overloaded) => return Err(ReadError::Overloaded { retry_after_ms: RETRY_AFTER_MS }),
+                    Err(CallError::Overloaded) => {
+                        let after_ms = Refused::Full(read.pool()).retry_after().as_millis() as u64;
+                        return Err(ReadError::Overloaded { retry_after_ms: after_ms.max(RETRY_AFTER_MS) });
+                    }
                     Err(error) => why = format!("node {leader}: {error}"),
                 },
                 None => {}
@@ -246,7 +259,7 @@ impl Campaigns {
                 Vec::new()
             }
             Read::Report(report) => {
-                response.report = self.report_here(report);
+                response.report = self.report_here(report).await;
                 Vec::new()
             }
             Read::Feed(feed) => {

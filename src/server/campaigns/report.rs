@@ -16,8 +16,10 @@ use andante_campaign::{
     statement::{self, Period},
     traffic::{HOUR_MS, Shape},
 };
+use bytes::Bytes;
+use prost::{DecodeError, Message as _};
 
-use crate::{calendar, peer::v1::ReadReport};
+use crate::{calendar, peer::v1::ReadReport, work::checkpoint};
 
 /// The owner, the campaign, the kind and the key of a row.
 type Group = (String, String, ReportRowKind, String);
@@ -32,6 +34,15 @@ pub(super) struct Report {
     /// The time until which tokens of the period may still bill or be reversed, or 0.
     open_until_ms: u64,
     may_be_incomplete: bool,
+}
+
+/// A `GetReportResponse` whose rows stay encoded, so that they can be decoded one by one.
+#[derive(prost::Message)]
+struct EncodedPart {
+    #[prost(message, optional, tag = "1")]
+    summary: Option<ReportSummary>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    rows: Vec<Bytes>,
 }
 
 /// What has been added up for one group.
@@ -107,12 +118,15 @@ impl Report {
     }
 
     /// Adds a result of [`Report::into_part`], and returns the number of rows.
-    pub(super) fn merge(&mut self, part: GetReportResponse) -> usize {
+    pub(super) async fn merge(&mut self, part: Bytes) -> Result<usize, DecodeError> {
+        let part = EncodedPart::decode(part)?;
         let summary = part.summary.unwrap_or_default();
         self.undated_micros = self.undated_micros.saturating_add(summary.undated_micros);
         self.open_until_ms = self.open_until_ms.max(summary.final_from_ms);
         self.may_be_incomplete |= summary.may_be_incomplete;
         for row in part.rows {
+            checkpoint().await;
+            let row = ReportRow::decode(row)?;
             let kind = row.kind();
             let ReportRow { owner, campaign, display_name, deleted, key, figures, .. } = row;
             self.add_row(
@@ -120,7 +134,7 @@ impl Report {
                 Sum { display_name, deleted, figures: figures.unwrap_or_default() },
             );
         }
-        self.len()
+        Ok(self.len())
     }
 
     fn add_row(&mut self, group: Group, added: Sum) {
@@ -131,10 +145,11 @@ impl Report {
         add_figures(&mut sum.figures, &added.figures);
     }
 
-    /// The rows in the order of their groups, as [`ReportPart`](crate::peer::v1::ReportPart) has them.
-    pub(super) fn into_part(mut self) -> GetReportResponse {
+    /// The summary, and the rows in the order of their groups.
+    async fn into_rows(mut self) -> (ReportSummary, impl ExactSizeIterator<Item = ReportRow>) {
         for (owner, days) in std::mem::take(&mut self.days) {
             for (day, figures) in days {
+                checkpoint().await;
                 let group = (owner.clone(), String::new(), ReportRowKind::Named, calendar::date(day).to_string());
                 self.add_row(group, Sum { display_name: String::new(), deleted: false, figures });
             }
@@ -154,25 +169,44 @@ impl Report {
             may_be_incomplete: self.may_be_incomplete,
             ..Default::default()
         };
-        GetReportResponse { summary: Some(summary), rows: self.rows.into_iter().map(row).collect() }
+        (summary, self.rows.into_iter().map(row))
+    }
+
+    /// The encoded rows, as [`ReportPart`](crate::peer::v1::ReportPart) has them.
+    pub(super) async fn into_part(self) -> Vec<u8> {
+        let (summary, rows) = self.into_rows().await;
+        let mut part = GetReportResponse { summary: Some(summary), rows: Vec::new() }.encode_to_vec();
+        for row in rows {
+            checkpoint().await;
+            // Two encoded messages in a row are one message with the fields of both.
+            GetReportResponse { summary: None, rows: vec![row] }.encode(&mut part).expect("a vector grows");
+        }
+        part
     }
 
     /// The rows in their final order, with their total.
-    pub(super) fn finish(self, query: &ReadReport) -> GetReportResponse {
-        let mut report = self.into_part();
-        let mut total = ReportFigures::default();
-        report.rows.iter().flat_map(|row| &row.figures).for_each(|figures| add_figures(&mut total, figures));
-        report.summary.get_or_insert_default().total = Some(total);
-        if !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day | ReportDimension::Hour) {
-            let rank = |row: &ReportRow| {
-                let figures = row.figures.unwrap_or_default();
-                (row.kind() != ReportRowKind::Named, Reverse(figures.billed + figures.goal_plays))
-            };
-            let groups =
-                report.rows.chunk_by_mut(|one, other| (&one.owner, &one.campaign) == (&other.owner, &other.campaign));
-            groups.for_each(|rows| rows.sort_by_key(rank));
+    pub(super) async fn finish(self, query: &ReadReport) -> GetReportResponse {
+        let is_ranked =
+            !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day | ReportDimension::Hour);
+        let (summary, unranked) = self.into_rows().await;
+        let (mut rows, mut total) = (Vec::with_capacity(unranked.len()), ReportFigures::default());
+        // The rows of one owner and campaign. Unlike a sort, filling a map can be interrupted.
+        let mut ranked = BTreeMap::new();
+        let mut unranked = unranked.peekable();
+        while let Some(row) = unranked.next() {
+            checkpoint().await;
+            let figures = row.figures.unwrap_or_default();
+            add_figures(&mut total, &figures);
+            let ends_group = !is_ranked
+                || unranked.peek().is_none_or(|next| (&next.owner, &next.campaign) != (&row.owner, &row.campaign));
+            let rank = (row.kind() != ReportRowKind::Named, Reverse(figures.billed + figures.goal_plays));
+            ranked.insert((rank, ranked.len()), row);
+            while ends_group && let Some((_, row)) = ranked.pop_first() {
+                rows.push(row);
+                checkpoint().await;
+            }
         }
-        report
+        GetReportResponse { summary: Some(ReportSummary { total: Some(total), ..summary }), rows }
     }
 }
 

@@ -12,15 +12,12 @@ use andante_campaign::{
     book::{CampaignState, StoredCampaign},
     pacing::Settings,
 };
-use tokio::task::yield_now;
 
 use super::{ListFilter, explanation::phase_of};
-use crate::shard::Shard;
+use crate::{shard::Shard, work::checkpoint};
 
 /// Campaigns read from a book at once.
 const READ_AT_ONCE: usize = 32;
-/// Campaigns looked at before other tasks run: under a millisecond.
-const YIELD_EVERY: usize = 256;
 
 pub(super) struct Scan<'a> {
     shards: Vec<&'a Shard>,
@@ -29,13 +26,11 @@ pub(super) struct Scan<'a> {
     read: Vec<VecDeque<(Arc<str>, Option<StoredCampaign>)>>,
     /// The first of these names, with the shard's position.
     firsts: BinaryHeap<Reverse<(Arc<str>, usize)>>,
-    looked_at: usize,
 }
 
 impl<'a> Scan<'a> {
     pub(super) fn new(shards: Vec<&'a Shard>, filter: &'a ListFilter, after: &str) -> Self {
-        let mut scan =
-            Self { read: vec![VecDeque::new(); shards.len()], shards, filter, firsts: BinaryHeap::new(), looked_at: 0 };
+        let mut scan = Self { read: vec![VecDeque::new(); shards.len()], shards, filter, firsts: BinaryHeap::new() };
         (0..scan.shards.len()).for_each(|at| scan.advance(at, after));
         scan
     }
@@ -46,10 +41,7 @@ impl<'a> Scan<'a> {
             let Reverse((name, at)) = self.firsts.pop()?;
             let (_, campaign) = self.read[at].pop_front()?;
             self.advance(at, &name);
-            self.looked_at += 1;
-            if self.looked_at.is_multiple_of(YIELD_EVERY) {
-                yield_now().await;
-            }
+            checkpoint().await;
             if let Some(campaign) = campaign.filter(|campaign| passes_head(self.filter, campaign)) {
                 let campaign = campaign.state();
                 if passes_rest(self.filter, &campaign, now_ms) {

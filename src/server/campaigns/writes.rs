@@ -13,7 +13,10 @@ use super::{
     CampaignView, Campaigns, WriteError,
     reads::{RETRY, pause},
 };
-use crate::feature;
+use crate::{
+    feature,
+    work::{self, checkpoint},
+};
 use andante_campaign::{
     limits::RECALL_MS,
     proto::{self, Content, Refusal, command::Kind},
@@ -26,6 +29,13 @@ const WRITES_AT_ONCE: usize = 64;
 /// Campaigns created by one command have no more bytes than this, unless it is one: larger commands would hold up
 /// others.
 const COMMAND_BYTES: usize = 256 << 10;
+/// The same while scores arrive. A small campaign counts as [`CREATION_BYTES_MIN`] then, because its cell and its actor
+/// cost as much as those of a larger one.
+const YIELDING_COMMAND_BYTES: usize = 2 << 10;
+const CREATION_BYTES_MIN: usize = 256;
+/// Roughly the CPU time that the log, `apply` and the state store need for a command, and for each of its bytes.
+const COMMAND_COST: Duration = Duration::from_micros(150);
+const BYTE_COST: Duration = Duration::from_nanos(300);
 /// Clients may retry after this time: there may be a leader again, or a shorter queue.
 const RETRY_AFTER_MS: u64 = 200;
 /// The pause between two attempts of a budget cut that waits for recalled tokens.
@@ -73,17 +83,22 @@ impl Campaigns {
         {
             let create = |(id, spec): &(String, proto::Spec)| {
                 let (id, spec) = (id.clone(), spec.clone());
-                async move { self.create(Asked { id: &id, content: None, caller }, spec, deadline).await.map(drop) }
+                async move {
+                    checkpoint().await;
+                    self.create(Asked { id: &id, content: None, caller }, spec, deadline).await.map(drop)
+                }
             };
             return stream::iter(campaigns.iter().map(create)).buffered(WRITES_AT_ONCE).collect().await;
         }
         let now_ms = self.topology.clock.now_ms();
+        let (bytes_min, bytes_max) =
+            if work::is_yielding() { (CREATION_BYTES_MIN, YIELDING_COMMAND_BYTES) } else { (0, COMMAND_BYTES) };
         let mut commands: Vec<(ShardId, usize, Vec<usize>)> = Vec::new();
         let mut latest: BTreeMap<ShardId, usize> = BTreeMap::new();
         for (position, (_, spec)) in campaigns.iter().enumerate() {
-            let (shard, bytes) = (self.shard_of(&spec.name), spec.encoded_len());
+            let (shard, bytes) = (self.shard_of(&spec.name), spec.encoded_len().max(bytes_min));
             match latest.get(&shard).map(|at| &mut commands[*at]) {
-                Some((_, sum, positions)) if *sum + bytes <= COMMAND_BYTES => {
+                Some((_, sum, positions)) if *sum + bytes <= bytes_max => {
                     *sum += bytes;
                     positions.push(position);
                 }
@@ -95,6 +110,7 @@ impl Campaigns {
         }
         let mut results = vec![Ok(()); campaigns.len()];
         let written = commands.into_iter().map(|(shard, _, positions)| async move {
+            checkpoint().await;
             let create = |position: &usize| {
                 let (id, spec) = campaigns[*position].clone();
                 proto::Create { request_id: id, spec: Some(spec), now_ms }
@@ -297,6 +313,7 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
         let command = Bytes::from(proto::Command { kind: Some(kind) }.encode_to_vec());
+        work::charge(COMMAND_COST + BYTE_COST * command.len() as u32);
         let mut backoff = RETRY;
         let mut maybe_applied = false;
         let applied = loop {

@@ -191,7 +191,6 @@ pub(super) fn terms_of(api: &Api, owner: &OwnerRecord) -> Option<OwnerTerms> {
 
 /// What an owner has booked in the shards, without the writes that are under way.
 pub(super) async fn usage(api: &Api, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
-    let _permit = api.admit_report("")?;
     let count = OwnerCount { at_ms: api.node.verified_ms(), ..OwnerCount::default() };
     Ok(api.node.campaigns().count(record, count, deadline).await?.usage())
 }

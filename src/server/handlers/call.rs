@@ -1,19 +1,27 @@
 //! What all RPCs share: deadline, admission, trace, metrics, and an answer even if the handler panics.
 
-use std::{future::Future, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{future::Future, panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
 
+use andante_campaign::proto::Caller;
 use andante_cluster::{env::Clock, peer::grpc_timeout};
 use futures::FutureExt as _;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
-    sync::{Mutex, Semaphore, SemaphorePermit, watch},
+    sync::{Mutex, watch},
     time::{Instant, timeout_at},
 };
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 use tracing::{Instrument as _, Span};
 
-use super::{error::ApiError, shed::Shedding};
-use crate::{node::Node, owners, rpc::Method, settings::Settings, telemetry::CallSpan};
+use super::error::ApiError;
+use crate::{
+    node::Node,
+    owners,
+    rpc::{Method, Pool},
+    settings::Settings,
+    telemetry::CallSpan,
+    work::{Counted, Job},
+};
 
 /// The deadline of a Claim whose caller sets none. The claim may wait some ticks for an allowance.
 const CLAIM_DEADLINE_MS: u64 = 1_000;
@@ -28,28 +36,15 @@ const DEADLINE_MAX: Duration = Duration::from_secs(600);
 const RESERVE_PART: u32 = 16;
 const RESERVE_MIN: Duration = Duration::from_millis(1);
 const RESERVE_MAX: Duration = Duration::from_millis(50);
+/// A call waits for its place for this part of its time, and at most for [`PATIENCE_MAX`].
+const PATIENCE_PART: u32 = 2;
+const PATIENCE_MAX: Duration = Duration::from_secs(30);
 
 /// State that all handlers share.
 pub(crate) struct Api {
     pub(crate) node: Arc<Node>,
     /// For durations; times of the domain come from the node.
     clock: Arc<dyn Clock>,
-    /// Whether new requests are refused because the node is overloaded.
-    pub(crate) shedding: Arc<Shedding>,
-    /// Score requests in flight.
-    scores: Semaphore,
-    /// Claims in flight. They have their own limit, because waiting claims must not shut out score requests.
-    claims: Semaphore,
-    /// Outcome events in flight.
-    events: Semaphore,
-    /// Pacing watches.
-    pub(crate) watches: Arc<Semaphore>,
-    /// The reports that are being made or sent.
-    reports: Arc<Semaphore>,
-    /// The reports about one campaign. They are small, and a page of the console asks for several at once.
-    campaign_reports: Arc<Semaphore>,
-    /// The streams of the feed and of the decision log.
-    pub(crate) feeds: Arc<Semaphore>,
     /// One lock for each part of the owners' records. Bookings take turns, so that those of one node neither conflict
     /// in the directory nor fence each other.
     pub(super) bookings: [Mutex<()>; owners::PARTS],
@@ -61,7 +56,7 @@ pub(crate) struct Api {
 pub(crate) struct Events<'a> {
     shown: &'a Gauge,
     count: i64,
-    _permit: SemaphorePermit<'a>,
+    _places: Counted<'a>,
 }
 
 impl Drop for Events<'_> {
@@ -69,15 +64,6 @@ impl Drop for Events<'_> {
         self.shown.dec_by(self.count);
     }
 }
-
-/// Most pacing watches at once; each wakes up to ten times a second.
-const WATCHES_MAX: usize = 1_000;
-/// Most reports at once. The largest report takes some 400 MB.
-const REPORTS_MAX: usize = 8;
-/// Most reports about one campaign at once. Each has about a thousand rows at most.
-const CAMPAIGN_REPORTS_MAX: usize = 128;
-/// Most streams of the feed at once. Each holds up to a megabyte for each shard.
-const FEEDS_MAX: usize = 128;
 
 impl Api {
     /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
@@ -91,65 +77,37 @@ impl Api {
         Err(ApiError::FeatureLevel { level, text })
     }
 
-    /// Admits a report about this campaign, or about many if the name is empty.
-    pub(super) fn admit_report(&self, campaign: &str) -> Result<tokio::sync::OwnedSemaphorePermit, ApiError> {
-        let places = if campaign.is_empty() { &self.reports } else { &self.campaign_reports };
-        Arc::clone(places).try_acquire_owned().map_err(|_| ApiError::Overloaded("reports"))
-    }
-
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
-        let settings = node.settings();
-        let scores = Semaphore::new(settings.max_scores_in_flight as usize);
-        let claims = Semaphore::new(settings.max_scores_in_flight as usize);
-        let events = Semaphore::new(settings.max_events_in_flight as usize);
-        let watches = Arc::new(Semaphore::new(WATCHES_MAX));
-        Self {
-            node,
-            clock,
-            shedding: Arc::default(),
-            scores,
-            claims,
-            events,
-            watches,
-            reports: Arc::new(Semaphore::new(REPORTS_MAX)),
-            campaign_reports: Arc::new(Semaphore::new(CAMPAIGN_REPORTS_MAX)),
-            feeds: Arc::new(Semaphore::new(FEEDS_MAX)),
-            bookings: std::array::from_fn(|_| Mutex::new(())),
-            draining,
-        }
-    }
-
-    /// Admits a score request or refuses it at once.
-    pub(crate) fn admit_score(&self) -> Result<SemaphorePermit<'_>, ApiError> {
-        if self.shedding.on() {
-            return Err(ApiError::Overloaded("score requests"));
-        }
-        self.scores.try_acquire().map_err(|_| ApiError::Overloaded("score requests"))
-    }
-
-    /// Admits a claim or refuses it at once.
-    pub(crate) fn admit_claim(&self) -> Result<SemaphorePermit<'_>, ApiError> {
-        if self.shedding.on() {
-            return Err(ApiError::Overloaded("claims"));
-        }
-        self.claims.try_acquire().map_err(|_| ApiError::Overloaded("claims"))
+        Self { node, clock, bookings: std::array::from_fn(|_| Mutex::new(())), draining }
     }
 
     /// Admits `count` outcome events or refuses them at once.
     pub(crate) fn admit_events(&self, count: usize) -> Result<Events<'_>, ApiError> {
-        if self.shedding.on() {
-            return Err(ApiError::Overloaded("outcome events"));
-        }
-        let permits = u32::try_from(count).unwrap_or(u32::MAX);
-        let permit = self.events.try_acquire_many(permits).map_err(|_| ApiError::Overloaded("outcome events"))?;
-        let (shown, count) = (&self.node.metrics().outcomes_in_flight, i64::from(permits));
+        let places = self.node.workload().admit_counted(Pool::Outcomes, count)?;
+        let (shown, count) = (&self.node.metrics().outcomes_in_flight, i64::try_from(count).unwrap_or(i64::MAX));
         shown.inc_by(count);
-        Ok(Events { shown, count, _permit: permit })
+        Ok(Events { shown, count, _places: places })
     }
 
-    /// Runs a handler under the caller's deadline (or the server's default) and answers in any case.
-    pub(crate) async fn answer<T, W>(
+    /// Admits a call, runs its handler under the caller's deadline (or the server's default), and answers in any case.
+    /// The handlers of scores, claims and outcomes have no job, and take their places themselves.
+    pub(crate) fn answer<T, W>(
         &self,
+        method: Method,
+        metadata: &MetadataMap,
+        request_id: &str,
+        work: impl FnOnce(Instant) -> W,
+    ) -> impl Future<Output = Result<Response<T>, Status>>
+    where
+        W: Future<Output = Result<T, ApiError>>,
+    {
+        self.answer_in(method.pool(), method, metadata, request_id, work)
+    }
+
+    /// Like [`Api::answer`], for a call whose request decides on its pool.
+    pub(crate) async fn answer_in<T, W>(
+        &self,
+        pool: Pool,
         method: Method,
         metadata: &MetadataMap,
         request_id: &str,
@@ -163,7 +121,14 @@ impl Api {
         let span = CallSpan::of_client(method.full_name(), metadata);
         let result = match Deadline::of(method, metadata, self.node.settings(), Instant::now()) {
             Ok(deadline) => {
-                let work = AssertUnwindSafe(work(deadline.work_until)).catch_unwind();
+                let work = pin!(work(deadline.work_until));
+                let work = async move {
+                    let Some(job) = Job::current() else { return work.await };
+                    let patience = deadline.work_until.saturating_duration_since(Instant::now()) / PATIENCE_PART;
+                    Box::pin(job.admit(pool, patience.min(PATIENCE_MAX))).await?;
+                    Box::pin(job.run(work)).await
+                };
+                let work = AssertUnwindSafe(work).catch_unwind();
                 let work = work.instrument(log_fields(method, request_id));
                 match timeout_at(deadline.answer_until, span.around(work)).await {
                     Ok(Ok(result)) => result,
@@ -189,6 +154,13 @@ impl Api {
                 Err(status)
             }
         }
+    }
+}
+
+/// Gives the current call the share of the owner that its request names, unless its token is bound to owners anyway.
+pub(super) fn work_for(owner: &str, caller: &Caller) {
+    if let Some(job) = Job::current().filter(|_| !owner.is_empty() && caller.owners.is_empty()) {
+        job.work_for(owner);
     }
 }
 
@@ -314,14 +286,6 @@ mod tests {
         drop(taken);
         assert_eq!(api.node.metrics().outcomes_in_flight.get(), 0);
         assert!(api.admit_events(1).is_ok());
-    }
-
-    #[tokio::test]
-    async fn waiting_claims_leave_room_for_score_requests() {
-        let (api, _dir) = api().await;
-        let waiting: Vec<_> = std::iter::from_fn(|| api.admit_claim().ok()).collect();
-        assert_eq!(waiting.len(), api.node.settings().max_scores_in_flight as usize);
-        assert!(api.admit_score().is_ok());
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::{
     admission::Admission,
     auth::Credential,
     blocked,
-    call::Api,
+    call::{Api, work_for},
     changes,
     error::ApiError,
     import, mask, page, report, spec, validate,
@@ -28,6 +28,7 @@ use crate::{
     campaigns::{CampaignView, ListFilter, ListQuery, WriteError},
     feature, owners,
     rpc::Method,
+    work::checkpoint,
 };
 use andante_api::{settings, v1};
 use andante_campaign::{
@@ -120,6 +121,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         let (request, caller) = (&request, book_caller(&extensions));
+        work_for(&request.owner, &caller);
         api.answer(Method::ListCampaigns, &metadata, "", |deadline| async move {
             let limit = validate::list(request).map_err(ApiError::Invalid)?;
             if !request.track_id.is_empty() {
@@ -134,13 +136,16 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
             let (filter, may_miss_shards) = (filter(request, caller), request.allow_missing_shards);
             let query = ListQuery { filter, after, limit, behind_at_ms, may_miss_shards };
             let listed = api.node.campaigns().list(&query, deadline).await?;
-            let campaigns = listed.views.iter().map(|view| shown(api, view));
+            let mut campaigns = Vec::with_capacity(listed.views.len());
+            for view in listed.views {
+                checkpoint().await;
+                // Nodes before feature level 4 ignore the phase.
+                let is_wanted = |shown: &v1::Campaign| query.filter.phase.is_none_or(|want| want == shown.phase());
+                campaigns.extend(Some(shown(api, &view)).filter(is_wanted));
+            }
             let order = if behind_at_ms.is_some() { v1::CampaignOrder::Behind } else { v1::CampaignOrder::Name };
             Ok(v1::ListCampaignsResponse {
-                // Nodes before feature level 4 ignore the phase.
-                campaigns: campaigns
-                    .filter(|shown| query.filter.phase.is_none_or(|want| want == shown.phase()))
-                    .collect(),
+                campaigns,
                 next_page_token: listed.next.map_or(String::new(), |last| page::next(request, &last, behind_at_ms)),
                 order: order.into(),
                 total: behind_at_ms.map(|_| listed.total),
@@ -293,8 +298,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         let credential = Credential::of(&api.node, &metadata, &extensions);
-        api.answer(Method::GetReport, &metadata, "", |deadline| async move {
-            Ok(credential.guard(report::run(api, &request, &book_caller(&extensions), deadline).await?))
+        let caller = book_caller(&extensions);
+        work_for(&request.owner, &caller);
+        api.answer_in(report::pool(&request.campaign), Method::GetReport, &metadata, "", |deadline| async move {
+            Ok(credential.guard(report::run(api, &request, &caller, deadline).await?))
         })
         .await
     }
@@ -313,8 +320,10 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
     async fn get_lift(&self, request: Request<v1::GetLiftRequest>) -> Result<Response<v1::GetLiftResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        api.answer(Method::GetLift, &metadata, "", |deadline| {
-            super::lift::get(api, request, book_caller(&extensions), deadline)
+        let caller = book_caller(&extensions);
+        work_for(&request.owner, &caller);
+        api.answer_in(report::pool(&request.campaign), Method::GetLift, &metadata, "", |deadline| {
+            super::lift::get(api, request, caller, deadline)
         })
         .await
     }

@@ -46,9 +46,9 @@ where
         Box::pin(async move {
             let mut response = answer.await?;
             // Answers without a message carry their status in the headers, others in a trailer.
-            if let Some(bare) = Status::from_header_map(response.headers())
+            if !response.headers().contains_key(Status::GRPC_STATUS_DETAILS)
+                && let Some(bare) = Status::from_header_map(response.headers())
                 && bare.code() != tonic::Code::Ok
-                && bare.details().is_empty()
             {
                 // Text and details are encodable; if they were not, the bare status would stay.
                 let _unchanged = error::complete(&bare).add_header(response.headers_mut());

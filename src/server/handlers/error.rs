@@ -15,12 +15,15 @@ use crate::{
     access::{Denied, Role},
     campaigns::{ReadError, WriteError},
     words,
+    work::{Refused, Stalled},
 };
 use andante_campaign::{proto, version::Version};
 use andante_files::value::money_text;
 
-/// Time before a retry after an overload: requests take milliseconds.
-pub(crate) const OVERLOAD_RETRY_MS: u64 = 20;
+/// The header from which the retry policies of gRPC's own libraries take the time before a retry.
+const PUSHBACK: &str = "grpc-retry-pushback-ms";
+/// A shorter time is left out of that header. It would replace a policy's backoff, and use up its attempts too soon.
+const PUSHBACK_MIN_MS: u64 = 1_000;
 /// Time before a retry when the outcome of a write is unknown: about an election.
 const UNKNOWN_RETRY_MS: u64 = 200;
 
@@ -39,8 +42,13 @@ pub(crate) enum ApiError {
     Write(WriteError),
     /// The operator's clock and the node's differ.
     ClockDiffers(String),
-    /// Too many requests in flight; nothing changed.
-    Overloaded(&'static str),
+    /// The call was not admitted; nothing changed.
+    Overloaded(Refused),
+    /// The caller stopped reading or sending a stream. Its earlier writes may have been applied.
+    Stalled {
+        /// Whether the call writes.
+        writes: bool,
+    },
     /// The server is stopping; nothing changed.
     Draining,
     /// The deadline passed. A write may have been applied.
@@ -103,6 +111,12 @@ impl From<ReadError> for ApiError {
     }
 }
 
+impl From<Refused> for ApiError {
+    fn from(refused: Refused) -> Self {
+        ApiError::Overloaded(refused)
+    }
+}
+
 impl From<WriteError> for ApiError {
     fn from(error: WriteError) -> Self {
         ApiError::Write(error)
@@ -141,12 +155,18 @@ impl From<ApiError> for Status {
             }
             ApiError::Write(error) => write_status(error),
             ApiError::ClockDiffers(detail) => plain(Code::FailedPrecondition, reason::CLOCK_DIFFERS, detail),
-            ApiError::Overloaded(what) => retry(
-                Code::ResourceExhausted,
-                reason::OVERLOADED,
-                format!("the node is handling too many {what}, so it refused this call"),
-                OVERLOAD_RETRY_MS,
-            ),
+            ApiError::Overloaded(refused) => {
+                let after_ms = refused.retry_after().as_millis() as u64;
+                retry(Code::ResourceExhausted, reason::OVERLOADED, refused.to_string(), after_ms)
+            }
+            ApiError::Stalled { writes } => {
+                let (code, reason) = if writes {
+                    (Code::Unknown, reason::UNKNOWN_FATE)
+                } else {
+                    (Code::Unavailable, reason::UNAVAILABLE)
+                };
+                retry(code, reason, Stalled.to_string(), UNKNOWN_RETRY_MS)
+            }
             ApiError::Draining => {
                 plain(Code::Unavailable, reason::DRAINING, "the node is shutting down, so it refused this call".into())
             }
@@ -345,7 +365,11 @@ fn plain(code: Code, reason: &str, text: String) -> Status {
 fn retry(code: Code, reason: &str, text: String, after_ms: u64) -> Status {
     let mut details = info(reason, []);
     details.set_retry_info(Some(Duration::from_millis(after_ms)));
-    status(code, text, details)
+    let mut status = status(code, text, details);
+    if after_ms >= PUSHBACK_MIN_MS {
+        status.metadata_mut().insert(PUSHBACK, after_ms.into());
+    }
+    status
 }
 
 fn status(code: Code, text: String, details: ErrorDetails) -> Status {
@@ -357,7 +381,17 @@ mod tests {
     use proto::Refusal;
 
     use super::*;
-    use crate::access::Role;
+    use crate::{access::Role, rpc::Pool};
+
+    #[test]
+    fn only_bulk_work_tells_the_retry_policies_of_grpc_when_to_retry() {
+        for (pool, after_ms, pushback) in [(Pool::Reports, 1_000, Some("1000")), (Pool::Outcomes, 20, None)] {
+            let status = Status::from(ApiError::from(Refused::Full(pool)));
+            let after = status.get_details_retry_info().and_then(|retry| retry.retry_delay);
+            assert_eq!(after, Some(Duration::from_millis(after_ms)));
+            assert_eq!(status.metadata().get(PUSHBACK).and_then(|value| value.to_str().ok()), pushback);
+        }
+    }
 
     fn refused(refusal: Refusal) -> ApiError {
         let campaign =
@@ -383,7 +417,7 @@ mod tests {
             (ApiError::NotFound("a".into()), Code::NotFound, reason::NOT_FOUND),
             (ApiError::Deleted("a".into(), 1), Code::NotFound, reason::NOT_FOUND),
             (ApiError::ClockDiffers("by a day".into()), Code::FailedPrecondition, reason::CLOCK_DIFFERS),
-            (ApiError::Overloaded("scores"), Code::ResourceExhausted, reason::OVERLOADED),
+            (Refused::Full(Pool::Scores).into(), Code::ResourceExhausted, reason::OVERLOADED),
             (ApiError::Draining, Code::Unavailable, reason::DRAINING),
             (ApiError::Deadline { writes: true }, Code::DeadlineExceeded, reason::UNKNOWN_FATE),
             (ApiError::Deadline { writes: false }, Code::DeadlineExceeded, reason::DEADLINE),

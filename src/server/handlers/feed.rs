@@ -318,12 +318,10 @@ fn wrong_cursor(shard: u32, why: &str) -> ApiError {
 fn spawn_stream<T: Send + 'static, W: Future<Output = Result<(), ApiError>> + Send + 'static>(
     api: &Api,
     work: impl FnOnce(Sender<T>) -> W,
-) -> Result<ReceiverStream<Result<T, Status>>, ApiError> {
-    let permit = Arc::clone(&api.feeds).try_acquire_owned().map_err(|_| ApiError::Overloaded("streams of the feed"))?;
+) -> ReceiverStream<Result<T, Status>> {
     let ((sender, receiver), mut draining) = (mpsc::channel(MESSAGES_AHEAD), api.draining.clone());
     let work = Box::pin(work(sender.clone()));
     tokio::spawn(async move {
-        let _permit = permit;
         let result = tokio::select! {
             result = work => result,
             () = sender.closed() => Ok(()),
@@ -333,5 +331,5 @@ fn spawn_stream<T: Send + 'static, W: Future<Output = Result<(), ApiError>> + Se
             drop(sender.send(Err(error.into())).await);
         }
     });
-    Ok(ReceiverStream::new(receiver))
+    ReceiverStream::new(receiver)
 }

@@ -1,9 +1,15 @@
 //! `ImportCampaigns`: creates and changes many campaigns concurrently. Repeating it is safe. `CheckImport` tells what
 //! that would do.
 
-use std::collections::HashMap;
+use std::{
+    collections::HashMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
-use futures::{Stream, StreamExt as _, stream};
+use futures::{
+    Stream, StreamExt as _,
+    stream::{self, BoxStream},
+};
 use prost::Message as _;
 use tokio::time::{Duration, Instant};
 use tonic::{Status, Streaming};
@@ -19,7 +25,10 @@ use super::{
     error::{ApiError, budget_too_low},
     mask, spec, warnings,
 };
-use crate::campaigns::{CampaignView, Named, ReadError, WriteError};
+use crate::{
+    campaigns::{CampaignView, Named, ReadError, WriteError},
+    work::{self, checkpoint},
+};
 use andante_api::{
     reason,
     settings::{self, Presence},
@@ -34,6 +43,8 @@ use andante_campaign::{
 
 /// Records handled together: the new campaigns of a shard are one write, and one confirmation serves all reads of it.
 const TOGETHER: usize = 512;
+/// The same while scores arrive. Decoding the records must then fit into one piece of bulk work.
+const TOGETHER_YIELDING: usize = 64;
 /// Such parts at once: one is written while the next one is read.
 const PARTS: usize = 3;
 /// Campaigns of a part that are changed or tried again at once: enough to share the log's syncs, few enough to leave
@@ -103,9 +114,27 @@ pub(super) async fn run(
     deadline: Instant,
 ) -> Result<v1::ImportCampaignsResponse, ApiError> {
     caller.author.get_or_insert_default().imports = true;
-    let answer = answer(&Job::new(api, &caller, true, deadline), credential.clone().guard(requests)).await;
+    let (call, has_stalled) = (work::Job::current().ok_or(ApiError::Internal)?, AtomicBool::new(false));
+    let requests = until_stalled(&call, credential.clone().guard(requests), &has_stalled);
+    let answer = answer(&Job::new(api, &caller, true, deadline), requests).await;
+    if has_stalled.into_inner() {
+        return Err(ApiError::Stalled { writes: true });
+    }
     // A revoked token ends the stream with a read error. In that case the caller is told about the token instead.
     answer.map_err(|error| credential.check().err().unwrap_or(error))
+}
+
+/// The same stream, which ends early if it stalls.
+fn until_stalled<'a, T: Send + 'a>(
+    call: &'a work::Job,
+    requests: BoxStream<'a, T>,
+    has_stalled: &'a AtomicBool,
+) -> BoxStream<'a, T> {
+    Box::pin(stream::unfold(requests, move |mut requests| async move {
+        let next = call.unless_stalled(requests.next()).await;
+        has_stalled.store(next.is_err(), Ordering::Relaxed);
+        Some((next.ok()??, requests))
+    }))
 }
 
 pub(super) async fn check(
@@ -141,7 +170,7 @@ async fn answer(
             let earlier = remember(&mut records, &request);
             Ok::<_, Status>(Record { index: index as u64, request, earlier })
         })
-        .ready_chunks(TOGETHER)
+        .ready_chunks(if work::is_yielding() { TOGETHER_YIELDING } else { TOGETHER })
         .map(|part| import_part(job, part))
         .buffer_unordered(PARTS);
     while let Some((imported, ended)) = parts.next().await {
@@ -185,6 +214,7 @@ async fn import_part(
     let imported = stream::iter(records.into_iter().zip(there).enumerate()).map(|(position, (record, there))| {
         let created = created.remove(&position);
         async move {
+            checkpoint().await;
             let result = match created {
                 Some(imported) => imported,
                 None => import(job, &record, there.ok()).await,
@@ -204,6 +234,7 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
     let request_id = api.node.new_request_id();
     let (mut positions, mut campaigns) = (Vec::new(), Vec::new());
     for (position, (record, there)) in records.iter().zip(there).enumerate() {
+        checkpoint().await;
         if record.earlier == Earlier::Nothing
             && let Ok(there @ Named { campaign: None, .. }) = there
             && changes::check_not_deleted(record.request.base.as_ref(), there, caller).is_ok()

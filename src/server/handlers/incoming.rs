@@ -24,6 +24,7 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tonic::transport::server::Connected;
 
+use super::batching::Batching;
 use crate::{access::ServerTls, metrics::Metrics};
 
 /// Pause after a failed accept. Its usual cause, a lack of file descriptors, lasts longer than an immediate retry.
@@ -49,6 +50,8 @@ pub(crate) struct Connection {
     first: Option<u8>,
     /// The port has TLS, but the client does not use it.
     lacks_tls: bool,
+    /// A page of the console has opened it.
+    is_of_page: bool,
     /// Bytes that must arrive before the client's time is over.
     awaited: usize,
     time_over: BoxFuture<'static, ()>,
@@ -113,6 +116,7 @@ impl Connection {
             io,
             first: None,
             lacks_tls: false,
+            is_of_page: false,
             awaited: 0,
             time_over: Box::pin(pending()),
             crowded: false,
@@ -120,6 +124,16 @@ impl Connection {
             _open: None,
             _permit: permit,
         }
+    }
+
+    /// A connection inside the process, over which a page calls the API.
+    pub(super) fn of_page(io: Box<dyn Io>) -> Self {
+        Self { is_of_page: true, ..Self::new(io, None) }
+    }
+
+    /// The same connection, with its writes batched while this flag is set.
+    pub(super) fn batching(self, is_overloaded: Arc<AtomicBool>) -> Self {
+        Self { io: Box::new(Batching::new(self.io, is_overloaded)), ..self }
     }
 
     /// How long its client may be silent at first, if it may usually be silent for this time.
@@ -222,13 +236,15 @@ async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter
 pub(crate) struct Arrival {
     /// The port has TLS, but the client does not use it.
     pub(crate) lacks_tls: bool,
+    /// A page of the console makes the call.
+    pub(crate) is_of_page: bool,
 }
 
 impl Connected for Connection {
     type ConnectInfo = Arrival;
 
     fn connect_info(&self) -> Arrival {
-        Arrival { lacks_tls: self.lacks_tls }
+        Arrival { lacks_tls: self.lacks_tls, is_of_page: self.is_of_page }
     }
 }
 

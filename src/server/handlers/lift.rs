@@ -19,7 +19,6 @@ pub(super) async fn get(
     let request = v1::GetReportRequest { campaign, owner, ..Default::default() };
     let query = report::query(&request, &caller, api.node.agreed_ms())?;
     api.require_level(feature::HISTORY, "estimates of lift")?;
-    let _permit = api.admit_report(&query.campaign)?;
     let (campaigns, name) = (api.node.campaigns(), request.campaign);
     let lift = campaigns.lift(query, deadline).await?;
     if !name.is_empty() && lift == Lift::default() && campaigns.changes(&name, &caller, deadline).await?.is_empty() {

@@ -3,9 +3,9 @@
 //!
 //! - [`Listeners`], [`serve`]: sockets, start and drain.
 //! - `validate`, `spec`, `mask`, `review`, `page`: requests, as pure functions.
-//! - `call`: what all RPCs share: deadline, admission, metrics, span, panics. `shed`: refuses new requests under
-//!   overload.
-//! - `incoming`, `connections`: TLS, limits and the end of connections.
+//! - `call`: what all RPCs share: deadline, admission, metrics, span, panics. `jobs`: tells admission who calls, and
+//!   sends long replies.
+//! - `incoming`, `connections`: TLS, limits and the end of connections. `batching`: their writes under overload.
 //! - `http`, `monitor`: HTTP. `pages`: the place of the console on the gRPC port.
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
@@ -20,6 +20,7 @@ mod accounts;
 mod admission;
 mod auth;
 mod backup;
+mod batching;
 mod blocked;
 mod call;
 mod campaign;
@@ -35,6 +36,7 @@ mod health;
 mod home;
 mod import;
 mod incoming;
+mod jobs;
 mod lift;
 mod mask;
 mod monitor;
@@ -48,7 +50,6 @@ mod review;
 mod score;
 mod serve;
 mod server;
-mod shed;
 mod spec;
 mod validate;
 mod warnings;

@@ -30,8 +30,9 @@ use crate::{
     feature,
     owners::{self, DEFAULTS, RecordError, terms},
     records::{OwnerRecord, Payment},
-    rpc::Method,
+    rpc::{Method, Pool},
     words,
+    work::checkpoint,
 };
 
 /// The campaigns that a response lists as not fitting. The others are only counted.
@@ -45,7 +46,8 @@ pub(crate) struct OwnerHandler(pub(crate) Arc<Api>);
 impl v1::owner_service_server::OwnerService for OwnerHandler {
     async fn get_owner(&self, request: Request<v1::GetOwnerRequest>) -> Result<Response<v1::GetOwnerResponse>, Status> {
         let (api, (metadata, extensions, request)) = (&*self.0, request.into_parts());
-        api.answer(Method::GetOwner, &metadata, "", |deadline| async move {
+        let pool = if request.with_usage { Pool::Queries } else { Method::GetOwner.pool() };
+        api.answer_in(pool, Method::GetOwner, &metadata, "", |deadline| async move {
             let (name, caller) = (name(&request.owner)?, book_caller(&extensions));
             check_owner("owner", &name, &caller)?;
             begin(api, deadline).await?;
@@ -79,7 +81,7 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
             let mut owners = Vec::new();
             for name in names {
                 owners.push(shown(api, &name));
-                tokio::task::yield_now().await;
+                checkpoint().await;
             }
             Ok(v1::ListOwnersResponse { defaults: Some(shown(api, DEFAULTS)), owners })
         })

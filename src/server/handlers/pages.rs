@@ -24,20 +24,25 @@ use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
 
 use super::incoming::{Arrival, Connection};
+use crate::work::Workload;
 
 /// The buffer of a connection inside the process, in each direction.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Connections inside the process that wait to be served.
 const WAITING_MAX: usize = 64;
 
-/// Builds the pages. Every address of the network that it gets leads to this node's API, without TLS.
-pub type Pages = Box<dyn FnOnce(Arc<dyn Network>) -> axum::Router + Send + Sync>;
+/// Builds the pages. Every address of the network that it gets leads to this node's API, without TLS. Each page must
+/// take a place in the node's workload.
+pub type Pages = Box<dyn FnOnce(Arc<dyn Network>, Arc<Workload>) -> axum::Router + Send + Sync>;
 
 /// Returns the layer that serves the pages, and the connections that they open to the API.
-pub(super) fn start(pages: Option<Pages>) -> (PagesLayer, impl Stream<Item = Connection>) {
+pub(super) fn start(
+    pages: Option<Pages>,
+    workload: &Arc<Workload>,
+) -> (PagesLayer, impl Stream<Item = Connection> + use<>) {
     let (opened, connections) = mpsc::channel(WAITING_MAX);
-    let router = pages.map(|pages| pages(Arc::new(Inside(opened))));
-    (PagesLayer(router), ReceiverStream::new(connections).map(|io| Connection::new(io, None)))
+    let router = pages.map(|pages| pages(Arc::new(Inside(opened)), Arc::clone(workload)));
+    (PagesLayer(router), ReceiverStream::new(connections).map(Connection::of_page))
 }
 
 struct Inside(mpsc::Sender<Box<dyn Io>>);

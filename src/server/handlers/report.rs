@@ -5,7 +5,7 @@ use andante_api::{
     v1::{self, ReportDimension},
 };
 use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -15,10 +15,18 @@ use crate::{
     campaigns::ReportError,
     feature, owners,
     peer::v1::{Days, ReadReport},
+    rpc::Pool,
+    work::checkpoint,
 };
 
-/// The rows of one message. With the longest names they have about 2 MB.
-const MESSAGE_ROWS: usize = 3_000;
+/// The rows of one message. Encoding them takes about as long as one piece of bulk work may.
+const MESSAGE_ROWS: usize = 250;
+
+/// The pool of a report about this campaign, or about many if the name is empty. One campaign has about a thousand rows
+/// at most.
+pub(super) fn pool(campaign: &str) -> Pool {
+    if campaign.is_empty() { Pool::Reports } else { Pool::Queries }
+}
 
 pub(super) async fn run(
     api: &Api,
@@ -29,7 +37,6 @@ pub(super) async fn run(
     let now_ms = api.node.agreed_ms();
     let query = query(request, caller, now_ms)?;
     api.require_level(feature::HISTORY, "reports")?;
-    let permit = api.admit_report(&query.campaign)?;
     let days = query.days;
     let report = api.node.campaigns().report(query, deadline).await?;
     let mut summary = report.summary.unwrap_or_default();
@@ -45,13 +52,15 @@ pub(super) async fn run(
         (summary.is_final, summary.final_from_ms) = (finality.is_final, finality.from_ms);
     }
     let (mut summary, mut rows) = (Some(summary), report.rows.into_iter());
-    Ok(stream::iter(std::iter::from_fn(move || {
-        // The report counts against the limit for as long as its rows are in memory.
-        let _held = &permit;
+    let messages = stream::iter(std::iter::from_fn(move || {
         let message =
             v1::GetReportResponse { summary: summary.take(), rows: rows.by_ref().take(MESSAGE_ROWS).collect() };
         (message.summary.is_some() || !message.rows.is_empty()).then_some(Ok(message))
-    })))
+    }));
+    Ok(messages.then(|message| async {
+        checkpoint().await;
+        message
+    }))
 }
 
 impl From<ReportError> for ApiError {

@@ -1,22 +1,35 @@
 //! `ScoreService`. It is a layer in front of the other services, so that it needs no routing and can have its own codec.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, LazyLock},
     task::{Context, Poll},
 };
 
 use futures::future::{BoxFuture, Either};
-use tonic::{Request, Response, Status, body::Body};
+use http::HeaderMap;
+use tokio::time::Instant;
+use tonic::{Code, Request, Response, Status, body::Body, metadata::MetadataMap};
 use tower::{Layer, Service, service_fn};
 
 use super::{
-    call::Api,
+    call::{self, Api},
     codec::{decode, grpc},
     error::ApiError,
     validate,
 };
-use crate::{feature, router::ScoreCall, rpc::Method};
+use crate::{
+    feature,
+    router::ScoreCall,
+    rpc::{Method, Pool},
+    work::Refused,
+};
 use andante_api::v1;
+
+/// The headers that refuse a score request and a claim under overload. Encoding them each time would cost too much.
+static REFUSALS: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
+    let refusal = |pool| Status::from(ApiError::from(Refused::Overload(pool))).into_http::<()>().into_parts().0.headers;
+    [Pool::Scores, Pool::Claims].map(refusal)
+});
 
 #[derive(Clone)]
 pub(super) struct ScoreLayer(pub(super) Arc<Api>);
@@ -25,15 +38,44 @@ impl<S> Layer<S> for ScoreLayer {
     type Service = ScoreService<S>;
 
     fn layer(&self, others: S) -> ScoreService<S> {
-        ScoreService { api: self.0.clone(), others }
+        ScoreService { api: self.0.clone(), others, cloned: None }
     }
 }
 
 /// Answers `Score` and `Claim`, and passes all other calls on.
-#[derive(Clone)]
 pub(super) struct ScoreService<S> {
     api: Arc<Api>,
     others: S,
+    /// When this clone was made, if it has not been called yet.
+    cloned: Option<Instant>,
+}
+
+/// A connection clones its service when it reads a request, and calls the clone once the request's task gets a
+/// processor. The time in between is the request's wait, which tonic offers no other way to learn.
+impl<S: Clone> Clone for ScoreService<S> {
+    fn clone(&self) -> Self {
+        Self { api: Arc::clone(&self.api), others: self.others.clone(), cloned: Some(Instant::now()) }
+    }
+}
+
+impl<S> ScoreService<S> {
+    /// The refusal of a request that has waited too long. It is made before the request's message is read.
+    fn shed(&mut self, method: Method, headers: &mut HeaderMap) -> Option<http::Response<Body>> {
+        let waited = self.cloned.take().map(|cloned| cloned.elapsed()).unwrap_or_default();
+        let timeout = || {
+            let metadata = MetadataMap::from_headers(std::mem::take(headers));
+            let timeout = call::timeout(&metadata).ok().flatten();
+            *headers = metadata.into_headers();
+            timeout
+        };
+        let node = &self.api.node;
+        node.workload().sheds_after(method.pool(), waited, timeout).then(|| {
+            node.metrics().rpc.begin(method).finish(Code::ResourceExhausted, waited.as_micros() as u64);
+            let mut refusal = http::Response::default();
+            refusal.headers_mut().clone_from(&REFUSALS[usize::from(method == Method::Claim)]);
+            refusal
+        })
+    }
 }
 
 impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<http::Request<Body>>
@@ -47,20 +89,23 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
         self.others.poll_ready(cx)
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let path = request.uri().path();
-        if path == Method::Score.path() {
-            let api = self.api.clone();
+        let Some(method) = [Method::Score, Method::Claim].into_iter().find(|method| method.path() == path) else {
+            return Either::Right(self.others.call(request));
+        };
+        if let Some(refusal) = self.shed(method, request.headers_mut()) {
+            return Either::Left(Box::pin(async { Ok(refusal) }));
+        }
+        let api = self.api.clone();
+        if method == Method::Score {
             Either::Left(Box::pin(async move {
                 Ok(grpc(ScoreCall::decode).unary(service_fn(|call| score(&api, call)), request).await)
             }))
-        } else if path == Method::Claim.path() {
-            let api = self.api.clone();
+        } else {
             Either::Left(Box::pin(async move {
                 Ok(grpc(decode).unary(service_fn(|call| claim(&api, call)), request).await)
             }))
-        } else {
-            Either::Right(self.others.call(request))
         }
     }
 }
@@ -69,7 +114,7 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
     let call = request.get_ref();
     api.answer(Method::Score, request.metadata(), &call.fields.request_id, |deadline| async move {
         // Admission comes first: under overload even validation costs too much.
-        let _permit = api.admit_score()?;
+        let _place = api.node.workload().admit_counted(Pool::Scores, 1)?;
         validate::score(call).map_err(ApiError::Invalid)?;
         if call.fields.offers {
             require_offers(api)?;
@@ -82,7 +127,7 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
 async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
     let claim = request.get_ref();
     api.answer(Method::Claim, request.metadata(), &claim.request_id, |deadline| async move {
-        let _permit = api.admit_claim()?;
+        let _place = api.node.workload().admit_counted(Pool::Claims, 1)?;
         validate::claim(claim).map_err(ApiError::Invalid)?;
         require_offers(api)?;
         Ok(v1::ClaimResponse { results: api.node.router().claim(claim, deadline).await })

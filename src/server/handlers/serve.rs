@@ -10,7 +10,7 @@ use futures::{
     future::{BoxFuture, ready},
     stream,
 };
-use tokio::{sync::watch, task::JoinSet, time::timeout};
+use tokio::{sync::watch, time::timeout};
 use tonic::{codec::CompressionEncoding::Gzip, transport::Server};
 
 use super::{
@@ -27,6 +27,7 @@ use super::{
     home::HomeLayer,
     http,
     incoming::{Connection, connections},
+    jobs::JobsLayer,
     outcome::OutcomeHandler,
     owner::OwnerHandler,
     pages::{self, Pages},
@@ -141,8 +142,6 @@ pub async fn serve<'a>(
 ) -> anyhow::Result<()> {
     let (drain, draining) = watch::channel(false);
     let api = Arc::new(Api::new(Arc::clone(&node), Arc::clone(&env.clock), draining.clone()));
-    let mut tasks = JoinSet::new();
-    tasks.spawn(Arc::clone(&api.shedding).probe(node.settings().clone(), Arc::clone(node.metrics())));
     let (health, serves) = watch::channel(node.has_been_in_sync());
     let health_server = HealthHandler { node: Arc::clone(&node), serves, draining: draining.clone() };
     let reflection = || {
@@ -155,7 +154,7 @@ pub async fn serve<'a>(
     // Many tools know only this version.
     let reflection_v1alpha = reflection().build_v1alpha().context(failed)?;
 
-    let (pages, from_pages) = pages::start(config.pages);
+    let (pages, from_pages) = pages::start(config.pages, node.workload());
     let router = Server::builder()
         .accept_http1(pages.has_pages())
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
@@ -170,6 +169,7 @@ pub async fn serve<'a>(
         .layer(DetailsLayer)
         .layer(AuthLayer::new(Arc::clone(&node), config.auth))
         .layer(ScoreLayer(Arc::clone(&api)))
+        .layer(JobsLayer::new(Arc::clone(node.workload())))
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(OwnerServiceServer::new(OwnerHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
@@ -192,6 +192,8 @@ pub async fn serve<'a>(
         tls.show_expiry(node.metrics().certificate_expiry.clone());
     }
     let accepted = connections(listeners.grpc, config.max_connections as usize, tls, node.metrics(), draining.clone());
+    let is_overloaded = node.workload().overload_flag();
+    let accepted = accepted.map(move |connection| connection.batching(Arc::clone(&is_overloaded)));
     let ages = Ages { usual: config.connection_age, rng: Arc::clone(&env.rng) };
     let grpc = serve_each(stream::select(accepted, from_pages), ages, draining.clone(), serve_one);
     let http = http::serve(listeners.http, Arc::clone(&node), draining);

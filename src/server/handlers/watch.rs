@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use futures::{Stream, stream};
-use tokio::{
-    sync::OwnedSemaphorePermit,
-    time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until},
-};
+use tokio::time::{Duration, Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
@@ -27,7 +24,6 @@ struct Watch {
     ends: Option<Instant>,
     /// Set after the last message.
     over: bool,
-    _permit: OwnedSemaphorePermit,
 }
 
 /// A stream that ends with the campaign, the server, or at the caller's deadline if there is one.
@@ -42,7 +38,6 @@ pub(super) async fn start(
     if *api.draining.borrow() {
         return Err(ApiError::Draining);
     }
-    let permit = Arc::clone(&api.watches).try_acquire_owned().map_err(|_| ApiError::Overloaded("pacing watches"))?;
     let found = api.node.campaigns().find(&request.name, deadline).await?.seen_by(&caller);
     if found.campaign.is_none() {
         return Err(campaign::missing(&request.name, found.deleted.as_ref()));
@@ -51,7 +46,7 @@ pub(super) async fn start(
     let mut ticks = interval(Duration::from_millis(interval_ms));
     // A slow reader gets current values, not a backlog.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let watch = Watch { api, name: request.name, caller, ticks, ends, over: false, _permit: permit };
+    let watch = Watch { api, name: request.name, caller, ticks, ends, over: false };
     Ok(stream::unfold(watch, |mut watch| async move {
         let item = watch.next().await?;
         watch.over |= item.is_err();

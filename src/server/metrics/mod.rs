@@ -11,6 +11,7 @@ mod recent;
 mod registrar;
 mod rpc;
 mod transport;
+mod work;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
@@ -27,8 +28,12 @@ pub(crate) use recent::CallWindow;
 pub use registrar::Description;
 pub use rpc::{RpcGuard, RpcMetrics, code_name};
 pub use transport::TransportMetrics;
+pub(crate) use work::{PoolMetrics, ShedReason};
 
-use self::registrar::{CounterBy, GaugeBy, Registrar, ShareBy};
+use self::{
+    registrar::{CounterBy, GaugeBy, Registrar, ShareBy},
+    work::WorkMetrics,
+};
 use crate::{
     records::SurfaceCost,
     settings::{ClusterSetting, ClusterSettings, Kind, Value},
@@ -57,6 +62,8 @@ macro_rules! metrics {
             descriptions: Vec<Description>,
             /// RPCs by method and status code.
             pub rpc: RpcMetrics,
+            /// Admission, by class and pool.
+            pub(crate) work: WorkMetrics,
             /// Calls to other nodes.
             pub peer: PeerMetrics,
             /// The transport between nodes.
@@ -78,6 +85,7 @@ macro_rules! metrics {
                 let mut registrar = Registrar::new();
                 Self {
                     rpc: RpcMetrics::register(&mut registrar),
+                    work: WorkMetrics::register(&mut registrar),
                     peer: PeerMetrics::register(&mut registrar),
                     transport: TransportMetrics::register(&mut registrar),
                     $($field: registrar.add($name, $unit, $help),)+

@@ -62,6 +62,7 @@ use crate::{
     settings::{ClusterSettings, Settings, SettingsInForce, VersionedSettings},
     shard::{Role, Shard},
     topology::Topology,
+    work::Workload,
 };
 use andante_campaign::{proto, token::campaign_key};
 
@@ -104,6 +105,7 @@ pub struct Node {
     campaigns: Arc<Campaigns>,
     clock: Arc<NodeClock>,
     metrics: Arc<Metrics>,
+    workload: Arc<Workload>,
     settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
     supervisor: ActorRef<NodeMessage>,
@@ -196,6 +198,11 @@ impl Node {
     /// The host of its replicas.
     pub fn host(&self) -> &Arc<Host> {
         &self.host
+    }
+
+    /// The work that the node has admitted.
+    pub fn workload(&self) -> &Arc<Workload> {
+        &self.workload
     }
 
     /// Reads and writes of campaigns.

@@ -3,16 +3,13 @@
 
 use std::{
     future::Future,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{Arc, OnceLock, Weak},
 };
 
 use andante_cluster::{ShardId, peer::grpc_timeout};
-use futures::{Stream, StreamExt as _};
-use tokio::{
-    sync::Semaphore,
-    time::{Duration, Instant},
-};
+use futures::{Stream, StreamExt as _, stream};
+use tokio::time::{Duration, Instant};
 use tonic::{Code, Request, Response, Status, metadata::MetadataMap, service::Routes};
 
 use crate::{
@@ -26,10 +23,9 @@ use crate::{
     router::Router,
     telemetry::{CallSpan, Received},
     topology::Topology,
+    work::{Job, Tenant, Workload},
 };
 
-/// The most reads in flight. Each waits for a quorum.
-const READS_IN_FLIGHT: usize = 1_024;
 /// The timeout of a read whose caller sends none.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,13 +38,13 @@ pub(super) struct Parts {
 }
 
 /// The service for other nodes. It answers UNAVAILABLE until `parts` is set.
-pub(super) fn routes(parts: Arc<OnceLock<Parts>>) -> Routes {
-    Routes::new(RouterServiceServer::new(Handler { parts, reads: Semaphore::new(READS_IN_FLIGHT) }))
+pub(super) fn routes(parts: Arc<OnceLock<Parts>>, workload: Arc<Workload>) -> Routes {
+    Routes::new(RouterServiceServer::new(Handler { parts, workload }))
 }
 
 struct Handler {
     parts: Arc<OnceLock<Parts>>,
-    reads: Semaphore,
+    workload: Arc<Workload>,
 }
 
 impl Handler {
@@ -79,11 +75,13 @@ impl RouterService for Handler {
     type BackUpShardStream = ShardParts;
 
     async fn score(&self, request: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
+        self.workload.note_score();
         let answer = async { self.part(|parts| &parts.router)?.offers_for_peer(request.get_ref()) };
         traced(PeerCall::Score, request.metadata(), answer).await
     }
 
     async fn take(&self, request: Request<v1::TakeRequest>) -> Result<Response<v1::TakeResponse>, Status> {
+        self.workload.note_score();
         let answer = async { self.part(|parts| &parts.router)?.take_for_peer(request.get_ref()) };
         traced(PeerCall::Take, request.metadata(), answer).await
     }
@@ -94,11 +92,13 @@ impl RouterService for Handler {
     ) -> Result<Response<v1::ReadCampaignsResponse>, Status> {
         let (metadata, _, request) = request.into_parts();
         let answer = async {
-            let permit = self.reads.try_acquire();
-            let _permit = permit.map_err(|_| Status::resource_exhausted("too many reads in flight"))?;
             let timeout = grpc_timeout(&metadata).ok().flatten().unwrap_or(READ_TIMEOUT);
             let read = Read::from_wire(request).ok_or_else(|| Status::invalid_argument("read: missing"))?;
-            Ok::<_, Status>(self.part(|parts| &parts.campaigns)?.read_for_peer(&read, Instant::now() + timeout).await)
+            let (campaigns, job) =
+                (self.part(|parts| &parts.campaigns)?, Job::of_peer(self.workload.clone(), &metadata));
+            let admitted = job.admit(read.pool(), Duration::ZERO).await;
+            admitted.map_err(|refused| Status::resource_exhausted(refused.to_string()))?;
+            Ok::<_, Status>(job.run(pin!(campaigns.read_for_peer(&read, Instant::now() + timeout))).await)
         };
         traced(PeerCall::Read, &metadata, answer).await
     }
@@ -121,7 +121,13 @@ impl RouterService for Handler {
         let answer = async {
             let campaigns = self.part(|parts| &parts.campaigns)?;
             let parts = campaigns.back_up_here(ShardId(shard), summary_only, Instant::now() + READ_TIMEOUT).await;
-            parts.map_err(|error| Status::unavailable(error.to_string()))
+            let parts = parts.map_err(|error| Status::unavailable(error.to_string()))?;
+            let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
+            let in_turns = stream::unfold((job, parts), |(job, mut parts)| async move {
+                let part = job.run(pin!(parts.next())).await?;
+                Some((part, (job, parts)))
+            });
+            Ok(in_turns.boxed())
         };
         traced(PeerCall::Backup, request.metadata(), answer).await
     }

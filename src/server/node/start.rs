@@ -45,6 +45,7 @@ use crate::{
     shard::{Role, ShardTable},
     topology::{self, Catalog, Topology},
     weeks::MarketWeeks,
+    work::Workload,
 };
 use andante_campaign::token::TokenKeys;
 
@@ -62,13 +63,14 @@ impl Node {
         config.settings.validate()?;
         let settings = Arc::new(config.settings.clone());
         let metrics = Arc::new(Metrics::new());
+        let workload = Workload::new(&settings, metrics.clone());
         let catalog = Arc::new(Catalog::default());
         let weeks = Arc::new(MarketWeeks::default());
         let table =
             Arc::new(ShardTable::new(settings.tick_ms, weeks.clone(), catalog.clone(), config.observer.clone()));
         let peer_parts = Arc::new(OnceLock::new());
         let condition = OwnCondition::new(env.clock.clone(), metrics.clone(), config.feature_level);
-        let services = peer_service::routes(peer_parts.clone()).add_service(condition.service());
+        let services = peer_service::routes(peer_parts.clone(), workload.clone()).add_service(condition.service());
         let host = Arc::new(start_host(&env, &config, table.clone(), services).await?);
         // The actors read the markets' weeks when they start.
         let week_follower = market_weeks::follow(&host, weeks);
@@ -90,7 +92,7 @@ impl Node {
             purge_time::start(clock.clone(), env.blocking.clone(), config.data_dir.clone(), latest_ms).await;
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
-        let campaigns = Campaigns::new(topology.clone(), settings.clone(), cluster_settings.clone());
+        let campaigns = Campaigns::new(topology.clone(), settings.clone(), cluster_settings.clone(), workload.clone());
         let router = Router::start(topology.clone(), keys, cluster_settings.clone());
         let exchange = Exchange::new(topology.clone(), settings.tick_ms);
         // From now on the node answers other nodes.
@@ -100,6 +102,7 @@ impl Node {
             exchange: Arc::downgrade(&exchange),
             campaigns: Arc::downgrade(&campaigns),
         });
+        let probe = tokio::spawn(workload.clone().probe(env.clock.clone()));
         let mut node = Node {
             peer_tasks: Mutex::new(start_peer_tasks(&topology, &exchange)),
             week_recorder: WeekRecorder::new(host.clone(), router.clone(), clock.clone()),
@@ -111,11 +114,12 @@ impl Node {
             campaigns,
             clock,
             metrics,
+            workload,
             settings,
             cluster_settings,
             supervisor,
             ticker,
-            tasks: vec![week_follower, purge_time],
+            tasks: vec![week_follower, purge_time, probe],
             condition,
             access,
             rng: env.rng,

@@ -7,6 +7,7 @@ use andante_cluster::{
     env::{Clock, queue_capacity},
 };
 use andante_machine::mutant;
+use futures::future::Either;
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
@@ -19,6 +20,7 @@ use super::v1::{self, router_service_client::RouterServiceClient};
 use crate::{
     metrics::{Metrics, PeerCall, PeerOutcome},
     telemetry::{CallSpan, Sent, continue_trace},
+    work::Job,
 };
 use andante_campaign::explain::LostReason;
 
@@ -29,6 +31,8 @@ pub type Dial = Arc<dyn Fn(NodeId) -> Option<Channel> + Send + Sync>;
 /// a second: the limit is reached only if the node does not answer. Each call holds a request's memory.
 const SCORES_IN_FLIGHT: usize = 256;
 const TAKES_IN_FLIGHT: usize = 256;
+/// Bulk work and the calls of owners do not count here, so that they cannot shut out the feed. Each of their callers
+/// has a limit of its own.
 const READS_IN_FLIGHT: usize = 64;
 const VITALS_IN_FLIGHT: usize = 4;
 /// One at a time, and one more when the node stops.
@@ -195,7 +199,7 @@ impl Links {
         .await
     }
 
-    /// Reads campaigns of shards that a node leads.
+    /// Reads campaigns of shards that a node leads, on behalf of the current job.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -206,7 +210,9 @@ impl Links {
         deadline: Instant,
     ) -> Result<v1::ReadCampaignsResponse, CallError> {
         self.call(node, PeerCall::Read, deadline, async move |_, mut client, timeout| {
-            client.read_campaigns(timed(request, timeout)).await
+            let mut request = timed(request, timeout);
+            Job::current().inspect(|job| job.name_in(request.metadata_mut()));
+            client.read_campaigns(request).await
         })
         .await
     }
@@ -286,7 +292,14 @@ impl Links {
         let guard = self.metrics.peer.begin(&peer.in_flight, call);
         let span = CallSpan::to_node(call.rpc(), node);
         let work = async {
-            let _permit = peer.permits[call as usize].try_acquire().map_err(|_| CallError::Overloaded)?;
+            let job = (call == PeerCall::Read).then(Job::current).flatten().filter(|job| job.queues_reads());
+            let _permit = match job {
+                Some(job) => {
+                    let permit = timeout_at(deadline, job.read_permit(node)).await;
+                    Either::Left(permit.map_err(|_| CallError::Deadline)?)
+                }
+                None => Either::Right(peer.permits[call as usize].try_acquire().map_err(|_| CallError::Overloaded)?),
+            };
             let channel = (self.dial)(node).ok_or(CallError::Unreachable)?;
             let client = RouterServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             let left = deadline.saturating_duration_since(Instant::now());

@@ -16,5 +16,6 @@ mod offers;
 mod owners;
 mod partition;
 mod reports;
+mod shares;
 mod slates;
 mod status;

@@ -10,13 +10,11 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 use andante_api::v1::{BaseVersion, CampaignSpec, ImportCampaignsRequest, Role};
 use andante_client::Deadlines;
 use andante_files::sheet;
+use andante_server::work::Place;
 use askama::Template;
 use axum::http::StatusCode;
 use serde_json::json;
-use tokio::{
-    sync::{Semaphore, SemaphorePermit},
-    task::spawn_blocking,
-};
+use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use self::sent::{FILE_BYTES_MAX, File, Sent, arguments, fingerprint};
@@ -60,10 +58,6 @@ const USE_THE_COMMAND: &str = "Split the file, or import it with the command `an
 /// The labels of the options that a failed record may need.
 const OPTION_LABELS: [(&str, &str); 2] =
     [("update", "“Update existing campaigns”"), ("overwrite", "“Overwrite newer changes”")];
-
-/// The imports that a node runs at once. The campaigns of a file take much more memory than its size, and each workbook
-/// needs a process of its own.
-static IMPORTS: Semaphore = Semaphore::const_new(2);
 
 /// The version of each campaign of a file, or `None` if it does not exist.
 type Versions = BTreeMap<String, Option<BaseVersion>>;
@@ -128,7 +122,7 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
         }
         (None, _) => errors.add("file", "choose a file"),
         (_, Err((input, why))) => errors.add(input, &why),
-        (Some(file), Ok(options)) => match import(&visit, &sent, file, options).await {
+        (Some(file), Ok(options)) => match import(&visit, &sent, file, options, visit.admit_upload().await?).await {
             Ok((outcome, imported)) => return show(&visit, &sent, errors, Some(outcome), &imported),
             Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
                 return Err(failure.into());
@@ -158,10 +152,16 @@ fn show(visit: &Visit, sent: &Sent, errors: Errors, outcome: Option<Outcome>, da
     Ok(visit.show(Section::Campaigns, "Upload a sheet", &Page { sent, errors, controls, outcome, limits }, data))
 }
 
-async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Result<(Outcome, Imported), Failure> {
+async fn import(
+    visit: &Visit,
+    sent: &Sent,
+    file: &File,
+    options: Options,
+    place: Place,
+) -> Result<(Outcome, Imported), Failure> {
     let (is_confirmed, now_ms) = (sent.fields.get("step") == "apply", visit.info.now_ms);
     let origin_ms = sent.fields.get("reviewed-at").parse().ok().filter(|_| is_confirmed).unwrap_or(now_ms);
-    let (campaigns, findings, _place) = read(file.clone(), options.clone(), origin_ms).await?;
+    let (campaigns, findings, _place) = read(file.clone(), options.clone(), origin_ms, place).await?;
     let versions =
         unless_down(versions(visit, &campaigns), shard_outage(visit)).await.map_err(|problem| *problem.failure)?;
     let fingerprint = fingerprint(file, &options, &versions);
@@ -230,14 +230,15 @@ async fn import(visit: &Visit, sent: &Sent, file: &File, options: Options) -> Re
     Ok((outcome, imported))
 }
 
-/// Waits for a place among the [`IMPORTS`] and reads the file. The place stays taken until the reading has stopped, even
-/// if the request is dropped.
-async fn read(
+/// Reads the file, and returns the upload's place with it. The place stays taken until the reading has stopped, even if
+/// the request is dropped.
+async fn read<P: Send + 'static>(
     file: File,
     options: Options,
     origin_ms: u64,
-) -> anyhow::Result<(Vec<Given>, Findings, SemaphorePermit<'static>)> {
-    let (place, dropped) = (IMPORTS.acquire().await?, CancellationToken::new());
+    place: P,
+) -> anyhow::Result<(Vec<Given>, Findings, P)> {
+    let dropped = CancellationToken::new();
     let _request = dropped.clone().drop_guard();
     let read = move || {
         let (title, reading) = (Path::new("the file"), &Reading { is_form: true, ..options.reading });
@@ -336,7 +337,7 @@ mod tests {
     async fn a_file_is_read_from_memory_and_its_errors_name_the_inputs_of_the_form() {
         let read = async |content: String| {
             let file = File { title: "-".into(), bytes: content.into_bytes() };
-            read(file, Options::default(), 1_000).await.map_err(|error| in_form(&error.to_string()))
+            read(file, Options::default(), 1_000, ()).await.map_err(|error| in_form(&error.to_string()))
         };
         assert_eq!(read("name,end\na,+1s\n".into()).await.unwrap().0[0].spec.end_ms, 2_000);
         for (content, expected) in [

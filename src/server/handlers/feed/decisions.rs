@@ -30,7 +30,7 @@ pub(super) async fn start(
     check_name(api, "reader", &reader)?;
     let take = TakeDecisions { reader, sample_share, listener_key: api.node.listener_key(deadline).await?.to_vec() };
     let owned = Arc::clone(api);
-    spawn_stream(api, |sender| watch(owned, take, sender))
+    Ok(spawn_stream(api, |sender| watch(owned, take, sender)))
 }
 
 async fn watch(api: Arc<Api>, take: TakeDecisions, sender: Sender<WatchDecisionsResponse>) -> Result<(), ApiError> {

@@ -38,7 +38,7 @@ pub(super) async fn start(
         if shards.is_empty() { (0..api.node.info().shards).collect() } else { shards.into_iter().collect() };
     let listener_key = api.node.listener_key(deadline).await?.to_vec();
     let owned = Arc::clone(api);
-    spawn_stream(api, |sender| async move {
+    Ok(spawn_stream(api, |sender| async move {
         let reading = Reading { api: owned, sender, follow, reads: Semaphore::new(SHARDS_AT_ONCE) };
         let shards = shards.into_iter().map(|shard| {
             let (id, position) =
@@ -46,7 +46,7 @@ pub(super) async fn start(
             reading.shard(ReadFeed { shard, reader: reader.clone(), position, listener_key: listener_key.clone() }, id)
         });
         try_join_all(shards.collect::<Vec<_>>()).await.map(drop)
-    })
+    }))
 }
 
 struct Reading {

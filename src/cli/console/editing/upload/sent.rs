@@ -13,7 +13,7 @@ use futures::{TryStreamExt as _, stream};
 use multer::{Field, Multipart};
 
 use crate::{
-    console::{editing::command::option, fields::Fields, problem::Problem},
+    console::{editing::command::option, fields::Fields, problem::Problem, visit},
     shared::{
         campaign::{
             import::Options,
@@ -68,7 +68,7 @@ impl<S: Sync> FromRequest<S> for Sent {
         let damaged = || Problem::new(StatusCode::BAD_REQUEST, "The upload was cut off or is not the console's form.");
         let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let boundary = kind.and_then(|kind| multer::parse_boundary(kind).ok()).ok_or_else(damaged)?;
-        let Some(form) = whole(request.into_body()).await.map_err(|_| damaged())? else {
+        let Some(form) = whole(visit::body(request)).await.map_err(|_| damaged())? else {
             return Ok(Self { is_too_large: true, ..Self::default() });
         };
         let parts = Multipart::new(stream::iter([Ok::<_, Infallible>(form)]), boundary);
