@@ -23,7 +23,7 @@ pub(crate) async fn call(channel: &Channel, method: &'static str, message: Bytes
     Ok(client.unary(request, PathAndQuery::from_static(method), Unchanged).await?.into_inner())
 }
 
-struct Unchanged;
+pub(crate) struct Unchanged;
 
 impl Codec for Unchanged {
     type Encode = Bytes;

@@ -19,11 +19,14 @@ mod feed;
 mod figures;
 mod growth;
 mod nodes;
+mod noisy;
+mod overload;
 mod process;
 mod programs;
 mod redis;
 mod scores;
 mod settles;
+mod tenants;
 mod turns;
 
 use std::{
@@ -66,18 +69,28 @@ enum With {
     /// Scores and settles with a reader of the feed and a 1 % decision log, with the same work without them. It also
     /// prints the reader's lag.
     Feed,
+    /// The latency of scores on each of `--programs`, with and without a label that makes ten bulk calls at a time. It
+    /// runs only if it is named.
+    Noisy,
+    /// The useful replies of each of `--programs` at three times its highest rate. It runs only if it is named.
+    Overload,
 }
 
 impl With {
     fn needs_programs(self) -> bool {
-        matches!(self, Self::Offers | Self::Slots | Self::Settles | Self::Crowded | Self::SmallOwner | Self::Active)
+        matches!(self, Self::Offers | Self::Slots | Self::Settles) || self.must_be_named()
+    }
+
+    fn must_be_named(self) -> bool {
+        matches!(self, Self::Crowded | Self::SmallOwner | Self::Active | Self::Noisy | Self::Overload)
     }
 }
 
 /// Compares Andante with others, side by side.
 #[derive(Debug, clap::Parser)]
 struct Args {
-    /// The comparisons to run. By default these are all that need `--programs` if it is given, and otherwise all others.
+    /// The comparisons to run. By default these are `offers`, `slots` and `settles` if `--programs` is given, and
+    /// otherwise all that do not need it.
     with: Vec<With>,
     /// Optimised programs to compare. The first one is the baseline. A relative path starts at the root of the
     /// repository.
@@ -92,6 +105,12 @@ struct Args {
     /// Requests that are under way at any time.
     #[arg(long, default_value_t = 64)]
     clients: usize,
+    /// The campaigns of the label in `noisy`.
+    #[arg(long, default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(20..))]
+    label_campaigns: u64,
+    /// The part of one core that a node gets in `overload`.
+    #[arg(long, default_value_t = 0.1)]
+    core_share: f64,
     /// Serve the reply in this file, instead.
     #[arg(long, hide = true, requires = "addr")]
     reply: Option<PathBuf>,
@@ -118,7 +137,11 @@ fn main() -> anyhow::Result<()> {
     let mut rows: Vec<Row> = Vec::new();
     let has_programs = !args.programs.is_empty();
     let is_chosen = |with: &&With| {
-        if args.with.is_empty() { with.needs_programs() == has_programs } else { args.with.contains(with) }
+        if args.with.is_empty() {
+            with.needs_programs() == has_programs && !with.must_be_named()
+        } else {
+            args.with.contains(with)
+        }
     };
     let chosen: Vec<&With> = With::value_variants().iter().filter(is_chosen).collect();
     anyhow::ensure!(
@@ -129,6 +152,7 @@ fn main() -> anyhow::Result<()> {
     anyhow::ensure!(args.programs.len() > 1 || !chosen.iter().any(is_pair), "this comparison needs two --programs");
     // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
     let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let mut summaries = Vec::new();
     for with in chosen {
         rows.extend(match with {
             With::Echo => echo::compare(&args, &runtime)?,
@@ -142,8 +166,17 @@ fn main() -> anyhow::Result<()> {
             With::SmallOwner => one_thread.block_on(growth::small_owner(&args))?,
             With::Active => runtime.block_on(growth::active(&args))?,
             With::Feed => feed::compare(&args, &runtime, &one_thread)?,
+            With::Noisy => {
+                summaries.extend(runtime.block_on(noisy::compare(&args))?);
+                continue;
+            }
+            With::Overload => {
+                summaries.extend(one_thread.block_on(overload::compare(&args))?);
+                continue;
+            }
         });
     }
-    println!("\n{}", figures::table(&rows));
+    summaries.extend((!rows.is_empty()).then(|| figures::table(&rows)));
+    println!("\n{}", summaries.join("\n"));
     Ok(())
 }
