@@ -38,7 +38,7 @@ pub enum LaterSpend {
     Ignored,
     /// All free money stays reserved until each flight ends.
     HeldBack,
-    /// Active campaigns are paused, so that an operator can correct their budgets first.
+    /// Campaigns are paused and locked, so that an operator can correct their budgets first.
     Paused,
 }
 
@@ -186,10 +186,10 @@ impl Reader {
             LaterSpend::Paused => {
                 let mut changed = decoded()?;
                 let ledgers = changed.iter_mut().filter_map(|backup| backup.campaign.as_mut());
-                for campaign in ledgers.filter(|campaign| campaign.state() == State::Active) {
+                for campaign in ledgers.filter(|campaign| matches!(campaign.state(), State::Active | State::Paused)) {
+                    totals.paused += u64::from(campaign.state() == State::Active);
                     campaign.set_state(State::Paused);
                     campaign.pause_locked = self.locks_pauses;
-                    totals.paused += 1;
                 }
                 encoded(changed)
             }

@@ -94,6 +94,11 @@ pub fn finality(last_day: u32, open_until_ms: u64, now_ms: u64) -> Finality {
     }
 }
 
+/// The last day whose statements may be final at this time.
+pub fn last_day_over(now_ms: u64) -> u32 {
+    (now_ms.saturating_sub(billable_until_ms(0)) / DAY_MS) as u32
+}
+
 /// Whether the commands of a lost time may have billed or credited money of these days, in any time zone.
 pub fn concerns(lost: &LostTime, days: &RangeInclusive<u32>) -> bool {
     lost.from_ms <= billable_until_ms(*days.end()).saturating_add(lost.late_window_ms)
@@ -104,4 +109,18 @@ pub fn concerns(lost: &LostTime, days: &RangeInclusive<u32>) -> bool {
 /// for an allowance that lasts beyond midnight, and for the longest hold time.
 fn billable_until_ms(day: u32) -> u64 {
     (u64::from(day) + 1) * DAY_MS + WEST_MS + ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_day_after_the_last_one_that_is_over_is_final() {
+        for now_ms in (100 * DAY_MS..102 * DAY_MS).step_by(HOUR_MS as usize) {
+            let last = last_day_over(now_ms);
+            assert!(finality(last, 0, now_ms + SKEW_MARGIN_MAX_MS).is_final);
+            assert!(!finality(last + 1, 0, now_ms).is_final);
+        }
+    }
 }

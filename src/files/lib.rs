@@ -7,7 +7,7 @@
 //! - [`value`] reads single values, whether they stand in a file or on the command line.
 
 pub mod json;
-mod name;
+pub mod name;
 mod number;
 pub mod sheet;
 pub mod table;

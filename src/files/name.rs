@@ -6,7 +6,7 @@ const LIKENESS_MIN: f64 = 0.7;
 const MISSPELT_BYTES_MAX: usize = 200;
 
 /// Whether two names mean the same: `budgetMicros`, `Budget micros` and `budget-micros` are `budget_micros`.
-pub(crate) fn is_same(one: &str, other: &str) -> bool {
+pub fn is_same(one: &str, other: &str) -> bool {
     letters(one).eq(letters(other))
 }
 

@@ -30,6 +30,10 @@ const READING_MS: u64 = 10_000;
 /// The longest gap that counts towards purging without an operator's confirmation. It covers ordinary restarts.
 const GAP_MAX_MS: u64 = 3_600_000;
 
+/// A statement can be final two hours after its last day has ended in every time zone. A clock that is less far behind
+/// cannot date a placement into it.
+const BEHIND_MAX_MS: u64 = 3_600_000;
+
 /// This node's wall clock compared with those of the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Majority {
@@ -109,6 +113,11 @@ impl NodeClock {
     /// step; money and tokens use [`NodeClock::now_ms`].
     pub fn agreed_ms(&self) -> u64 {
         self.at_offset(if self.trusted() { &self.offset_ms } else { &self.agreed_offset_ms })
+    }
+
+    /// Whether this node's time is so far behind that of most nodes that it must not date placements.
+    pub fn is_far_behind(&self) -> bool {
+        self.now_ms() + BEHIND_MAX_MS < self.agreed_ms()
     }
 
     /// The median of this clock's offset and the others'.
@@ -352,6 +361,22 @@ mod tests {
         hands.pass(READING_MS + 1);
         clock.check(3);
         assert_eq!(clock.agreed_ms(), clock.now_ms(), "the readings are too old");
+    }
+
+    #[test]
+    fn only_a_clock_that_is_an_hour_behind_most_others_is_far_behind() {
+        let own_ms = 10 * BEHIND_MAX_MS;
+        for (others_ms, expected) in [
+            ([own_ms + BEHIND_MAX_MS + 1; 2], true),
+            ([own_ms + BEHIND_MAX_MS; 2], false),
+            ([own_ms, 2 * own_ms], false),
+            ([BEHIND_MAX_MS; 2], false),
+        ] {
+            let (_, clock) = clock_at(own_ms);
+            (2..).zip(others_ms).for_each(|(node, wall_ms)| clock.record_reading(node, wall_ms, clock.monotonic_ms()));
+            clock.check(3);
+            assert_eq!(clock.is_far_behind(), expected, "{others_ms:?}");
+        }
     }
 
     #[test]

@@ -32,9 +32,13 @@ fn a_late_play_bills_while_money_is_left_and_is_unfunded_afterwards() {
     let [first, second] = ["c"; 2].map(|track| desk.place(track));
     desk.run("campaign pause c");
     until("the tokens to expire", || (ledger(&desk, "c")["open_allowances"] == 0).then_some(()));
-    assert_says(desk.attempt("campaign update c --budget 0.02"), 4, &["may still come late"]);
+    for option in [" --dry-run", ""] {
+        assert_says(desk.attempt(&format!("campaign update c --budget 0.02{option}")), 4, &["may still come late"]);
+    }
     assert_says(desk.attempt("campaign update c --budget 0.02 --force"), 4, &["gives up late plays", "add --yes"]);
     assert_says(desk.attempt("campaign update c --budget 0.02 --force --yes"), 0, &["gives up late plays"]);
+    assert_says(desk.attempt("campaign resume c"), 0, &["0.02 of the budget is kept", "late plays from before a cut"]);
+    assert_says(desk.attempt("campaign explain c"), 0, &["pays for 0 plays, because 0.02 is kept for late plays"]);
 
     assert_says(desk.stream(&first), 0, &["BILLED", "billed 0.02", "1 play billed late"]);
     assert_says(desk.stream(&first), 0, &["DUPLICATE"]);
@@ -49,10 +53,11 @@ fn a_late_play_bills_while_money_is_left_and_is_unfunded_afterwards() {
 #[test]
 fn an_adjustment_is_booked_once_and_a_statement_rounds_the_owners_sum() {
     let desk = Desk::new();
-    desk.run("cluster settings --set currency=EUR");
+    desk.run("cluster settings --set currency=ERN");
     create(&desk, "c", "");
     desk.bill("c");
-    assert_says(desk.attempt("cluster settings --set currency=JPY"), 4, &["the currency must stay EUR"]);
+    assert_says(desk.attempt("cluster settings --set currency=EUR"), 4, &["billed in ERN", "--correct-currency"]);
+    desk.run("cluster settings --set currency=EUR --correct-currency");
     let adjust = |amount: &str| desk.attempt(&format!("adjust note-1 --owner o {amount} --reason fraud"));
     assert_says(adjust("--credit 0"), 4, &["must not be 0"]);
     assert_says(adjust("--credit 0.055"), 0, &["A credit of 0.055 for o was booked"]);
@@ -72,6 +77,16 @@ fn an_adjustment_is_booked_once_and_a_statement_rounds_the_owners_sum() {
     let mut rows: Vec<Value> = feed.lines().filter_map(|line| row(line).ok()).collect();
     rows.sort_by_key(Value::to_string);
     assert_eq!(rows, [json!(["adjustment", -55_000]), json!(["opening", 20_000])]);
+}
+
+#[test]
+fn an_adjustment_warns_only_about_an_owner_that_nothing_names() {
+    let desk = Desk::new();
+    create(&desk, "c", "--start +30m");
+    desk.run("owner set-credit prepaid 0");
+    let warns =
+        |owner| desk.attempt(&format!("adjust {owner} --owner {owner} --credit 1 --reason r")).1.contains("spelling");
+    assert_eq!(["o", "prepaid", "misspelt"].map(warns), [false, false, true]);
 }
 
 #[test]

@@ -46,7 +46,10 @@ impl Oracle for Overspend {
             | Effect::Granted { key, .. }
             | Effect::Shrunk { key, .. }
             | Effect::Closed { key, .. } => Some(*key),
-            Effect::Removed { .. } | Effect::ListenersForgotten { .. } | Effect::TimeSet => None,
+            Effect::Removed { .. }
+            | Effect::CutReserveChanged { .. }
+            | Effect::ListenersForgotten { .. }
+            | Effect::TimeSet => None,
         });
         changed
             .chain(effects.outcomes.iter().map(|outcome| outcome.key))

@@ -57,7 +57,7 @@ pub struct CreateTokenResponse {
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub access_token: ::core::option::Option<AccessToken>,
     /// What the operator should know, such as that an owner of the token has no terms.
-    #[prost(string, repeated, tag = "13")]
+    #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of ListTokens.
@@ -1479,6 +1479,10 @@ pub struct Campaign {
     /// ones.
     #[prost(uint64, tag = "12")]
     pub planned_plays: u64,
+    /// Whether a token that is not bound to owners has paused the campaign. An owner under terms can then neither resume
+    /// nor delete it.
+    #[prost(bool, tag = "13")]
+    pub pause_locked: bool,
 }
 /// A campaign's money and outcome counts since its creation. `settled_micros` plus `open_micros` never exceeds the
 /// budget.
@@ -1541,7 +1545,8 @@ pub struct Ledger {
     /// return to the budget.
     #[prost(uint64, tag = "18")]
     pub credited_micros: u64,
-    /// The part of the budget that pacing keeps for late plays, in micros.
+    /// The part of the budget that is kept for late plays, in micros. After a cut, it covers all earlier placements that may
+    /// still bill.
     #[prost(uint64, tag = "19")]
     pub late_reserve_micros: u64,
 }
@@ -1851,6 +1856,9 @@ pub struct ImportChange {
     /// The settings that changed.
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+    /// A warning if the update moves the start of a running campaign into the future.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of CheckImport.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2134,7 +2142,7 @@ pub struct BlockedTrack {
     #[prost(uint64, tag = "4")]
     pub blocked_ms: u64,
     /// The owner whose campaigns the block applies to. Empty means all campaigns.
-    #[prost(string, tag = "15")]
+    #[prost(string, tag = "5")]
     pub owner: ::prost::alloc::string::String,
 }
 /// The request of BlockTrack.
@@ -2147,7 +2155,7 @@ pub struct BlockTrackRequest {
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
     /// The owner in whose campaigns the track is blocked. Empty means all owners that the caller's token covers.
-    #[prost(string, tag = "13")]
+    #[prost(string, tag = "3")]
     pub owner: ::prost::alloc::string::String,
 }
 /// The response of BlockTrack.
@@ -2165,7 +2173,7 @@ pub struct UnblockTrackRequest {
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
     /// The owner, as in the BlockTrackRequest.
-    #[prost(string, tag = "12")]
+    #[prost(string, tag = "2")]
     pub owner: ::prost::alloc::string::String,
 }
 /// The response of UnblockTrack.
@@ -5262,7 +5270,8 @@ pub struct ClusterSettings {
     #[prost(double, optional, tag = "6")]
     pub skip_margin: ::core::option::Option<f64>,
     /// The currency of all amounts, as an ISO 4217 code such as `EUR`. It is empty until an operator names it. A change
-    /// converts no amount. It needs feature level 4.
+    /// converts no amount, so once money has been billed, a named currency can be changed only with `corrects_currency`. A
+    /// change needs feature level 4.
     #[prost(string, tag = "7")]
     pub currency: ::prost::alloc::string::String,
     /// The late window of campaigns that do not set their own, in milliseconds, up to 3,024,000,000 (35 days). The default
@@ -5313,6 +5322,10 @@ pub struct UpdateClusterSettingsRequest {
     /// If set, the call fails with STALE_ETAG unless the settings still have this etag.
     #[prost(string, tag = "3")]
     pub etag: ::prost::alloc::string::String,
+    /// Confirms that the currency was misnamed, and that all amounts keep their numbers under the new name. The change is
+    /// still refused once a statement with money may be final.
+    #[prost(bool, tag = "4")]
+    pub corrects_currency: bool,
 }
 /// The response of UpdateClusterSettings.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6484,7 +6497,7 @@ pub struct DescribeClusterResponse {
     #[prost(uint64, tag = "6")]
     pub now_ms: u64,
     /// The terms and the credit of owners, each as opaque bytes.
-    #[prost(bytes = "vec", repeated, tag = "17")]
+    #[prost(bytes = "vec", repeated, tag = "7")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The request of ReadShard.
@@ -6555,7 +6568,7 @@ pub struct BeginRestoreRequest {
     #[prost(uint64, tag = "9")]
     pub backup_ms: u64,
     /// The owners as DescribeCluster returned them.
-    #[prost(bytes = "vec", repeated, tag = "19")]
+    #[prost(bytes = "vec", repeated, tag = "10")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The response of BeginRestore.
@@ -10967,7 +10980,7 @@ pub mod owner_service_client {
             self.inner.unary(req, path, codec).await
         }
         /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
-        /// bound to it can neither create nor update campaigns. Tokens that were already issued can still be billed.
+        /// bound to it cannot create, update or resume campaigns. Tokens that were already issued can still be billed.
         ///
         /// Safe to repeat.
         pub async fn set_suspension(
@@ -11061,7 +11074,7 @@ pub mod owner_service_server {
             tonic::Status,
         >;
         /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
-        /// bound to it can neither create nor update campaigns. Tokens that were already issued can still be billed.
+        /// bound to it cannot create, update or resume campaigns. Tokens that were already issued can still be billed.
         ///
         /// Safe to repeat.
         async fn set_suspension(

@@ -13,6 +13,7 @@ use andante_api::{
     v1::{self, OutcomeStatus},
 };
 use andante_backup::{self as backup, BackupError, LaterSpend, MANIFEST, Manifest};
+use andante_campaign::{proto::State, version::Version};
 use andante_client::{CallError, Client, ClientConfig};
 use andante_testkit::{
     campaign::spec,
@@ -160,6 +161,10 @@ async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_thei
     from.delete_campaign(v1::DeleteCampaignRequest { name: "deleted".into(), ..Default::default() })
         .await
         .expect("deletes");
+    // A pause without a caller is not locked.
+    old.create(v1::CampaignSpec { budget_micros: 1_000, ..served::spec("paused") }).await;
+    let deadline = tokio::time::Instant::now() + served::TIMEOUT;
+    old.node.campaigns().set_state("pause", "paused", State::Paused, Version::ANY, deadline).await.expect("pauses");
     let final_ledger = from.get_deleted_campaign("deleted").await.expect("is kept");
     let dir = tempfile::tempdir().expect("a folder");
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("the folder is ours");
@@ -179,9 +184,11 @@ async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_thei
         let new = Served::start().await;
         let to = client([new.grpc]);
         let restored = backup::restore(&to, dir.path(), later_spend, false, |_| {}).await.expect("restores");
-        assert_eq!(restored.held_back_micros, open_micros);
+        assert_eq!(restored.held_back_micros, open_micros + if open_micros > 0 { 1_000 } else { 0 });
         let campaign = to.get_campaign("running").await.expect("is there");
         assert_eq!((campaign.state(), campaign.ledger.expect("a ledger").open_micros), (state, open_micros));
+        assert_eq!(campaign.pause_locked, state == v1::CampaignState::Paused);
+        assert_eq!(to.get_campaign("paused").await.expect("is there").pause_locked, campaign.pause_locked);
         let deleted = to.get_deleted_campaign("deleted").await.expect("is restored");
         assert_eq!((&deleted.spec, &deleted.ledger), (&final_ledger.spec, &final_ledger.ledger));
         new.stop().await;

@@ -38,8 +38,13 @@ pub(super) struct Refused {
 }
 
 impl Refused {
-    fn new(refusal: Refusal, detail: impl Into<String>) -> Self {
+    pub(super) fn new(refusal: Refusal, detail: impl Into<String>) -> Self {
         Self { refusal, detail: detail.into(), lowest_budget_micros: 0, loss_micros: 0 }
+    }
+
+    pub(super) fn budget_too_low(lowest_budget_micros: u64) -> Self {
+        let detail = format!("{lowest_budget_micros} micros is the lowest budget possible now");
+        Self { lowest_budget_micros, ..Self::new(Refusal::BudgetTooLow, detail) }
     }
 
     /// Refuses a forced change that loses more than its caller has accepted.
@@ -157,7 +162,9 @@ impl Book {
             tracks: Vec::new(),
             token_terms: Vec::new(),
             earliest_day: 0,
+            cut_reserves: Vec::new(),
             awaits_late_plays: false,
+            spares_ledger: false,
             requests: Arc::default(),
             deleted_once: false,
             leaves_ledger: false,
@@ -222,7 +229,9 @@ impl Book {
         }
         check_safe(spec).map_err(|field| Refused::new(Refusal::Invalid, format!("{field} is invalid")))?;
 
-        let (now_ms, late_reserve) = (self.time(update.now_ms), self.late.reserve(spec));
+        let late_reserve = self.late.reserve(spec, if update.keeps_terms { state.created_ms } else { 0 });
+        let now_ms = self.time(update.now_ms);
+        let cut_reserves = update.keeps_terms.then(|| self.cut_reserves_after(state, spec));
         self.longest_late_window_ms = self.longest_late_window_ms.max(spec.late_window_ms);
         self.change_indexed(at, |state| {
             state.ledger.set_budget(spec.budget_micros).expect("checked above");
@@ -233,7 +242,8 @@ impl Book {
             if update.recalls && (terms(spec) != terms(&state.spec) || changes_zone) || changes_hands {
                 state.recalled_below = state.next_allowance;
             }
-            if update.keeps_terms {
+            if let Some(cut_reserves) = cut_reserves {
+                state.cut_reserves = cut_reserves;
                 state.fix_terms(now_ms);
                 if changes_zone {
                     state.keep_day(now_ms);
@@ -256,27 +266,6 @@ impl Book {
         self.list_owners(&spec.name, [spec.owner.as_str()]);
         self.mark(at, Part::Settings);
         Ok(())
-    }
-
-    /// Checks that a new budget covers the money that is billed and reserved. With `keeps_terms`, a cut must also leave
-    /// the money for late plays, unless the caller accepts their loss.
-    fn check_budget(
-        &self,
-        state: &CampaignState,
-        spec: &Spec,
-        keeps_terms: bool,
-        accepted_loss_micros: Option<u64>,
-    ) -> Result<(), Refused> {
-        let used_micros = state.ledger.lowest_budget_micros();
-        let is_cut = keeps_terms && spec.budget_micros < state.spec.budget_micros;
-        let needed_micros = used_micros + if is_cut { self.awaited_micros(state) } else { 0 };
-        let lowest_micros = if accepted_loss_micros.is_some() { used_micros } else { needed_micros };
-        if spec.budget_micros < lowest_micros {
-            let lowest_budget_micros = lowest_micros.max(spec.price_micros);
-            let detail = format!("{lowest_budget_micros} micros is the lowest budget possible now");
-            return Err(Refused { lowest_budget_micros, ..Refused::new(Refusal::BudgetTooLow, detail) });
-        }
-        Refused::unless_accepted(needed_micros.saturating_sub(spec.budget_micros), accepted_loss_micros.unwrap_or(0))
     }
 
     fn set_state(&mut self, set: &SetState, asked: Asked<'_>) -> Reply {
@@ -393,10 +382,7 @@ impl Book {
     fn reply_to_retry_after_deletion(&self, name: &str, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
         let owner =
             self.deleted_campaign(name).and_then(|deleted| deleted.spec.as_ref()).map_or("", |spec| &spec.owner);
-        if !asked.covers(owner) {
-            return None;
-        }
-        match self.deletions.knows(campaign_key(name), asked, operation) {
+        match self.deletions.knows(campaign_key(name), owner, asked, operation) {
             Known::New => None,
             Known::Applied => Some(Reply { repeated: true, ..Reply::default() }),
             Known::Other(request) => Some(refused(Refusal::RequestReused, asked.clash(operation, request))),

@@ -92,6 +92,7 @@ impl CampaignState {
                 control,
                 archive,
                 token_terms: self.terms_for_backup(),
+                cut_reserves: Vec::new(),
                 ..self.to_proto()
             }),
             open: self.open.values().map(open).collect(),

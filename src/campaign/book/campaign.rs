@@ -13,7 +13,7 @@ use crate::{
         limits::{RECALL_MS, REQUESTS_REMEMBERED},
         request::{Asked, Known},
     },
-    proto::{self, Author, Control, Counters, Operation, Request, Spec, State, TokenTerms, TrackPlays},
+    proto::{self, Author, Control, Counters, CutReserve, Operation, Request, Spec, State, TokenTerms, TrackPlays},
 };
 
 /// A campaign with its ledger and allowances. Only the book changes it.
@@ -44,7 +44,7 @@ pub struct CampaignState {
     pub plan_from_micros: u64,
     /// The time at which the plan of a campaign that is not active has stopped. 0 means `updated_ms`.
     pub plan_stopped_ms: u64,
-    /// Whether the operator has paused it, so that an owner under terms cannot resume it.
+    /// Whether the operator has paused it, so that an owner under terms can neither resume nor delete it.
     pub pause_locked: bool,
     /// The budget, and the money that is settled and reserved.
     pub ledger: Ledger,
@@ -74,6 +74,10 @@ pub struct CampaignState {
     pub(super) token_terms: Vec<TokenTerms>,
     /// The day that it had reached when its time zone last changed.
     pub(super) earliest_day: u32,
+    /// The money that grants leave because of cuts.
+    pub(super) cut_reserves: Vec<CutReserve>,
+    /// Whether its deletion leaves no final ledger, to spare that of another owner.
+    pub(super) spares_ledger: bool,
     /// Whether it is deleted, and its removal waits for the end of its late windows.
     pub awaits_late_plays: bool,
     /// Whether its requests are remembered after its removal.
@@ -115,12 +119,12 @@ impl CampaignState {
             0 => u64::MAX,
             cap_micros => self.left_micros_on(day, cap_micros, settled_micros),
         };
-        left_micros.saturating_sub(self.late_reserve.day_micros)
+        left_micros.saturating_sub(self.late_reserve.day_micros.max(self.cut_reserve_micros(Some(day))))
     }
 
     /// The money that the budget leaves for grants.
     pub fn free_micros(&self) -> u64 {
-        self.ledger.free_micros().saturating_sub(self.late_reserve.flight_micros)
+        self.ledger.free_micros().saturating_sub(self.late_reserve.flight_micros.max(self.cut_reserve_micros(None)))
     }
 
     /// The money that both the budget and the daily cap leave for grants.
@@ -267,6 +271,8 @@ impl CampaignState {
             earliest_day: self.earliest_day,
             awaits_late_plays: self.awaits_late_plays,
             journal: None,
+            cut_reserves: self.cut_reserves.clone(),
+            spares_ledger: self.spares_ledger,
         }
     }
 }

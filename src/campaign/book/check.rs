@@ -34,6 +34,7 @@ impl Book {
             let name = &state.spec.name;
             totals.add(state.money());
             let history = self.check_campaign(state)?;
+            self.check_cut_reserves(state)?;
             self.check_listed(state.key, history.iter().flat_map(History::owners).chain([&*state.spec.owner]))?;
             if self.by_key.get(&state.key) != Some(&at) {
                 return Err(format!("campaign {name}: its key points elsewhere"));

@@ -39,7 +39,10 @@ impl Book {
             }
         }
 
-        self.tails.expire(now_ms.saturating_sub(close.skew_margin_ms), &mut self.archive);
+        for (key, expired) in self.tails.expire(now_ms.saturating_sub(close.skew_margin_ms), &mut self.archive) {
+            let micros = expired.price_micros.wrapping_mul(expired.unused().into());
+            self.change_cut_reserves(self.by_key[&key], expired.number, micros.cast_signed().wrapping_neg());
+        }
 
         for _ in 0..PURGES_PER_COMMAND_MAX {
             let is_due = |(until_ms, _): &(u64, u64)| until_ms.saturating_add(close.skew_margin_ms) <= now_ms;
@@ -74,11 +77,15 @@ impl Book {
         let (key, incarnation) = (state.key, state.incarnation);
         let closing = Due::closing(key, &allowance);
         let (expired, price_micros) = (allowance.outstanding(), allowance.price_micros);
+        let late_micros = (allowance.late_window_ms > 0).then(|| allowance.outstanding_micros());
         state.counters.expired += u64::from(expired);
         Arc::make_mut(&mut allowance).closed_ms = closed_ms;
         let forgetting = Due::forgetting(key, &allowance);
         state.closed.insert(number, allowance);
         self.change_ledger(at, |ledger| ledger.give_back(expired, price_micros));
+        if let Some(micros) = late_micros {
+            self.change_cut_reserves(at, number, micros.cast_signed());
+        }
         assert!(self.closings.remove(&closing), "open allowances are due to close");
         self.closed_expiries.insert(forgetting);
         self.mark_allowance(at, number);

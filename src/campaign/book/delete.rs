@@ -14,9 +14,10 @@ use crate::{
         limits::*,
         records::{Changes, Part},
         request::{Asked, Known},
+        rights::PAUSE_LOCKED,
         version::Version,
     },
-    proto::{Delete, Deletion, Operation, Reply, State},
+    proto::{Delete, Deletion, Operation, Refusal, Reply, State},
 };
 
 /// A late window may still be open this long after its end. It is the largest skew margin.
@@ -41,13 +42,17 @@ impl Book {
     pub(super) fn delete(&mut self, delete: &Delete, asked: Asked<'_>, leaves_ledger: bool) -> Reply {
         let Delete { request_id, name, expected_revision, expected_incarnation, now_ms, keeps_terms } = delete;
         let asked = Asked { id: request_id, ..asked };
-        let leaves_ledger = leaves_ledger && !self.would_displace_ledger(name, asked);
+        let spares_ledger = leaves_ledger && self.would_displace_ledger(name, asked);
+        let leaves_ledger = leaves_ledger && !spares_ledger;
         // The request may first have been applied as a SetState, before the feature level was raised.
         let is_retry = |state: &CampaignState| state.knows(asked, Operation::Delete) == Known::Applied;
         let is_retry = self.campaign_by_name(name).is_some_and(is_retry);
         let expected = Version { incarnation: *expected_incarnation, revision: *expected_revision };
         let expected = if is_retry { Version::ANY } else { expected };
         self.owner_command(name, asked, Operation::DeleteOnce, expected, |book, at| {
+            if book.state(at).is_locked_for(asked) {
+                return Err(Refused::new(Refusal::WrongState, PAUSE_LOCKED));
+            }
             let (now_ms, shard_time_ms) = (book.time(*now_ms), book.shard_time_ms);
             let accepted_loss_micros = asked.accepted_loss_micros();
             if let Some(accepted_micros) = accepted_loss_micros {
@@ -64,6 +69,7 @@ impl Book {
                     state.state = State::Deleting;
                     state.deleted_once = true;
                     state.leaves_ledger |= leaves_ledger;
+                    (state.spares_ledger, state.pause_locked) = (spares_ledger, false);
                     state.changed(asked, Operation::DeleteOnce, now_ms);
                 });
             } else {
@@ -86,10 +92,14 @@ impl Book {
 }
 
 impl Deletions {
-    /// Whether this request was applied to a deleted campaign of this key.
-    pub(super) fn knows(&self, campaign: u64, asked: Asked<'_>, operation: Operation) -> Known<'_> {
+    /// Whether this request was applied to a deleted campaign of this key that the caller may see. `owner` is that of
+    /// the final ledger with this key.
+    pub(super) fn knows(&self, campaign: u64, owner: &str, asked: Asked<'_>, operation: Operation) -> Known<'_> {
         let incarnations = self.range((campaign, 0)..=(campaign, u32::MAX));
-        let applied = incarnations.flat_map(|deleted| &deleted.deletion.requests);
+        let is_visible =
+            |deleted: &&Deletion| asked.covers(if deleted.owner.is_empty() { owner } else { &deleted.owner });
+        let visible = incarnations.map(|deleted| &deleted.deletion).filter(is_visible);
+        let applied = visible.flat_map(|deleted| &deleted.requests);
         // A delete that was first applied as a SetState is the same request.
         let is_delete = operation == Operation::DeleteOnce;
         asked.among(applied, |applied| applied == operation || is_delete && applied == Operation::Delete)
@@ -112,6 +122,7 @@ impl Deletions {
             next_allowance: state.next_allowance,
             billable: state.spec.billable,
             min_stream_ms: state.spec.min_stream_ms,
+            owner: if state.spares_ledger { state.spec.owner.clone() } else { String::new() },
         };
         self.add(DeletedCampaign { deletion, closed: state.closed.clone() }, changes);
     }

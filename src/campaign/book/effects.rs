@@ -83,6 +83,13 @@ pub enum Effect {
         /// The price of each token.
         price_micros: u64,
     },
+    /// The money that grants leave because of a cut has changed.
+    CutReserveChanged {
+        /// The key of the campaign.
+        key: u64,
+        /// Its incarnation.
+        incarnation: u32,
+    },
     /// All recorded plays of a campaign have left its frequency window and were removed.
     ListenersForgotten {
         /// The key of the campaign.

@@ -68,12 +68,13 @@ impl LateCounts {
         }
     }
 
-    /// The reserve of a campaign with these settings.
-    pub(crate) fn reserve(&self, spec: &Spec) -> LateReserve {
+    /// The reserve of a campaign with these settings that spends nothing before `from_ms`. A start that lies further
+    /// back would make the reserve too small.
+    pub(crate) fn reserve(&self, spec: &Spec, from_ms: u64) -> LateReserve {
         if spec.late_window_ms == 0 {
             return LateReserve::default();
         }
-        let flight_ms = spec.end_ms - spec.start_ms;
+        let flight_ms = spec.end_ms - spec.start_ms.max(from_ms.min(spec.end_ms - 1));
         LateReserve {
             flight_micros: self.reserve_of(spec, spec.budget_micros, flight_ms),
             day_micros: self.reserve_of(spec, spec.daily_cap_micros, flight_ms.min(DAY_MS)),
@@ -138,7 +139,7 @@ mod tests {
     fn the_reserve_covers_the_plays_that_come_after_the_end() {
         for days in [6, 60] {
             // Two of seven days' late plays come after the flight, and all of them after their day.
-            let LateReserve { flight_micros, day_micros } = after(days).reserve(&spec(100_000, 7, 7));
+            let LateReserve { flight_micros, day_micros } = after(days).reserve(&spec(100_000, 7, 7), 0);
             assert!((14_000..15_200).contains(&flight_micros), "{flight_micros} after {days} days");
             assert!((550..600).contains(&day_micros), "{day_micros} after {days} days");
         }
@@ -148,18 +149,18 @@ mod tests {
     #[test]
     fn the_reserve_of_a_very_large_budget_has_its_released_value() {
         let large = spec(10_u64.pow(13), 7, 7);
-        assert_eq!(after(6).reserve(&large).flight_micros, 1_472_866_971_260);
+        assert_eq!(after(6).reserve(&large, 0).flight_micros, 1_472_866_971_260);
         let mut all_late = LateCounts::default();
         (0..100).for_each(|_| all_late.observe(100 * DAY_MS, 106 * DAY_MS, true));
-        assert_eq!(all_late.reserve(&large).flight_micros, large.budget_micros / 2);
+        assert_eq!(all_late.reserve(&large, 0).flight_micros, large.budget_micros / 2);
     }
 
     #[test]
     fn nothing_is_kept_without_late_plays_within_the_window_or_of_a_small_budget() {
-        assert_eq!(after(2).reserve(&spec(100_000, 7, 7)), LateReserve::default());
-        assert_eq!(after(6).reserve(&spec(100_000, 7, 1)), LateReserve::default());
-        assert_eq!(after(6).reserve(&spec(100_000, 7, 0)), LateReserve::default());
-        assert_eq!(after(6).reserve(&spec(20, 7, 7)).flight_micros, 0);
+        assert_eq!(after(2).reserve(&spec(100_000, 7, 7), 0), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(100_000, 7, 1), 0), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(100_000, 7, 0), 0), LateReserve::default());
+        assert_eq!(after(6).reserve(&spec(20, 7, 7), 0).flight_micros, 0);
     }
 
     #[test]
@@ -168,7 +169,7 @@ mod tests {
         counts.observe(9_000 * DAY_MS, 9_000 * DAY_MS, false);
         observe_days(&mut counts, 106, 6);
         assert_eq!(counts.period, 112 * DAY_MS / PERIOD_MS - 1);
-        let reserve_micros = counts.reserve(&spec(100_000, 7, 7)).flight_micros;
+        let reserve_micros = counts.reserve(&spec(100_000, 7, 7), 0).flight_micros;
         assert!((12_000..15_200).contains(&reserve_micros), "{reserve_micros}");
     }
 }

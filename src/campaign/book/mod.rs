@@ -13,6 +13,7 @@
 //! | `tick` | Shrinks and grants allowances, and stores pacing checkpoints. |
 //! | `billing` | Applies outcomes and reversals. |
 //! | `late` | Learns how many plays come late, and keeps money for them. |
+//! | `cuts` | Keeps a lower budget or cap from taking the money of late plays. |
 //! | `tails` | Remembers the tokens of forgotten allowances during their late window. |
 //! | `token_terms` | Remembers the owner and the daily cap under which tokens were issued. |
 //! | `journal` | Keeps adjustments, and the times that a restore or a recovery has lost. |
@@ -64,6 +65,7 @@ mod by_owner;
 mod campaign;
 mod check;
 mod close;
+mod cuts;
 pub mod day;
 mod delete;
 mod effects;

@@ -274,6 +274,8 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         tracks: record.tracks,
         token_terms: record.token_terms,
         earliest_day: record.earliest_day,
+        cut_reserves: record.cut_reserves,
+        spares_ledger: record.spares_ledger,
         awaits_late_plays: record.awaits_late_plays,
         requests: Arc::new(record.requests),
         deleted_once: record.deleted_once,

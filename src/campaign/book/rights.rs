@@ -7,7 +7,8 @@ use crate::{
 };
 
 pub(super) const FENCED: &str = "the reservation of the owner's credit has expired";
-pub(super) const PAUSE_LOCKED: &str = "the operator has paused this campaign, so only the operator can resume it";
+pub(super) const PAUSE_LOCKED: &str =
+    "the operator has paused this campaign, so only the operator can resume or delete it";
 
 impl Book {
     pub(super) fn raise_fence(&mut self, fence: &Fence) -> Reply {
@@ -24,11 +25,15 @@ impl Book {
     }
 
     /// Locks or unlocks the pause of a campaign whose state was just set. A campaign that was paused already is locked
-    /// too, so that its owner cannot forestall the operator.
+    /// too, so that its owner cannot forestall the operator. The lock outlasts an end by the owner.
     pub(super) fn update_pause_lock(&mut self, at: u32, asked: Asked<'_>) {
         let state = self.state(at);
         let locks = asked.caller.is_some_and(|caller| caller.locks_pause);
-        let is_locked = state.state == State::Paused && (state.pause_locked || locks);
+        let is_locked = match state.state {
+            State::Paused => state.pause_locked || locks,
+            State::Ended => state.pause_locked && !locks,
+            _ => false,
+        };
         if is_locked != state.pause_locked {
             self.state_mut(at).pause_locked = is_locked;
             self.mark(at, Part::Ledger);
@@ -50,7 +55,7 @@ impl Book {
 }
 
 impl CampaignState {
-    /// Whether a locked pause keeps this caller from resuming the campaign.
+    /// Whether a locked pause keeps this caller from resuming the campaign, and from deleting it to create it again.
     pub(super) fn is_locked_for(&self, asked: Asked<'_>) -> bool {
         self.pause_locked && asked.caller.is_some_and(|caller| caller.owners_under_terms.contains(&self.spec.owner))
     }

@@ -133,19 +133,22 @@ impl Tails {
         self.write(key, &allowances, archive);
     }
 
-    /// Drops the allowances whose windows have ended by this time, up to the limit for one command.
-    pub(super) fn expire(&mut self, now_ms: u64, archive: &mut Archive) {
+    /// Drops the allowances whose windows have ended by this time, up to the limit for one command. Returns those
+    /// that had unused tokens, each with the key of its campaign.
+    pub(super) fn expire(&mut self, now_ms: u64, archive: &mut Archive) -> Vec<(u64, Remembered)> {
+        let mut expired = Vec::new();
         for _ in 0..CLOSINGS_PER_COMMAND_MAX / 4 {
-            let Some((until_s, key)) = self.0.first().copied().filter(|(until_s, _)| *until_s <= now_ms / 1_000) else {
-                return;
-            };
+            let due = self.0.first().copied().filter(|(until_s, _)| *until_s <= now_ms / 1_000);
+            let Some((until_s, key @ Key::Tail(campaign, ..))) = due else { break };
             self.0.remove(&(until_s, key));
             let mut allowances = archive.take(key).and_then(|bytes| decode(&bytes)).expect(CHECKED);
-            allowances.retain(|allowance| allowance.until_s > now_ms / 1_000);
+            let ended = allowances.extract_if(.., |allowance| allowance.until_s <= now_ms / 1_000);
+            expired.extend(ended.filter(|allowance| allowance.unused() > 0).map(|allowance| (campaign, allowance)));
             if !allowances.is_empty() {
                 self.write(key, &allowances, archive);
             }
         }
+        expired
     }
 
     /// Drops the tail of a campaign that is being removed.

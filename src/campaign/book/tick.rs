@@ -90,7 +90,7 @@ impl Book {
             return Err(GrantStatus::NothingFree);
         }
 
-        let late_reserve = self.late.reserve(spec);
+        let late_reserve = self.late.reserve(spec, if tick.keeps_terms { state.created_ms } else { 0 });
         let n = (free_micros / price_micros).min(grant.n.min(ALLOWANCE_TOKENS_MAX).into()) as u32;
         let n = self.change_ledger(at, |ledger| ledger.grant(n, price_micros));
         let times = Times { granted_ms: now_ms, issue_until_ms, day: grant.day };

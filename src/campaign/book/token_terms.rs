@@ -1,4 +1,4 @@
-//! Remembers the owner and the daily cap under which tokens were issued, and the money that they may still bill.
+//! Remembers the owner and the daily cap under which tokens were issued.
 //!
 //! An allowance holds its price and its billing rule. The owner and the cap seldom change, so a campaign has one
 //! [`TokenTerms`] for all allowances of a day that share them. It also says until when that day can change, which is
@@ -13,10 +13,9 @@ use andante_machine::mutant;
 
 use crate::{
     book::{
-        Book, CampaignState,
+        CampaignState,
         allowance::Allowance,
         limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS, TIME_MAX_MS, TOKEN_TERMS_MAX},
-        tails,
     },
     proto::{Day, TokenTerms},
 };
@@ -193,24 +192,6 @@ impl CampaignState {
 impl TokenTerms {
     fn begins_on(&self, day: u32) -> bool {
         self.assumed_window_ms.is_none() && self.day.is_some_and(|own| own.number == day)
-    }
-}
-
-impl Book {
-    /// The free money that a campaign's late plays could still bill. This may read its whole tail.
-    pub(super) fn awaited_micros(&self, state: &CampaignState) -> u64 {
-        let free_micros = state.money().free_micros();
-        let closed = state.closed.values().filter(|allowance| allowance.late_window_ms > 0);
-        let closed = closed.map(|allowance| (allowance.unused(), allowance.price_micros));
-        let forgotten =
-            tails::all(state.id(), &self.archive).map(|allowance| (allowance.unused(), allowance.price_micros));
-        let (mut tokens, mut micros) = (closed.chain(forgotten), 0_u64);
-        while micros < free_micros
-            && let Some((count, price_micros)) = tokens.next()
-        {
-            micros = micros.saturating_add(price_micros.saturating_mul(count.into()));
-        }
-        micros.min(free_micros)
     }
 }
 

@@ -137,16 +137,16 @@ pub struct Caller {
     pub accepted_loss_micros: ::core::option::Option<u64>,
     /// The stamp of the reservation that pays for a Create or an Update. The command is refused unless the stamp is above
     /// the shard's fence. With 0, it therefore only finds out whether its request was applied before. Feature level 5.
-    #[prost(uint64, optional, tag = "14")]
+    #[prost(uint64, optional, tag = "5")]
     pub stamp: ::core::option::Option<u64>,
     /// Whether a pause by this caller is locked. Feature level 5.
-    #[prost(bool, tag = "15")]
+    #[prost(bool, tag = "6")]
     pub locks_pause: bool,
-    /// The owners whose campaigns this caller cannot resume from a locked pause. Feature level 5.
-    #[prost(string, repeated, tag = "16")]
+    /// The owners whose locked campaigns this caller can neither resume nor delete. Feature level 5.
+    #[prost(string, repeated, tag = "7")]
     pub owners_under_terms: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Whether a deletion leaves no final ledger if that could displace the ledger of another owner. Feature level 5.
-    #[prost(bool, tag = "17")]
+    #[prost(bool, tag = "8")]
     pub spares_ledgers: bool,
 }
 /// The value of one setting before and after a change. Feature level 4.
@@ -185,7 +185,7 @@ pub struct Command {
     /// Exactly one.
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -240,7 +240,7 @@ pub mod command {
         #[prost(message, tag = "15")]
         Adjust(super::Adjustment),
         /// Shuts out the writes of earlier reservations. Feature level 5.
-        #[prost(message, tag = "25")]
+        #[prost(message, tag = "16")]
         Fence(super::Fence),
     }
 }
@@ -370,7 +370,7 @@ pub struct Update {
     #[prost(bool, tag = "8")]
     pub keeps_plan: bool,
     /// Whether earlier tokens keep their terms. A new owner then recalls the allowances, a new time zone does not move the
-    /// day back, and a budget cut must leave the money for late plays. Feature level 5.
+    /// day back, and a cut must leave the money for late plays and begins a CutReserve. Feature level 5.
     #[prost(bool, tag = "9")]
     pub keeps_terms: bool,
 }
@@ -850,7 +850,7 @@ pub struct Reply {
     #[prost(message, optional, tag = "13")]
     pub adjustment: ::core::option::Option<Adjustment>,
     /// The shard's fence after a Fence. Feature level 5.
-    #[prost(uint64, tag = "22")]
+    #[prost(uint64, tag = "14")]
     pub fence: u64,
 }
 /// Why a campaign of a CreateMany was not created.
@@ -968,9 +968,31 @@ pub struct Campaign {
     /// A record of the journal in a backup. Feature level 5.
     #[prost(message, optional, tag = "32")]
     pub journal: ::core::option::Option<JournalEntry>,
-    /// Whether a caller with `locks_pause` has paused it since it was last active. Feature level 5.
-    #[prost(bool, tag = "39")]
+    /// Whether a caller with `locks_pause` has paused it, and has not resumed or ended it since. Feature level 5.
+    #[prost(bool, tag = "33")]
     pub pause_locked: bool,
+    /// The money that grants leave because of cuts. One entry is for the budget, and up to two are for days. Feature level 5.
+    #[prost(message, repeated, tag = "34")]
+    pub cut_reserves: ::prost::alloc::vec::Vec<CutReserve>,
+    /// Whether its deletion leaves no final ledger, to spare that of another owner. Feature level 5.
+    #[prost(bool, tag = "35")]
+    pub spares_ledger: bool,
+}
+/// The money that grants leave for the late plays of the allowances from before a cut. Feature level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CutReserve {
+    /// The day from whose cap the money is kept. If it is unset, the money is kept from the budget.
+    #[prost(uint32, optional, tag = "1")]
+    pub day: ::core::option::Option<u32>,
+    /// The number of the first allowance.
+    #[prost(uint32, tag = "2")]
+    pub from_allowance: u32,
+    /// The number after the last allowance.
+    #[prost(uint32, tag = "3")]
+    pub below_allowance: u32,
+    /// The price of the tokens that can still bill late, in those allowances that have closed.
+    #[prost(uint64, tag = "4")]
+    pub micros: u64,
 }
 /// The owner and the daily cap of consecutive allowances that begin on the same day. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1375,6 +1397,9 @@ pub struct Deletion {
     /// The minimum stream length, for allowances that have none of their own.
     #[prost(uint64, tag = "7")]
     pub min_stream_ms: u64,
+    /// Its owner, if it has `spares_ledger`. Otherwise the final ledger of its name has the owner. Feature level 5.
+    #[prost(string, tag = "8")]
+    pub owner: ::prost::alloc::string::String,
 }
 /// The state of a shard apart from its campaigns.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1398,7 +1423,7 @@ pub struct ShardMeta {
     #[prost(message, optional, tag = "6")]
     pub late: ::core::option::Option<LateCounts>,
     /// The highest stamp of a Fence. Feature level 5.
-    #[prost(uint64, tag = "17")]
+    #[prost(uint64, tag = "7")]
     pub fence: u64,
 }
 /// The progress of a restore from a backup.
@@ -1759,7 +1784,7 @@ pub enum Refusal {
     /// A forced change would give up more than its caller has accepted. `loss_micros` gives the amount. Feature level 5.
     LossNotAccepted = 12,
     /// The caller's stamp is not above the shard's fence. Feature level 5.
-    Fenced = 22,
+    Fenced = 13,
 }
 impl Refusal {
     /// String value of the enum field names used in the ProtoBuf definition.

@@ -48,6 +48,8 @@ fn the_accountant_finds_the_faults_of_level_4() {
         "a day is reopened",
         "a deletion frees a late play",
         "a cut takes the money of late plays",
+        "a placement takes what a budget cut has left",
+        "a placement takes what a cap cut has left",
         "a late play is unfunded although there is money",
         "a statement differs",
         "a feed differs",

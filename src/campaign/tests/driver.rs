@@ -100,7 +100,7 @@ impl Driver {
                 Effect::Changed { key, incarnation } => {
                     expected.entry((*key, *incarnation)).or_default();
                 }
-                Effect::ListenersForgotten { .. } | Effect::TimeSet => {}
+                Effect::CutReserveChanged { .. } | Effect::ListenersForgotten { .. } | Effect::TimeSet => {}
             }
         }
         assert_eq!(expected, open_and_settled(&self.book));

@@ -3,6 +3,7 @@
 mod accountant;
 mod archive;
 mod backup;
+mod cuts;
 mod driver;
 mod feed;
 mod history;

@@ -59,7 +59,7 @@ fn a_fence_refuses_the_writes_of_earlier_reservations_but_still_recognises_retri
 }
 
 #[test]
-fn an_owner_under_terms_cannot_resume_what_the_operator_has_paused() {
+fn an_owner_under_terms_can_neither_resume_nor_delete_what_the_operator_has_paused() {
     let (operator, label) = (Caller { locks_pause: true, ..Caller::default() }, label("north"));
     let without_terms = Caller { owners_under_terms: Vec::new(), ..label.clone() };
     let mut book = Book::new();
@@ -77,9 +77,18 @@ fn an_owner_under_terms_cannot_resume_what_the_operator_has_paused() {
         (&label, State::Active, true),
         (&operator, State::Paused, true),
         (&without_terms, State::Active, true),
+        (&operator, State::Paused, true),
+        (&label, State::Deleting, false),
+        (&label, State::Ended, true),
+        (&label, State::Deleting, false),
+        (&operator, State::Ended, true),
+        (&label, State::Deleting, true),
     ];
     for (step, (caller, state, is_allowed)) in steps.into_iter().enumerate() {
-        let set = Command::SetState(SetState { name: "a".into(), state: state.into(), ..SetState::default() });
+        let set = match state {
+            State::Deleting => Command::Delete(Delete { name: "a".into(), ..Delete::default() }),
+            _ => Command::SetState(SetState { name: "a".into(), state: state.into(), ..SetState::default() }),
+        };
         let expected = if is_allowed { Refusal::Unspecified } else { Refusal::WrongState };
         assert_eq!(ask(&mut book, caller, set).refusal(), expected, "step {step}");
         book = restarted(&book);
@@ -94,4 +103,19 @@ fn a_label_displaces_no_final_ledger_of_another_owner() {
     (0..FINAL_LEDGERS_KEPT).for_each(|number| create_and_delete(&mut book, &format!("s-{number}"), "south"));
     let owner = |name| book.deleted_campaign(name).and_then(|kept| kept.spec.as_ref()).map(|spec| &*spec.owner);
     assert_eq!([owner("a"), owner("s-0")], [Some("north"), Some("south")]);
+}
+
+#[test]
+fn a_deletion_that_spares_another_ledger_answers_the_retries_of_its_own_owner_only() {
+    let mut book = Book::new();
+    create_and_delete(&mut book, "a", "north");
+    let delete = || Command::Delete(Delete { name: "a".into(), request_id: "d".into(), ..Delete::default() });
+    for command in [create("a", "south"), delete()] {
+        assert!(!ask(&mut book, &label("south"), command).repeated);
+    }
+    let mut book = restarted(&book);
+    for command in [create("a", "south"), delete()] {
+        assert!(ask(&mut book, &label("south"), command).repeated);
+    }
+    assert_eq!(ask(&mut book, &label("north"), delete()).refusal(), Refusal::NotFound);
 }

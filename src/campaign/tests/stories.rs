@@ -391,7 +391,10 @@ impl Stage {
                     format!("{}: closed, {expired} tokens unused", self.name(*key, *incarnation, *number))
                 }
                 Effect::ListenersForgotten { .. } => "nobody who heard it counts any more".into(),
-                Effect::Changed { .. } | Effect::Granted { .. } | Effect::TimeSet => continue,
+                Effect::Changed { .. }
+                | Effect::Granted { .. }
+                | Effect::CutReserveChanged { .. }
+                | Effect::TimeSet => continue,
             });
         }
         if lines.is_empty() {

@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-use andante_api::v1::{BookAdjustmentRequest, GetReportRequest};
+use andante_api::v1::{BookAdjustmentRequest, GetOwnerRequest, GetReportRequest, ListCampaignsRequest};
+use andante_client::{CallError, Client};
 
 use crate::shared::{
     connect::Common,
@@ -48,15 +49,25 @@ pub(crate) async fn run(Args { id, owner, charge, credit, reason, common }: Args
     let (sign, kind) = if credit.is_some() { (-1, "credit") } else { (1, "charge") };
     let amount_micros = sign * i64::try_from(micros).unwrap_or(i64::MAX);
     // A misspelt owner would get a statement of its own. Failing to check that must not prevent the booking.
-    let known = client.get_report(GetReportRequest { owner: owner.clone(), ..GetReportRequest::default() }).await;
+    let known = is_known(&client, &owner).await;
     let booked =
         client.book_adjustment(BookAdjustmentRequest { id, owner: owner.clone(), amount_micros, reason }).await?;
-    if known.is_ok_and(|report| report.rows.is_empty()) {
-        output.note("warning: this owner had no spend or plan before. Check the spelling of its name");
+    if matches!(known, Ok(false)) {
+        output
+            .note("warning: this owner has no campaigns, terms, credit limit or spend. Check the spelling of its name");
     }
     output.result(&Booked { day: booked.day, repeated: booked.repeated }, |Booked { day, repeated }| {
         let verb = if *repeated { "had already been" } else { "was" };
         format!("A {kind} of {} for {} {verb} booked on {day}.", money(micros), in_line(&owner))
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Whether anything in the cluster has this owner's name.
+async fn is_known(client: &Client, name: &str) -> Result<bool, CallError> {
+    let owner = client.get_owner(GetOwnerRequest { owner: name.into(), with_usage: false }).await?.owner;
+    let list = ListCampaignsRequest { owner: name.into(), page_size: 1, ..Default::default() };
+    Ok(owner.is_some_and(|owner| owner.own_terms.is_some() || owner.credit_limit_micros.is_some() || owner.suspended)
+        || !client.list_campaigns(list).await?.campaigns.is_empty()
+        || !client.get_report(GetReportRequest { owner: name.into(), ..Default::default() }).await?.rows.is_empty())
 }

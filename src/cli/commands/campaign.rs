@@ -341,6 +341,7 @@ fn describe(campaign: &Campaign) -> String {
     // Each figure says whether it is shown.
     let figures = [
         ("state", true, standing(campaign.phase(), campaign.state())),
+        ("locked", campaign.pause_locked, "an owner under terms can neither resume nor delete it".to_owned()),
         ("settled", has_money, money(ledger.settled_micros)),
         ("reserved", has_money, reserved),
         ("billed", true, counted(ledger.billed, billed)),

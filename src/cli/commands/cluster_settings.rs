@@ -21,6 +21,10 @@ pub(crate) struct Args {
     /// checked.
     #[arg(long, requires = "set", conflicts_with = "dry_run", default_value = "", hide_default_value = true)]
     etag: String,
+    /// Confirm that the currency was misnamed, although money has been billed in it. All amounts keep their numbers. This
+    /// is possible only until a statement with money may be final.
+    #[arg(long, requires = "set")]
+    correct_currency: bool,
     #[command(flatten)]
     pub(crate) common: Common,
 }
@@ -109,6 +113,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = args.common.client()?;
     let shown = match request {
         Some(request) if !args.dry_run => {
+            let request = v1::UpdateClusterSettingsRequest { corrects_currency: args.correct_currency, ..request };
             let changed = client.update_cluster_settings(request).await?;
             Shown::new(changed.settings, changed.etag)
         }
@@ -137,6 +142,7 @@ fn change(set: &[Change], etag: String) -> anyhow::Result<Option<v1::UpdateClust
         setting.set(&mut new, value.clone());
     }
     Ok(Some(v1::UpdateClusterSettingsRequest {
+        corrects_currency: false,
         settings: Some(new.into()),
         update_mask: Some(prost_types::FieldMask { paths }),
         etag,

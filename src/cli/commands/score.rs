@@ -85,8 +85,9 @@ pub(crate) struct Args {
     /// Default: the share applies to the candidates.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     slate_size: Option<u32>,
-    /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. Default: each
-    /// campaign's hold time. With --offers, give it to `andante claim` instead.
+    /// Shorten the time in which the placements can be billed, in milliseconds or with a unit such as 5m. They then have
+    /// no late window, so a later play is free. With --offers, give it to `andante claim` instead. Default: each
+    /// campaign's hold time.
     #[arg(long, value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
     /// The name of the model that computed the relevances. Default: none.

@@ -5,6 +5,7 @@ pub(crate) mod changes;
 pub(crate) mod file;
 pub(crate) mod import;
 pub(crate) mod list;
+pub(crate) mod lock;
 pub(crate) mod older;
 pub(crate) mod postponed;
 pub(crate) mod sheet;

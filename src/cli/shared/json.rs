@@ -11,7 +11,10 @@ use andante_api::{
     settings::SETTINGS,
     v1::{self, CampaignSpec, CampaignState},
 };
-use andante_files::json::{Document, Node, Rules, Schema};
+use andante_files::{
+    json::{Document, Node, Rules, Schema},
+    name::is_same,
+};
 
 /// Every message of the contract.
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
@@ -113,22 +116,20 @@ pub(crate) fn each<T>(
     if mistakes.is_empty() { Ok(()) } else { Err(mistakes.join("\n  ")) }
 }
 
-/// All [`campaigns`] of a text.
-pub(crate) fn read_campaigns(text: &str) -> Result<Vec<Given>, String> {
-    let document = Document::new(text);
-    all(campaigns(&document, time::command_ms())?)
-}
-
 /// Campaigns in any layout: an object, an array, one per line or over many lines; settings alone, or with what
 /// `get --json`, `list --json` and the requests of the contract have around them. An error names line and field.
+/// `moment` reads a start or an end from the campaign's time zone, if it has one, the field and the text.
 pub(crate) fn campaigns<'a>(
     document: &'a Document<'a>,
-    now_ms: u64,
+    moment: impl Fn(Option<&str>, &str, &str) -> Result<u64, String> + 'a,
 ) -> Result<impl Iterator<Item = Result<Given, String>> + 'a, String> {
     Ok(document.values()?.into_iter().flat_map(|node| find(node, &AROUND)).map(move |found| {
         let Found { node, around } = found?;
         let line = node.line();
-        let (spec, fields) = SCHEMA.read(&full_name("CampaignSpec"), node, now_ms)?;
+        let own = node.members()?.into_iter().find(|(key, _)| is_same(key, "time_zone"));
+        let own = own.and_then(|(_, zone)| zone.text().ok()).filter(|zone| !zone.is_empty());
+        let moment = |field: &str, text: &str| moment(own.as_deref().map(str::trim), field, text);
+        let (spec, fields) = SCHEMA.read_with(&full_name("CampaignSpec"), node, &moment)?;
         Ok(Given { spec, fields, line, ..around })
     }))
 }

@@ -27,6 +27,9 @@ pub struct Rules {
     pub moment: fn(&str, u64) -> Result<u64, String>,
 }
 
+/// Reads a moment from the name of its field and its text.
+type Moment<'a> = &'a dyn Fn(&str, &str) -> Result<u64, String>;
+
 /// The messages that records may be.
 #[derive(Debug)]
 pub struct Schema {
@@ -72,7 +75,20 @@ impl Schema {
         node: Node<'_>,
         now_ms: u64,
     ) -> Result<(T, Vec<String>), JsonError> {
-        let object = self.message(&self.messages[message], node, now_ms)?;
+        self.read_with(message, node, &|_, text| (self.rules.moment)(text, now_ms))
+    }
+
+    /// Like [`Schema::read`], with another way to read moments.
+    ///
+    /// # Errors
+    /// The first field that is unknown, given twice, missing or wrong.
+    pub fn read_with<T: DeserializeOwned>(
+        &self,
+        message: &str,
+        node: Node<'_>,
+        moment: Moment<'_>,
+    ) -> Result<(T, Vec<String>), JsonError> {
+        let object = self.message(&self.messages[message], node, moment)?;
         let mut given: Vec<String> = object.keys().cloned().collect();
         given.sort();
         let record = serde_json::from_value(Value::Object(object)).map_err(|error| node.error(error.to_string()))?;
@@ -90,7 +106,12 @@ impl Schema {
     }
 
     /// The message in the contract's own JSON.
-    fn message(&self, message: &DescriptorProto, node: Node<'_>, now_ms: u64) -> Result<Map<String, Value>, JsonError> {
+    fn message(
+        &self,
+        message: &DescriptorProto,
+        node: Node<'_>,
+        moment: Moment<'_>,
+    ) -> Result<Map<String, Value>, JsonError> {
         let fields = &message.field;
         let mut object = Map::new();
         for (name, member) in node.members()? {
@@ -98,7 +119,7 @@ impl Schema {
             let Some(field) = field.or_else(|| fields.iter().find(|field| is_same(field.name(), &name))) else {
                 return Err(member.error(unknown(&name, fields)));
             };
-            let read = if member.is_null() { Ok(Value::Null) } else { self.field(field, member, now_ms) };
+            let read = if member.is_null() { Ok(Value::Null) } else { self.field(field, member, moment) };
             let read = read.map_err(|error| error.within(field.name()))?;
             if !read.is_null() && object.insert(field.name().to_owned(), read).is_some() {
                 return Err(member.error("the key appears twice").within(field.name()));
@@ -115,16 +136,16 @@ impl Schema {
         }
     }
 
-    fn field(&self, field: &FieldDescriptorProto, node: Node<'_>, now_ms: u64) -> Result<Value, JsonError> {
+    fn field(&self, field: &FieldDescriptorProto, node: Node<'_>, moment: Moment<'_>) -> Result<Value, JsonError> {
         let is_texts = field.r#type() == Type::String && field.label() == Label::Repeated;
         match self.entry(field) {
-            Some(entry) if node.is_object() => self.map(entry, node, now_ms),
+            Some(entry) if node.is_object() => self.map(entry, node, moment),
             None if is_texts && node.is_text() => Ok(value::list(&node.text()?).into()),
-            None if field.label() != Label::Repeated => self.single(field, node, now_ms),
+            None if field.label() != Label::Repeated => self.single(field, node, moment),
             None if node.is_list() => {
                 let mut list = Vec::new();
                 for (i, item) in node.items()?.into_iter().enumerate() {
-                    let read = self.single(field, item, now_ms).map_err(|error| error.within(format_args!("[{i}]")))?;
+                    let read = self.single(field, item, moment).map_err(|error| error.within(format_args!("[{i}]")))?;
                     // As in a list that is one text.
                     if read != "" {
                         list.push(read);
@@ -137,7 +158,7 @@ impl Schema {
     }
 
     /// A map whose entries have this type.
-    fn map(&self, entry: &DescriptorProto, node: Node<'_>, now_ms: u64) -> Result<Value, JsonError> {
+    fn map(&self, entry: &DescriptorProto, node: Node<'_>, moment: Moment<'_>) -> Result<Value, JsonError> {
         let mut map = Map::new();
         for (key, member) in node.members()? {
             let key = value::clean(&key);
@@ -148,25 +169,25 @@ impl Schema {
                 return Err(member.error("the key appears twice").within(&key));
             }
             // An entry has two fields: its key and its value.
-            let read = self.single(&entry.field[1], member, now_ms).map_err(|error| error.within(&key))?;
+            let read = self.single(&entry.field[1], member, moment).map_err(|error| error.within(&key))?;
             map.insert(key, read);
         }
         Ok(map.into())
     }
 
     /// A value that is no list; null if it says that nothing is set.
-    fn single(&self, field: &FieldDescriptorProto, node: Node<'_>, now_ms: u64) -> Result<Value, JsonError> {
+    fn single(&self, field: &FieldDescriptorProto, node: Node<'_>, moment: Moment<'_>) -> Result<Value, JsonError> {
         let text = if node.is_text() { Some(node.text()?) } else { None };
         let given = text.as_deref().or(node.is_number().then_some(node.raw));
         let read = match (field.r#type(), given) {
             (Type::Message, _) => {
-                return self.message(&self.messages[field.type_name()], node, now_ms).map(Value::Object);
+                return self.message(&self.messages[field.type_name()], node, moment).map(Value::Object);
             }
             (Type::String | Type::Bytes, Some(given)) if text.is_some() => Ok(value::clean(given).into()),
             (Type::Enum, Some(given)) => self.constant(field, given),
             (Type::Double | Type::Float, Some(given)) => value::decimal(given).map(Value::from),
             (Type::Uint32 | Type::Uint64, Some(given)) => {
-                self.whole(field, given, text.is_some(), now_ms).map(Value::from)
+                self.whole(field, given, text.is_some(), moment).map(Value::from)
             }
             (Type::Bool, None) if matches!(node.raw, "true" | "false") => Ok((node.raw == "true").into()),
             _ => return Err(self.unwanted(field, node)),
@@ -174,13 +195,19 @@ impl Schema {
         read.map_err(|why| node.error(why))
     }
 
-    fn whole(&self, field: &FieldDescriptorProto, given: &str, is_text: bool, now_ms: u64) -> Result<u64, String> {
+    fn whole(
+        &self,
+        field: &FieldDescriptorProto,
+        given: &str,
+        is_text: bool,
+        moment: Moment<'_>,
+    ) -> Result<u64, String> {
         let number = match is_text {
             _ if field.name().ends_with("_micros") => value::micros(given)?,
-            true if self.is_moment(field) => (self.rules.moment)(given, now_ms)?,
+            true if self.is_moment(field) => moment(field.name(), given)?,
             true => value::whole(given)?,
             // One place knows which numbers are none of milliseconds.
-            false if self.is_moment(field) => (self.rules.moment)(&value::whole_literal(given)?.to_string(), now_ms)?,
+            false if self.is_moment(field) => moment(field.name(), &value::whole_literal(given)?.to_string())?,
             false => value::whole_literal(given)?,
         };
         if field.r#type() == Type::Uint32 && number > u64::from(u32::MAX) {

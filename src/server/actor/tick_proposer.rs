@@ -220,8 +220,9 @@ impl TickProposer {
 
     /// Proposes all pending requests as one entry, in id order, unless one is in flight.
     pub(super) fn maybe_propose(&mut self, supervisor: &ActorRef<ShardMessage>) {
-        // A full disk stops grants, because each one causes further entries. Shrinks and deletions still go through.
-        let grants_per_entry = if self.host.disk_full() { 0 } else { GRANTS_PER_ENTRY };
+        // A full disk stops grants, because each one causes further entries. So does a clock that could date placements
+        // into a final statement. Shrinks and deletions still go through.
+        let grants_per_entry = if self.host.disk_full() || self.clock.is_far_behind() { 0 } else { GRANTS_PER_ENTRY };
         let no_grants = grants_per_entry == 0 || self.grants.is_empty() && self.interim_grants.is_empty();
         let nothing = no_grants && self.shrinks.is_empty() && self.checkpoints.is_empty();
         let pause = self.clock.monotonic_ms() < self.retry_at_ms;

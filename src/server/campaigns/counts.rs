@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{CampaignView, Campaigns, ListFilter, ListQuery, ReadError, ReportError, WriteError, reads::unavailable};
 use crate::{
-    calendar,
+    calendar, owners,
     peer::v1::{Days, ReadReport},
     records::{OwnerCount, OwnerRecord},
 };
@@ -30,7 +30,8 @@ impl Campaigns {
         Ok(try_join_all(shards.map(raise)).await?.iter().map(|reply| reply.fence).fold(stamp, u64::max))
     }
 
-    /// Visits all campaigns of these owners in the order of their names.
+    /// Visits all campaigns of these owners in the order of their names, in whatever form an earlier release has stored
+    /// the owner's name.
     pub(crate) async fn for_each_of(
         &self,
         owners: Vec<String>,
@@ -40,7 +41,8 @@ impl Campaigns {
         if owners.is_empty() {
             return Ok(());
         }
-        let filter = ListFilter { owners, ..ListFilter::default() };
+        let owners = owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
+        let filter = ListFilter { owners, any_spelling: true, ..ListFilter::default() };
         let mut query = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
         loop {
             let page = self.list(&query, deadline).await?;
@@ -50,18 +52,24 @@ impl Campaigns {
         }
     }
 
-    /// Adds an owner's campaigns to an empty count, and its spend if it has a credit limit.
+    /// Adds an owner's campaigns to an empty count, and its spend if it has a credit limit. Also returns the other forms
+    /// of its name.
     pub(crate) async fn count(
         &self,
         record: &OwnerRecord,
         mut count: OwnerCount,
         deadline: Instant,
-    ) -> Result<OwnerCount, ReadError> {
-        let owners = vec![record.name.clone()];
-        self.for_each_of(owners.clone(), deadline, |view| count.add(&view.campaign)).await?;
+    ) -> Result<(OwnerCount, Vec<String>), ReadError> {
+        let mut record = record.clone();
+        self.for_each_of(vec![record.name.clone()], deadline, |view| {
+            count.add(&view.campaign);
+            view.campaign.spec.iter().for_each(|spec| record.add_spelling(&spec.owner));
+        })
+        .await?;
         if record.credit_limit_micros.is_none() {
-            return Ok(count);
+            return Ok((count, record.spellings));
         }
+        let owners = record.spellings.iter().chain([&record.name]).cloned().collect();
         let (now_ms, today) = (self.topology.clock.now_ms(), (count.at_ms / DAY_MS) as u32);
         let first = record.first_recent_day(today);
         let last = first.max((now_ms / DAY_MS) as u32) + DAYS_AHEAD;
@@ -76,6 +84,6 @@ impl Campaigns {
             Some((*day.start(), figures.spent_micros.wrapping_sub(figures.credited_micros).cast_signed()))
         };
         let owed: Vec<(u32, i64)> = report.rows.iter().filter_map(owed).collect();
-        Ok(OwnerCount { spend: Some(record.spend(&owed, today)), ..count })
+        Ok((OwnerCount { spend: Some(record.spend(&owed, today)), ..count }, record.spellings))
     }
 }

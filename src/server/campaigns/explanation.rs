@@ -25,6 +25,7 @@ pub(super) const DISK_FULL: &str = "the disk of its leader is full, so no money 
 pub(super) const QUARANTINED: &str =
     "quarantined: its actor failed too often; pause and resume the campaign to restart it";
 pub(super) const FAILED: &str = "its actor failed and is being restarted";
+const KEPT_BY_CUT: &str = "its remaining money is kept for late plays from before a cut";
 const LOW_CAP: &str = "its daily cap is too low to spend the budget by the end of the flight";
 
 impl CampaignView {
@@ -80,6 +81,7 @@ pub(super) fn explain(
         CampaignPhase::Running => match shard {
             _ if blocked.is_some() => blocked.unwrap_or_default(),
             _ if is_at_daily_cap(campaign, today) => "it has reached its daily cap and continues tomorrow",
+            _ if is_kept_by_cut(campaign, today) => KEPT_BY_CUT,
             Some(shard) if disk_full && shard.role() == Role::Leading => DISK_FULL,
             Some(shard) => return with_low_cap(explain_running(campaign, shard, now_ms), campaign, today, now_ms),
             None => "",
@@ -111,6 +113,21 @@ fn capped_day(campaign: &proto::Campaign, shard: &Shard, now_ms: u64) -> Option<
 fn is_at_daily_cap(campaign: &proto::Campaign, today: Option<Today>) -> bool {
     let capped = campaign.spec.as_ref().zip(today);
     capped.is_some_and(|(spec, today)| today.settled_micros + spec.price_micros > spec.daily_cap_micros)
+}
+
+/// Whether the reserve of a cut leaves less of the budget or of today's cap than one delivery costs.
+fn is_kept_by_cut(campaign: &proto::Campaign, today: Option<Today>) -> bool {
+    let Some(spec) = &campaign.spec else { return false };
+    campaign.cut_reserves.iter().any(|reserve| {
+        let unbilled_micros = match (reserve.day, today) {
+            (None, _) => spec.budget_micros.saturating_sub(campaign.settled_micros),
+            (Some(day), Some(today)) if day == today.day.number => {
+                spec.daily_cap_micros.saturating_sub(today.settled_micros)
+            }
+            _ => return false,
+        };
+        reserve.micros > 0 && unbilled_micros.saturating_sub(reserve.micros) < spec.price_micros
+    })
 }
 
 /// Names a daily cap that makes the budget unreachable, in place of a reason which says that nothing is wrong.

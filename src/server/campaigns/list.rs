@@ -266,6 +266,7 @@ impl List {
             owner: given(list.owner),
             label: given(list.label).map(|label| (label, list.label_value)),
             owners: list.owners,
+            any_spelling: list.any_spelling,
             track: given(list.track),
             search: given(list.search),
         };
@@ -287,6 +288,7 @@ impl List {
             label_value,
             state: filter.state.unwrap_or_default().into(),
             owners: filter.owners,
+            any_spelling: filter.any_spelling,
             track: filter.track.unwrap_or_default(),
             search: filter.search.unwrap_or_default(),
             phase: filter.phase.unwrap_or_default().into(),

@@ -115,6 +115,8 @@ pub struct ListFilter {
     pub state: Option<proto::State>,
     /// If this is not empty, only those of these owners.
     pub owners: Vec<String>,
+    /// Whether `owners` is compared with the normal form of each campaign's owner. It needs feature level 5.
+    pub any_spelling: bool,
     /// Only those with this track.
     pub track: Option<String>,
     /// Only those whose name, display name or owner contains this lowercase text.

@@ -58,6 +58,7 @@ pub(crate) enum Read {
     Campaign(String),
     Pacing(String),
     Checklist(String),
+    LowestBudget(String),
     List(List),
     Changes(v1::ReadChanges),
     Report(v1::ReadReport),
@@ -72,6 +73,7 @@ impl Read {
             Wire::Campaign(name) => Read::Campaign(name),
             Wire::Pacing(name) => Read::Pacing(name),
             Wire::Checklist(name) => Read::Checklist(name),
+            Wire::LowestBudget(name) => Read::LowestBudget(name),
             Wire::Changes(changes) => Read::Changes(changes),
             Wire::Report(report) => Read::Report(report),
             Wire::Feed(feed) => Read::Feed(feed),
@@ -91,6 +93,7 @@ impl Read {
             Read::Campaign(name) => Wire::Campaign(name.clone()),
             Read::Pacing(name) => Wire::Pacing(name.clone()),
             Read::Checklist(name) => Wire::Checklist(name.clone()),
+            Read::LowestBudget(name) => Wire::LowestBudget(name.clone()),
             Read::Changes(changes) => Wire::Changes(changes.clone()),
             Read::Report(report) => Wire::Report(report.clone()),
             Read::Feed(feed) => Wire::Feed(feed.clone()),
@@ -160,6 +163,17 @@ impl Campaigns {
         self.read_one(self.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
     }
 
+    /// The budget below which a cut of this campaign would surely be refused now, if it exists. It needs feature level 5.
+    pub(crate) async fn lowest_budget_micros(&self, name: &str, deadline: Instant) -> Result<Option<u64>, ReadError> {
+        let (read, local) = (Read::LowestBudget(name.to_owned()), || self.lowest_budget_here(name));
+        self.read_one(self.shard_of(name), &read, deadline, local, |response| response.lowest_budget_micros).await
+    }
+
+    fn lowest_budget_here(&self, name: &str) -> Option<u64> {
+        let book = self.topology.shards.get(self.shard_of(name))?.book();
+        Some(book.lowest_budget_micros(&book.stored(campaign_key(name))?.state(), self.topology.clock.now_ms()))
+    }
+
     /// Reads at the leader, or else from the local replica; retries until the deadline.
     pub(super) async fn read_one<T>(
         &self,
@@ -217,7 +231,9 @@ impl Campaigns {
     pub(crate) async fn read_for_peer(&self, read: &Read, deadline: Instant) -> v1::ReadCampaignsResponse {
         let mut response = v1::ReadCampaignsResponse::default();
         let shards = match read {
-            Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) => &[self.shard_of(name)][..],
+            Read::Campaign(name) | Read::Pacing(name) | Read::Checklist(name) | Read::LowestBudget(name) => {
+                &[self.shard_of(name)][..]
+            }
             Read::Changes(changes) => &[self.shard_of(&changes.name)][..],
             Read::Report(report) => &[ShardId(report.shard)][..],
             Read::Feed(feed) => &[ShardId(feed.shard)][..],
@@ -252,6 +268,10 @@ impl Campaigns {
             Read::Checklist(name) => {
                 self.refresh_status(name, deadline).await;
                 response.checklist = self.checklist_here(name).map(|checklist| checklist.encode_to_vec());
+                Vec::new()
+            }
+            Read::LowestBudget(name) => {
+                response.lowest_budget_micros = self.lowest_budget_here(name);
                 Vec::new()
             }
             Read::Changes(changes) => {

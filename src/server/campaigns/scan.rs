@@ -70,9 +70,10 @@ fn passes_head(filter: &ListFilter, campaign: &StoredCampaign) -> bool {
             let has_label = filter.label.as_ref().is_none_or(|(key, value)| {
                 labels.get(key).is_some_and(|have| value.as_ref().is_none_or(|want| want == have))
             });
+            let compared = if filter.any_spelling { crate::owners::normal(owner) } else { owner.into() };
             has_label
                 && filter.owner.as_ref().is_none_or(|want| want == owner)
-                && andante_campaign::request::admits(&filter.owners, owner)
+                && andante_campaign::request::admits(&filter.owners, &compared)
                 && filter.state.is_none_or(|want| want == state)
         });
     passes_head && filter.track.as_ref().is_none_or(|track| campaign.has_track(track))

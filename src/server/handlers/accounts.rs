@@ -5,6 +5,7 @@ use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX},
     proto::{Adjustment, Caller, Refusal},
     spec::is_text,
+    statement,
 };
 use andante_files::value::money_text;
 use tokio::time::Instant;
@@ -16,7 +17,7 @@ use crate::{
     calendar,
     campaigns::WriteError,
     feature, owners,
-    peer::v1::ReadReport,
+    peer::v1::{Days, ReadReport},
     settings::Currency,
 };
 
@@ -76,21 +77,37 @@ pub(super) fn forcing_caller(
 }
 
 /// Refuses to replace a named currency once statements have amounts, because they would show the same numbers in the
-/// new one.
-pub(super) async fn check_currency(api: &Api, new: Currency, deadline: Instant) -> Result<(), ApiError> {
+/// new one. A correction may do so while none of those statements can be final.
+pub(super) async fn check_currency(
+    api: &Api,
+    new: Currency,
+    is_correction: bool,
+    deadline: Instant,
+) -> Result<(), ApiError> {
     let old = api.node.cluster_settings().currency;
-    if old == new || old == Currency::UNNAMED {
+    if old == new || old == Currency::UNNAMED || !has_amounts(api, None, deadline).await? {
         return Ok(());
     }
+    let final_days = Days { first: 0, last: statement::last_day_over(api.node.agreed_ms()) };
+    let (old, may_be_final) = (String::from(old), has_amounts(api, Some(final_days), deadline).await?);
+    Err(ApiError::Impossible(match (may_be_final, is_correction) {
+        (false, true) => return Ok(()),
+        (false, false) => format!(
+            "money has been billed in {old}, and a change converts no amount. If {old} was a mistake, confirm the \
+             correction with `andante cluster settings --correct-currency`"
+        ),
+        (true, _) => format!(
+            "the currency must stay {old}, because statements that may be final have amounts in it. Use a new cluster \
+             for another currency"
+        ),
+    }))
+}
+
+/// Whether the statements of these days have any money, including spend whose day is not known.
+async fn has_amounts(api: &Api, days: Option<Days>, deadline: Instant) -> Result<bool, ApiError> {
     // With a time of 0, the report computes no plans.
-    let report = api.node.campaigns().report(ReadReport::default(), deadline).await?;
-    let total = report.summary.and_then(|summary| summary.total).unwrap_or_default();
-    if total.spent_micros == 0 && total.credited_micros == 0 {
-        return Ok(());
-    }
-    let (old, billed) = (String::from(old), money_text(total.spent_micros));
-    Err(ApiError::Impossible(format!(
-        "the currency must stay {old}, because statements have amounts in it ({billed} {old} billed). Use a new cluster \
-         for another currency"
-    )))
+    let report = api.node.campaigns().report(ReadReport { days, ..ReadReport::default() }, deadline).await?;
+    let summary = report.summary.unwrap_or_default();
+    let total = summary.total.unwrap_or_default();
+    Ok(total.spent_micros > 0 || total.credited_micros > 0 || summary.undated_micros > 0)
 }

@@ -9,7 +9,12 @@ use andante_cluster::host::SettingError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::{call::Api, campaign::check_owner, error::ApiError, spec::to_wire};
+use super::{
+    call::Api,
+    campaign::{check_owner, new_spec},
+    error::ApiError,
+    spec::to_wire,
+};
 use crate::{
     campaigns::WriteError,
     owners::{
@@ -101,6 +106,30 @@ impl<'a> Admission<'a> {
         }
     }
 
+    /// The complete, valid settings of a new campaign. A wrong owner is named first, because it supplies no defaults.
+    pub(super) fn new_spec(&self, given: &CampaignSpec, now_ms: u64) -> Result<Spec, ApiError> {
+        let given = self.complete(given, None);
+        check_owner("spec.owner", &given.owner, self.caller)?;
+        new_spec(&given, now_ms, self.api.node.cluster_settings().late_window_ms)
+    }
+
+    /// Refuses to resume the campaign of a suspended owner for a bound token.
+    pub(super) async fn check_resume(&self, name: &str, deadline: Instant) -> Result<(), ApiError> {
+        if self.caller.owners.iter().all(|owner| self.check_not_suspended(owner).is_ok()) {
+            return Ok(());
+        }
+        let found = self.api.node.campaigns().find(name, deadline).await?.seen_by(self.caller).campaign;
+        let spec = found.as_ref().and_then(|view| view.campaign.spec.as_ref());
+        spec.map_or(Ok(()), |spec| self.check_not_suspended(&spec.owner))
+    }
+
+    fn check_not_suspended(&self, owner: &str) -> Result<(), ApiError> {
+        if !self.api.node.campaigns().blocked().is_suspended(owner) {
+            return Ok(());
+        }
+        Err(WriteError::Limited { reason: format!("the owner {owner:?} is suspended. Ask the operator") }.into())
+    }
+
     /// Checks valid settings against the token's owners, their suspensions and their terms.
     pub(super) fn check(&self, old: Option<&Spec>, new: &Spec) -> Result<(), ApiError> {
         check_owner("spec.owner", &new.owner, self.caller)?;
@@ -109,10 +138,7 @@ impl<'a> Admission<'a> {
         }
         let former = old.map(|old| &old.owner).filter(|former| **former != new.owner);
         for owner in former.into_iter().chain([&new.owner]) {
-            if self.api.node.campaigns().blocked().is_suspended(owner) {
-                let reason = format!("the owner {owner:?} is suspended. Ask the operator");
-                return Err(WriteError::Limited { reason }.into());
-            }
+            self.check_not_suspended(owner)?;
             let Some(terms) = self.terms(owner) else { continue };
             let violations = terms::violations(&terms, &to_wire(new), old.map(to_wire).as_ref());
             if !violations.is_empty() {
@@ -192,7 +218,7 @@ pub(super) fn terms_of(api: &Api, owner: &OwnerRecord) -> Option<OwnerTerms> {
 /// What an owner has booked in the shards, without the writes that are under way.
 pub(super) async fn usage(api: &Api, record: &OwnerRecord, deadline: Instant) -> Result<Usage, ApiError> {
     let count = OwnerCount { at_ms: api.node.verified_ms(), ..OwnerCount::default() };
-    Ok(api.node.campaigns().count(record, count, deadline).await?.usage())
+    Ok(api.node.campaigns().count(record, count, deadline).await?.0.usage())
 }
 
 /// Counts what an owner has booked, and returns the rest of its reservations.
@@ -202,9 +228,10 @@ pub(super) async fn recount(api: &Api, owner: &str, deadline: Instant) -> Result
         |record: &mut OwnerRecord| Ok::<_, Unreserved>((record.begin_count(api.node.verified_ms()), record.clone()));
     let (count, record) = owners::change(host, owner, deadline, begin).await?;
     let shard_fence = campaigns.raise_fences(count.fence, deadline).await.map_err(unchecked)?;
-    let count = campaigns.count(&record, count, deadline).await.map_err(unchecked)?;
+    let (count, spellings) = campaigns.count(&record, count, deadline).await.map_err(unchecked)?;
     let finish = |record: &mut OwnerRecord| {
         record.finish_count(count, shard_fence);
+        spellings.iter().for_each(|spelling| record.add_spelling(spelling));
         Ok::<_, Unreserved>(())
     };
     Ok(owners::change(host, owner, deadline, finish).await?)

@@ -72,8 +72,10 @@ impl Api {
         if level >= needed {
             return Ok(());
         }
-        let text =
-            format!("{what} need feature level {needed}, but the cluster uses level {level}. Upgrade every node");
+        let text = format!(
+            "{what} need feature level {needed}, but the cluster uses level {level}. Upgrade every node, and run \
+             `andante cluster finalize` if the upgrade is held"
+        );
         Err(ApiError::FeatureLevel { level, text })
     }
 

@@ -59,9 +59,8 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
         let (request, caller) = (&request, &book_caller(&extensions));
         api.answer(Method::CreateCampaign, &metadata, &request.request_id, |deadline| async move {
             let wire = validate::create(request).map_err(ApiError::Invalid)?;
-            let (admission, window_ms) = (Admission::new(api, caller), api.node.cluster_settings().late_window_ms);
-            let spec = &new_spec(&admission.complete(wire, None), api.node.agreed_ms(), window_ms)?;
-            check_owner("spec.owner", &spec.owner, caller)?;
+            let admission = Admission::new(api, caller);
+            let spec = &admission.new_spec(wire, api.node.agreed_ms())?;
             let warnings = [warnings(spec), blocked_tracks(api, spec, caller)].concat();
             let asked = Asked { id: &request.request_id, content: Some(content::of(wire, None)), caller: Some(caller) };
             let create = |stamp| async move {
@@ -415,6 +414,7 @@ fn filter(request: &v1::ListCampaignsRequest, caller: Caller) -> ListFilter {
         label,
         state: spec::state_from_wire(request.state()),
         owners,
+        any_spelling: false,
         track: Some(request.track_id.clone()).filter(|track| !track.is_empty()),
         search: Some(request.search.to_lowercase()).filter(|search| !search.is_empty()),
         phase: Some(request.phase()).filter(|phase| *phase != v1::CampaignPhase::Unspecified),
@@ -528,8 +528,11 @@ impl Change {
         api.answer(*method, metadata, request_id, |deadline| async move {
             let expected = validate::state_change(name, etag, request_id).map_err(ApiError::Invalid)?;
             let mut caller = accounts::forcing_caller(api, extensions, accepted_loss_micros)?;
-            if *state == proto::State::Active {
+            if matches!(state, proto::State::Active | proto::State::Deleting) {
                 let admission = Admission::new(api, &caller);
+                if *state == proto::State::Active {
+                    Box::pin(admission.check_resume(name, deadline)).await?;
+                }
                 let under_terms = caller.owners.iter().filter(|owner| admission.terms(owner).is_some());
                 caller.owners_under_terms = under_terms.cloned().collect();
             }

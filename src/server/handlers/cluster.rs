@@ -73,7 +73,8 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
             };
             let mut wanted = api.node.cluster_settings();
             change(&mut wanted);
-            Box::pin(super::accounts::check_currency(api, wanted.currency, deadline)).await?;
+            Box::pin(super::accounts::check_currency(api, wanted.currency, request.corrects_currency, deadline))
+                .await?;
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
             let (settings, etag) = shown(changed);
@@ -258,6 +259,7 @@ mod tests {
 
     fn request(paths: &[&str], etag: &str) -> v1::UpdateClusterSettingsRequest {
         v1::UpdateClusterSettingsRequest {
+            corrects_currency: false,
             settings: Some(v1::ClusterSettings { skew_margin_ms: 8_000, ..Default::default() }),
             update_mask: Some(prost_types::FieldMask { paths: paths.iter().map(|path| (*path).to_owned()).collect() }),
             etag: etag.into(),

@@ -27,6 +27,7 @@ use super::{
 };
 use crate::{
     campaigns::{CampaignView, Named, ReadError, WriteError},
+    feature,
     work::{self, checkpoint},
 };
 use andante_api::{
@@ -74,7 +75,8 @@ pub fn doubts(settings: &v1::CampaignSpec, now_ms: u64) -> Vec<String> {
 enum Imported {
     Created,
     Unchanged,
-    Updated(Vec<FieldChange>),
+    /// The changes, and a warning about them.
+    Updated(Vec<FieldChange>, Option<String>),
     /// This result, for a campaign that kept a setting which is newer than the record.
     KeptNewer(Box<Imported>),
     /// The failure does not have the record's position and name yet.
@@ -238,9 +240,7 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
         if record.earlier == Earlier::Nothing
             && let Ok(there @ Named { campaign: None, .. }) = there
             && changes::check_not_deleted(record.request.base.as_ref(), there, caller).is_ok()
-            && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| {
-                new_spec(&admission.complete(wire, None), now_ms, api.node.cluster_settings().late_window_ms)
-            })
+            && let Some(Ok(spec)) = record.request.spec.as_ref().map(|wire| admission.new_spec(wire, now_ms))
             && admission.check(None, &spec).is_ok()
             && admission.booking(None, &spec).is_none()
         {
@@ -306,10 +306,10 @@ fn count(response: &mut v1::ImportCampaignsResponse, index: u64, name: String, r
     match result {
         Imported::Created => response.created += 1,
         Imported::Unchanged => response.unchanged += 1,
-        Imported::Updated(changes) => {
+        Imported::Updated(changes, warning) => {
             response.updated += 1;
             if response.changes.len() < LISTED_MAX {
-                response.changes.push(v1::ImportChange { index, name, changes });
+                response.changes.push(v1::ImportChange { index, name, changes, warnings: Vec::from_iter(warning) });
             }
         }
         Imported::KeptNewer(result) => {
@@ -336,7 +336,7 @@ async fn import(job: &Job<'_>, Record { request, earlier, .. }: &Record, mut the
     for _ in 0..TRIES {
         match try_import(job, request, there.take()).await {
             // The earlier record would have done it.
-            Ok(Some(Imported::Created | Imported::Updated(_))) if *earlier == Earlier::Same && !job.writes => {
+            Ok(Some(Imported::Created | Imported::Updated(..))) if *earlier == Earlier::Same && !job.writes => {
                 return Imported::Unchanged;
             }
             Ok(Some(imported)) => return imported,
@@ -371,7 +371,7 @@ async fn try_import(
     };
     changes::check_not_deleted(request.base.as_ref(), &there, caller)?;
     let Some(there) = there.campaign else {
-        let spec = &new_spec(&admission.complete(wire, None), now_ms, api.node.cluster_settings().late_window_ms)?;
+        let spec = &admission.new_spec(wire, now_ms)?;
         admission.check(None, spec)?;
         let booking = admission.booking(None, spec);
         if !writes {
@@ -426,9 +426,24 @@ async fn try_import(
             Err(error) => return Err(error.into()),
         }
     } else {
+        Box::pin(foresee_cut(job, &there.campaign, &new)).await?;
         admission.foresee(booking, deadline).await?;
     }
-    Ok(result(Imported::Updated(changes)))
+    Ok(result(Imported::Updated(changes, warnings::postponed(old, &new, now_ms))))
+}
+
+/// Refuses a budget that the book would surely refuse, because placements from it may still bill.
+async fn foresee_cut(job: &Job<'_>, there: &proto::Campaign, new: &proto::Spec) -> Result<(), ApiError> {
+    let is_cut = there.spec.as_ref().is_some_and(|old| new.budget_micros < old.budget_micros);
+    if !is_cut || job.api.node.router().feature_level() < feature::KEPT_TERMS {
+        return Ok(());
+    }
+    let lowest_micros = job.api.node.campaigns().lowest_budget_micros(&new.name, job.deadline).await?.unwrap_or(0);
+    if new.budget_micros >= lowest_micros {
+        return Ok(());
+    }
+    let (refusal, campaign) = (proto::Refusal::BudgetTooLow, Some(Box::new(there.clone())));
+    Err(WriteError::Refused { refusal, detail: String::new(), lowest_budget_micros: lowest_micros, campaign }.into())
 }
 
 /// Repeats a read, or a write with an id, until its outcome is known. Each try may take `try_for`. `wait_ms`: how long
@@ -741,7 +756,7 @@ mod tests {
         count(&mut response, 1, "b".into(), Imported::Unchanged);
         for index in 2..202 {
             count(&mut response, index, "c".into(), refused(reason::WRONG_STATE, "why"));
-            count(&mut response, index, "d".into(), Imported::Updated(Vec::new()));
+            count(&mut response, index, "d".into(), Imported::Updated(Vec::new(), None));
         }
         assert_eq!((response.created, response.unchanged, response.failed, response.updated), (1, 1, 200, 200));
         assert_eq!((response.failures.len(), response.changes.len()), (LISTED_MAX, LISTED_MAX));

@@ -88,15 +88,24 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
             unfunded: counters.unfunded,
             reversed: counters.reversed,
             credited_micros: in_money(counters.credited_micros),
-            late_reserve_micros: in_money(view.campaign.late_reserve_micros),
+            late_reserve_micros: in_money(late_reserve_micros(&view.campaign)),
             open_allowances: view.open_allowances,
         }),
         explanation: view.explanation.clone(),
         phase: view.phase(now_ms) as i32,
         deleted_ms: view.campaign.deleted_ms,
+        pause_locked: view.campaign.pause_locked,
         planned_micros: view.planned_micros.map(in_money),
         planned_plays: spec.as_ref().zip(view.planned_micros).map_or(0, |(spec, planned)| plays(spec, planned)),
     }
+}
+
+/// The part of a budget that grants leave, for the usual late plays or for those from before a cut.
+fn late_reserve_micros(campaign: &proto::Campaign) -> u64 {
+    let budget_micros = campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros);
+    let free_micros = budget_micros.saturating_sub(campaign.settled_micros + campaign.open_micros);
+    let of_budget = campaign.cut_reserves.iter().filter(|reserve| reserve.day.is_none());
+    of_budget.map(|reserve| reserve.micros.min(free_micros)).fold(campaign.late_reserve_micros, u64::max)
 }
 
 pub(crate) fn state_to_wire(state: proto::State) -> v1::CampaignState {

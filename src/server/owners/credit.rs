@@ -29,6 +29,8 @@ use crate::records::{OwnerCount, OwnerRecord, OwnerSpend};
 const COUNT_VALID_MS: u64 = 3_600_000;
 /// The money of a day can change for less than this number of days.
 const RECENT_DAYS: u32 = (LATE_WINDOW_MAX_MS / DAY_MS) as u32 + 25;
+/// The other forms of an owner's name whose spend counts. No new ones can be stored.
+const SPELLINGS_MAX: usize = 8;
 
 /// What an owner has booked, or what a write adds to that.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -175,6 +177,14 @@ impl OwnerRecord {
         self.stamp = self.stamp.max(shard_fence + 1);
         if self.count.is_none_or(|stored| stored.fence < count.fence) {
             self.count = Some(count);
+        }
+    }
+
+    /// Remembers another form of the name, so that its spend still counts after its campaigns are deleted.
+    pub(crate) fn add_spelling(&mut self, name: &str) {
+        let is_new = name != self.name && self.spellings.iter().all(|known| known != name);
+        if is_new && self.spellings.len() < SPELLINGS_MAX {
+            self.spellings.push(name.to_owned());
         }
     }
 

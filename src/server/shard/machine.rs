@@ -92,7 +92,9 @@ impl Machine for BookMachine {
                                 cell.frequency_cap().follow_book(campaign);
                             }
                         }
-                        Effect::Granted { key, .. } | Effect::Shrunk { key, .. } => shard.ledger_changed(&book, *key),
+                        Effect::Granted { key, .. }
+                        | Effect::Shrunk { key, .. }
+                        | Effect::CutReserveChanged { key, .. } => shard.ledger_changed(&book, *key),
                     }
                 }
                 // A punctual billing leaves the free money as it is, and the last one closes its allowance.

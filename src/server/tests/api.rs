@@ -484,6 +484,7 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
     assert_eq!(read.settings, Some(formed.clone()), "those of the node that formed the cluster");
 
     let update = |settings, paths: &[&str], etag: &str| v1::UpdateClusterSettingsRequest {
+        corrects_currency: false,
         settings: Some(settings),
         update_mask: Some(prost_types::FieldMask { paths: paths.iter().map(|p| (*p).to_owned()).collect() }),
         etag: etag.into(),

@@ -51,6 +51,20 @@ fn a_login_lasts_until_the_logout_or_the_revocation_and_its_token_stays_secret()
 }
 
 #[test]
+fn an_operators_pause_by_selection_locks_what_the_label_has_paused_and_takes_its_button_away() {
+    let node = Guarded::start();
+    node.run("owner set-terms --default");
+    node.run(&format!("campaign create own --owner northlight --track t {SETTINGS}"));
+    let label = node.log_in(&node.run("access token create label --role campaign --owner northlight"));
+    let offers_resume = |visitor: &Visitor| visitor.get("/campaign?name=own").body.contains("/campaign/resume");
+    assert_eq!(label.post("/campaign/pause", "name=own").status, 303);
+    assert!(offers_resume(&label));
+    node.run("campaign pause --for-owner northlight");
+    assert_eq!([offers_resume(&label), offers_resume(&node.log_in(&node.operator))], [false, true]);
+    assert!(label.post("/campaign/resume", "name=own").body.contains("only the operator can resume"));
+}
+
+#[test]
 fn roles_and_owners_limit_every_page() {
     let node = Guarded::start();
     // Only the names of the other label's things contain "hidden". Both campaigns promote the track `shared`.

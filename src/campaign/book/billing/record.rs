@@ -68,6 +68,9 @@ impl Book {
         if let Some(count) = change.cap {
             self.count_for_cap(at, outcome, (count == CapCount::Heard).then_some(now_ms), rules.overflows);
         }
+        if change.is_late && token.has_late_window && token.fate == Fate::Unused {
+            self.change_cut_reserves(at, outcome.number, -token.price_micros.cast_signed());
+        }
         self.add_effects(at, token, outcome, change);
         self.mark_token(at, &mut token.place, outcome, change.mark);
     }

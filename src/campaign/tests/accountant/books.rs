@@ -25,6 +25,10 @@ pub(super) struct Play {
     pub(super) fate: Fate,
     /// Whether a restore or a forced deletion has made its token worthless.
     pub(super) is_given_up: bool,
+    /// Whether the budget has been cut since, so that new placements must leave its money.
+    pub(super) is_kept: bool,
+    /// The same for the daily cap.
+    pub(super) is_kept_on_day: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub(super) struct Campaign {
     /// The days before this one were over when the time zone changed.
     pub(super) earliest_day: u32,
     pub(super) is_deleted: bool,
+    /// The histories purge an ended campaign at once, so it is removed like a deleted one.
+    pub(super) is_ended: bool,
     /// Whether a restore or a recovery has reserved money for placements that the accountant does not know.
     pub(super) has_hidden_reserve: bool,
 }
@@ -94,6 +100,12 @@ impl Books {
     pub(super) fn used_on(&self, campaign: usize, day: u32, now_ms: u64) -> u64 {
         let is_reserved = |play: &Play| play.is_reserved(now_ms) && play.reserved_on.contains(&day);
         self.sum(campaign, |play| play.is_spent() && play.day == day || is_reserved(play))
+    }
+
+    /// The money of a campaign that cuts keep for late plays, in the cap of a day or else in the budget.
+    pub(super) fn kept(&self, campaign: usize, day: Option<u32>, now_ms: u64) -> u64 {
+        let is_kept = |play: &Play| day.map_or(play.is_kept, |day| play.is_kept_on_day && play.day == day);
+        self.sum(campaign, |play| is_kept(play) && play.is_awaited(now_ms) && !play.is_reserved(now_ms))
     }
 
     /// The budget with which every play that may still be reported can bill, as far as the present budget allows.

@@ -31,7 +31,7 @@ const MINUTE_MS: u64 = 60_000;
 const PERIOD_DAYS: u32 = 5;
 
 /// What the histories must reach together.
-pub(super) const SITUATIONS: [&str; 14] = [
+pub(super) const SITUATIONS: [&str; 16] = [
     "late play",
     "late play of a former owner",
     "late play of a deleted campaign",
@@ -40,6 +40,8 @@ pub(super) const SITUATIONS: [&str; 14] = [
     "reversal for a former owner",
     "refused cut",
     "forced cut",
+    "placement after a budget cut",
+    "placement after a cap cut",
     "forced deletion",
     "repeated adjustment",
     "restore",
@@ -138,7 +140,10 @@ impl History {
             2 => spec.daily_cap_micros = self.pick(&[0, 20, 30, 150]),
             3 => spec.time_zone = self.pick(&["-11", "-5", "0", "9", "14"]).into(),
             4 => spec.late_window_ms = self.pick(&[0, 5, 72, 168, 840]) * HOUR_MS,
-            5 => spec.hold_ms = self.pick(&[10, 60]) * MINUTE_MS,
+            5 => {
+                spec.hold_ms = self.pick(&[10, 60]) * MINUTE_MS;
+                spec.end_ms -= self.pick(&[0, DAY_MS]);
+            }
             _ => spec.budget_micros += self.pick(&[60, 200, 2_000]),
         }
     }
@@ -160,6 +165,7 @@ impl History {
             0 => {
                 let end = SetState { name: name.into(), state: State::Ended.into(), now_ms, ..SetState::default() };
                 self.product.ask(Command::SetState(end), None);
+                self.books.campaigns[at].is_ended = true;
             }
             1..3 => return self.delete(name),
             3..6 => return self.cut(at, spec),
@@ -180,8 +186,15 @@ impl History {
     fn update(&mut self, at: usize, spec: &Spec, accepted_loss_micros: Option<u64>) -> (Refusal, u64) {
         let (now_ms, keeps_terms) = (self.product.now_ms, self.product.is_level_5);
         let update = Update { spec: Some(spec.clone()), now_ms, recalls: true, keeps_terms, ..Update::default() };
+        let old = self.spec(&spec.name).expect("the campaign exists");
         let reply = self.product.ask(Command::Update(update), accepted_loss_micros);
         if reply.refusal() == Refusal::Unspecified {
+            let limits = |spec: &Spec| [spec.budget_micros, spec.end_ms, spec.late_window_ms];
+            let is_cut = limits(spec).into_iter().zip(limits(&old)).any(|(new, old)| new < old);
+            for play in self.books.plays.iter_mut().filter(|play| play.campaign == at) {
+                play.is_kept |= is_cut;
+                play.is_kept_on_day |= cap_micros(spec) < cap_micros(&old);
+            }
             self.books.campaigns[at].budget_micros = spec.budget_micros;
         }
         (reply.refusal(), reply.loss_micros)
@@ -192,6 +205,13 @@ impl History {
         let budget_micros = (self.books.used(at, now_ms) + self.pick(&[0, 10, 40])).max(13).min(spec.budget_micros);
         let loss_micros = self.books.needed_budget(at, now_ms).saturating_sub(budget_micros);
         let (spec, is_exact) = (Spec { budget_micros, ..spec }, !self.books.campaigns[at].has_hidden_reserve);
+        if is_exact && self.product.is_level_5 {
+            let (book, needed_micros) = (&self.product.book, self.books.needed_budget(at, now_ms));
+            let foreseen = book.lowest_budget_micros(book.campaign_by_name(&spec.name).expect("exists"), now_ms);
+            let recallable_micros = self.books.sum(at, |play| play.is_reserved(now_ms));
+            let is_right = (needed_micros - recallable_micros..=needed_micros).contains(&foreseen);
+            require(is_right, "a dry run misjudges a cut", || format!("{foreseen} instead of {needed_micros}"))?;
+        }
         match self.update(at, &spec, None).0 {
             Refusal::Unspecified => require(loss_micros == 0, "a cut takes the money of late plays", String::new),
             Refusal::BudgetTooLow if is_exact => {
@@ -240,7 +260,7 @@ impl History {
         require(first.number >= campaign.earliest_day, "a day is reopened", || format!("{first:?} of {campaign:?}"))?;
         campaign.latest_day = Some((first.number, first.ends_ms));
         let day_at = |at_ms: u64| first.number + u32::from(at_ms >= first.ends_ms);
-        let cap_micros = if spec.daily_cap_micros == 0 { u64::MAX } else { spec.daily_cap_micros };
+        let cap_micros = cap_micros(&spec);
         for sequence in 0..granted.n {
             let issued_ms = self.pick(&[now_ms, granted.issue_until_ms]);
             self.books.place(Play {
@@ -264,10 +284,33 @@ impl History {
                 window_ms: spec.late_window_ms,
                 fate: Fate::Unreported,
                 is_given_up: false,
+                is_kept: false,
+                is_kept_on_day: false,
             });
         }
-        require(self.books.used(at, now_ms) <= spec.budget_micros, "a budget is exceeded", String::new)?;
-        require(self.books.used_on(at, first.number, now_ms) <= cap_micros, "a day exceeds its cap", String::new)
+        let (used_micros, day_micros) = (self.books.used(at, now_ms), self.books.used_on(at, first.number, now_ms));
+        for (kind, situation, day, used_micros, limit_micros) in [
+            (
+                "a placement takes what a budget cut has left",
+                "placement after a budget cut",
+                None,
+                used_micros,
+                spec.budget_micros,
+            ),
+            (
+                "a placement takes what a cap cut has left",
+                "placement after a cap cut",
+                Some(first.number),
+                day_micros,
+                cap_micros,
+            ),
+        ] {
+            let kept_micros = self.books.kept(at, day, now_ms);
+            self.faults.extend(require(used_micros + kept_micros <= limit_micros, kind, String::new).err());
+            self.see(situation, kept_micros > 0);
+        }
+        require(used_micros <= spec.budget_micros, "a budget is exceeded", String::new)?;
+        require(day_micros <= cap_micros, "a day exceeds its cap", String::new)
     }
 
     /// Lets some placements expire, and bills others of the same day in their place.
@@ -307,11 +350,10 @@ impl History {
         let fits_budget = self.books.used(play.campaign, now_ms) + play.price_micros <= campaign.budget_micros;
         let fits_cap = self.books.used_on(play.campaign, play.day, now_ms) + play.price_micros <= play.cap_micros;
         let is_late = !is_reversal && play.is_awaited(now_ms) && !play.is_reserved(now_ms);
+        let is_removable = campaign.is_deleted || campaign.is_ended;
         let expected = match play.fate {
             // Only a late window delays a removal.
-            Fate::Billed if campaign.is_deleted && play.window_ms == 0 && status == Status::UnknownCampaign => {
-                Fate::Billed
-            }
+            Fate::Billed if is_removable && play.window_ms == 0 && status == Status::UnknownCampaign => Fate::Billed,
             Fate::Billed if is_open && is_reversal => Fate::Reversed,
             Fate::Unreported if is_open && is_reversal => Fate::Free,
             Fate::Unreported if campaign.has_hidden_reserve && matches!(status, Status::Billed) && is_open => {
@@ -445,6 +487,10 @@ impl History {
             );
         }
     }
+}
+
+fn cap_micros(spec: &Spec) -> u64 {
+    if spec.daily_cap_micros == 0 { u64::MAX } else { spec.daily_cap_micros }
 }
 
 fn period(first: u32) -> RangeInclusive<u32> {

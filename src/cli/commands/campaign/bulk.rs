@@ -17,7 +17,7 @@ use crate::shared::{
     typed,
     wording::Wording,
 };
-use andante_api::v1::CampaignState;
+use andante_api::v1::Campaign;
 use andante_client::Client;
 
 /// Campaigns of a page when they are chosen.
@@ -68,11 +68,11 @@ impl Targets {
     }
 
     /// The names of the selected campaigns, at least one. All names in a file count. An owner or a label selects only
-    /// campaigns in one of `states`, because it usually also matches campaigns that ended long ago.
+    /// campaigns that pass `fits`, because it usually also matches campaigns that ended long ago.
     pub(super) async fn selected(
         &self,
         client: &Client,
-        states: &[CampaignState],
+        fits: impl Fn(&Campaign) -> bool,
         output: Output,
     ) -> anyhow::Result<Vec<String>> {
         if let Some(path) = self.for_file.clone() {
@@ -84,7 +84,7 @@ impl Targets {
         let (mut names, mut found) = (Vec::new(), 0);
         while let Some(page) = pages.next(PAGE_SIZE).await? {
             found += page.len();
-            let fitting = page.into_iter().filter(|campaign| states.contains(&campaign.state()));
+            let fitting = page.into_iter().filter(&fits);
             names.extend(fitting.filter_map(|campaign| Some(campaign.spec?.name)));
         }
         if names.is_empty() {

@@ -117,7 +117,7 @@ fn write_one(to: &mut impl Write, format: Format, campaign: &Campaign, is_first:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{commands::campaign::tests::campaign, shared::json::read_campaigns};
+    use crate::{commands::campaign::tests::campaign, shared::json::tests::read_campaigns};
 
     fn written(format: Format, campaigns: &[Campaign]) -> String {
         let mut written = Vec::new();

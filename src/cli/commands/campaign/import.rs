@@ -101,7 +101,7 @@ mod tests {
             failed: 2,
             failures: vec![ImportFailure { index: 0, name: "x".into(), reason: "no".into(), ..Default::default() }],
             updated: 1,
-            changes: vec![ImportChange { index: 1, name: "y".into(), changes: vec![change] }],
+            changes: vec![ImportChange { index: 1, name: "y".into(), changes: vec![change], warnings: Vec::new() }],
             kept_newer: 0,
         };
         let skipped = vec![Skipped { index: 2, name: "z".into(), reason: "it was skipped".into() }];

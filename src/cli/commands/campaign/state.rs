@@ -9,6 +9,7 @@ use super::{
     force, show, standing,
 };
 use crate::shared::{
+    campaign::lock,
     connect::Common,
     failure::{Failure, NOT_FOUND, REFUSED},
     look::money,
@@ -107,14 +108,17 @@ pub(super) async fn run(
     let names = targets.named()?;
     let client = common.client()?;
     let (dry_run, request_id) = (targets.dry_run, targets.request_id.clone());
-    let names = match &names[..] {
-        [name] if !dry_run => {
-            show(output, verb.make(&client, name.clone(), targets.etag, request_id).await?)?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        [] => targets.selected(&client, verb.changes(), output).await?,
-        _ => names,
+    if let ([name], false) = (&names[..], dry_run) {
+        show(output, verb.make(&client, name.clone(), targets.etag, request_id).await?)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    // An operator's pause also locks the campaigns that their owner has paused.
+    let locks = verb == Verb::Pause && lock::locks_pauses(&client).await?;
+    let is_change = move |campaign: &Campaign| {
+        verb.changes().contains(&campaign.state())
+            || locks && campaign.state() == CampaignState::Paused && !campaign.pause_locked
     };
+    let names = if names.is_empty() { targets.selected(&client, is_change, output).await? } else { names };
     if dry_run {
         check_right(&client).await?;
     }
@@ -132,7 +136,11 @@ pub(super) async fn run(
         async move {
             if dry_run {
                 let campaign = client.get_campaign(&name).await?;
-                return Ok(Done { result: verb.check(&campaign, yes)?, is_change: verb.is_change(&campaign) });
+                if matches!(verb, Verb::Resume | Verb::Delete) && lock::is_locked_for_caller(&client, &campaign).await?
+                {
+                    return Err(Failure::new(REFUSED, lock::LOCKED).into());
+                }
+                return Ok(Done { result: verb.check(&campaign, yes)?, is_change: is_change(&campaign) });
             }
             let before = existing(&client, &name).await?;
             if let Some(money) = before.as_ref().filter(|_| verb == Verb::Delete && !yes).and_then(at_stake) {
@@ -140,7 +148,7 @@ pub(super) async fn run(
             }
             let campaign = verb.make(&client, name, String::new(), request_id).await?;
             let result = campaign.map_or_else(|| "deleted".to_owned(), |c| standing(c.phase(), c.state()));
-            Ok(Done { result, is_change: before.is_some_and(|campaign| verb.is_change(&campaign)) })
+            Ok(Done { result, is_change: before.as_ref().is_some_and(is_change) })
         }
     };
     bulk::run(names, dry_run, wording, output, change).await
@@ -164,10 +172,6 @@ impl Verb {
             Self::End => &[CampaignState::Active, CampaignState::Paused],
             Self::Delete => &[CampaignState::Active, CampaignState::Paused, CampaignState::Ended],
         }
-    }
-
-    fn is_change(self, campaign: &Campaign) -> bool {
-        self.changes().contains(&campaign.state())
     }
 
     /// The campaign afterwards; `None`: it is gone.

@@ -88,7 +88,9 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     let client = common.client()?;
     say_notes(&client, &change.settings, output).await?;
     let names = if targets.has_selector() {
-        targets.selected(&client, &[CampaignState::Active, CampaignState::Paused], output).await?
+        let is_open =
+            |campaign: &v1::Campaign| matches!(campaign.state(), CampaignState::Active | CampaignState::Paused);
+        targets.selected(&client, is_open, output).await?
     } else {
         let in_file = &change.settings.spec.name;
         match names.len() {

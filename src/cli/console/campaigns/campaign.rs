@@ -32,6 +32,7 @@ use crate::{
         campaign::{
             changes, condition,
             list::{explanation, pace},
+            lock,
         },
         lift,
         look::of_plan,
@@ -132,16 +133,19 @@ pub(super) async fn show(visit: Visit) -> Answer {
         CampaignState::Paused => Some(("Resume", "resume")),
         _ => None,
     };
+    let is_editable = switch.is_some();
+    let is_locked = Box::pin(lock::is_locked_for_caller(&visit.client, campaign)).await?;
+    let switch = switch.filter(|_| !is_locked);
     let command = |verb| text::command(["campaign", verb, &spec.name]);
     let mut commands = Vec::from_iter(switch.map(|(title, verb)| (title, command(verb))));
-    commands.extend(switch.map(|_| ("List the options for an edit", command("update") + " --help")));
+    commands.extend(is_editable.then(|| ("List the options for an edit", command("update") + " --help")));
     commands.extend([("Show the checklist", command("explain")), ("Show the change log", command("changes"))]);
     let page = Page {
         row: Row::new(campaign, &visit.info.currency),
         etag: &campaign.etag,
         ends: text::time(spec.end_ms, &spec.time_zone),
         missing: &data.missing,
-        edit_link: switch.map(|_| link("/campaign/edit", &[("name", &spec.name)])),
+        edit_link: is_editable.then(|| link("/campaign/edit", &[("name", &spec.name)])),
         trial_link: visit.may(Role::Score).then(|| trial::link_for(&spec)),
         switch,
         commands,

@@ -65,12 +65,20 @@ pub(crate) fn each_of(
     } else {
         findings.file_names = json::setting_names();
         let document = Document::new(&sheet.text);
-        json::campaigns(&document, now_ms)
+        json::campaigns(&document, moment(reading.time_zone.as_deref(), now_ms))
             .and_then(|campaigns| json::each(campaigns.take(records_max).map(tidied), take))
     };
     // The cause may be the sheet or the encoding that was chosen.
     read.map_err(|why| wrong(path, &note.iter().fold(why, |why, note| format!("{why}\nnote: {note}"))))?;
     Ok(findings)
+}
+
+/// Reads a start or an end in JSON. A time without a zone is in the campaign's own zone, or else in this one.
+fn moment(zone: Option<&str>, now_ms: u64) -> impl Fn(Option<&str>, &str, &str) -> Result<u64, String> {
+    move |own, field, text| {
+        let zone = own.or(zone).ok_or("Add the key time_zone, or use --time-zone");
+        sheet::read_time(text, zone, field == "end_ms", now_ms)
+    }
 }
 
 /// Makes equal what means the same: markets have capitals, surfaces have none, and no restriction is `all`.
@@ -134,7 +142,9 @@ pub(crate) fn names(path: &Path, output: Output) -> anyhow::Result<Vec<String>> 
     let sheet = andante_files::sheet::read(path, NAMES_BYTES_MAX, &Choice::default()).map_err(unread)?;
     let text = &sheet.text;
     let read = if !is_table(text) {
-        json::read_campaigns(text).map(|campaigns| {
+        // Only the names matter, so any zone will do.
+        let document = Document::new(text);
+        json::campaigns(&document, moment(Some("UTC"), time::command_ms())).and_then(json::all).map(|campaigns| {
             if campaigns.iter().any(|campaign| campaign.is_cut) {
                 warn_of_cut(campaigns.len(), output);
             }
@@ -206,6 +216,21 @@ pub(crate) mod tests {
                 .expect("reads");
             assert_eq!(ends_ms, [6_000], "{text}");
         }
+    }
+
+    #[test]
+    fn a_plain_date_in_json_is_in_the_campaigns_zone_or_else_in_that_of_the_option() {
+        let flight = |own: &str, time_zone: Option<&str>| {
+            let text = format!(r#"{{"start_ms": "2027-03-01", "end_ms": "2027-03-01", "time_zone": "{own}"}}"#);
+            let (reading, mut shown) =
+                (Reading { time_zone: time_zone.map(str::to_owned), ..Reading::default() }, None);
+            let show = |given: Given| shown = Some([given.spec.start_ms, given.spec.end_ms].map(time::show).join(" "));
+            let read = each_of(Sheet::from(text), Path::new("f"), &reading, 5_000, 1, show);
+            read.map_or_else(|error| error.to_string(), |_| shown.unwrap_or_default())
+        };
+        assert_eq!(flight("Asia/Tokyo", Some("UTC")), "2027-02-28T15:00:00Z 2027-03-01T15:00:00Z");
+        assert_eq!(flight("", Some("UTC")), "2027-03-01T00:00:00Z 2027-03-02T00:00:00Z");
+        assert!(flight("", None).ends_with("has no time zone. Add the key time_zone, or use --time-zone"));
     }
 
     #[test]

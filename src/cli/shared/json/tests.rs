@@ -5,6 +5,12 @@ use andante_files::text;
 use super::*;
 use andante_api::v1::BillableKind;
 
+/// All campaigns of a text.
+pub(crate) fn read_campaigns(text: &str) -> Result<Vec<Given>, String> {
+    let document = Document::new(text);
+    all(campaigns(&document, |_, _, text| time::parse_at(text, time::command_ms()))?)
+}
+
 /// Every variant below means this.
 const PLAIN: &str = concat!(
     r#"{"name": "spring-ep", "owner": "Café Records", "labels": {"genre": "folk"}, "track_ids": ["a-1", "b-2"], "#,

@@ -7,7 +7,7 @@ use andante_campaign::{
     explain::{Diagnosis, LostReason},
     proto::{Counters, Kind, State},
 };
-use andante_files::value::percent;
+use andante_files::value::{money_text, percent};
 
 use crate::{
     campaigns::{PacingView, daily_cap::LowCap},
@@ -82,14 +82,14 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
     } else {
         (format!("The flight ended {} ago.", length(now_ms - spec.end_ms)), "Set a later end to spend the rest.")
     };
-    let left = (ledger.budget_micros() - ledger.settled_micros()) / spec.price_micros;
+    let (left, kept) = plays_left(facts, ledger.budget_micros() - ledger.settled_micros(), None);
     vec![
         check(Condition::Active, *state != State::Active, format!("The campaign is {state_name}."), remedy),
         check(Condition::InFlight, !facts.campaign.is_in_flight(now_ms), flight, advice),
         check(
             Condition::BudgetLeft,
             left == 0,
-            format!("The rest of the budget pays for {}.", counted(left, "play")),
+            format!("The rest of the budget pays for {}{kept}.", counted(left, "play")),
             "Raise the budget to deliver more.",
         ),
         of_daily_cap(facts),
@@ -103,15 +103,26 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
     ]
 }
 
+/// The plays that the rest of the budget or of a day's cap pays for, and the words about what a cut keeps of it.
+fn plays_left(facts: &Facts, unbilled_micros: u64, day: Option<u32>) -> (u64, String) {
+    let kept_micros = facts.campaign.cut_reserve_micros(day).min(unbilled_micros);
+    let kept = (kept_micros > 0)
+        .then(|| format!(", because {} is kept for late plays from before a cut", money_text(kept_micros)));
+    ((unbilled_micros - kept_micros) / facts.campaign.spec.price_micros, kept.unwrap_or_default())
+}
+
 fn of_daily_cap(facts: &Facts) -> DeliveryCheck {
     let spec = &facts.campaign.spec;
     let Some(today) = facts.today.filter(|_| spec.daily_cap_micros > 0) else {
         return check(Condition::DailyCap, false, "It has no daily cap.", "");
     };
-    let left = spec.daily_cap_micros.saturating_sub(today.settled_micros) / spec.price_micros;
+    let unbilled_micros = spec.daily_cap_micros.saturating_sub(today.settled_micros);
+    let (left, kept) = plays_left(facts, unbilled_micros, Some(today.day.number));
     let next_day = length(today.day.ends_ms.saturating_sub(facts.pacing.now_ms));
-    let finding =
-        format!("The rest of the daily cap pays for {}. The next day begins in {next_day}.", counted(left, "play"));
+    let finding = format!(
+        "The rest of the daily cap pays for {}{kept}. The next day begins in {next_day}.",
+        counted(left, "play")
+    );
     check(Condition::DailyCap, left == 0, finding, "Wait for the next day, or raise the daily cap.")
 }
 

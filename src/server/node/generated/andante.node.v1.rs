@@ -519,6 +519,9 @@ pub struct OwnerRecord {
     /// The latest count.
     #[prost(message, optional, tag = "8")]
     pub count: ::core::option::Option<OwnerCount>,
+    /// Other forms of the name, under which earlier releases have stored campaigns that a count has seen.
+    #[prost(string, repeated, tag = "9")]
+    pub spellings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A payment that has raised a credit limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

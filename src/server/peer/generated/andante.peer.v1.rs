@@ -158,7 +158,7 @@ pub struct Taken {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
@@ -190,6 +190,9 @@ pub mod read_campaigns_request {
         /// The called node's sampled decisions. It need not lead any shard. Feature level 4.
         #[prost(message, tag = "8")]
         Decisions(super::TakeDecisions),
+        /// The lowest budget to which the campaign with this name might be cut. Feature level 5.
+        #[prost(string, tag = "9")]
+        LowestBudget(::prost::alloc::string::String),
     }
 }
 /// Selects the latest campaigns with a name, including removed ones.
@@ -357,6 +360,9 @@ pub struct ListCampaigns {
     /// The rank of the campaign `after`. Feature level 4.
     #[prost(fixed64, tag = "13")]
     pub after_rank: u64,
+    /// Whether `owners` is compared with the normal form of each campaign's owner. Feature level 5.
+    #[prost(bool, tag = "14")]
+    pub any_spelling: bool,
 }
 /// What was read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -391,6 +397,9 @@ pub struct ReadCampaignsResponse {
     /// How many campaigns passed the filter of a ranked list. Feature level 4.
     #[prost(uint64, tag = "10")]
     pub total: u64,
+    /// The lowest budget, if the request asked for it and the campaign exists. Feature level 5.
+    #[prost(uint64, optional, tag = "11")]
+    pub lowest_budget_micros: ::core::option::Option<u64>,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]

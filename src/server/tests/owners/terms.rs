@@ -5,7 +5,7 @@ use andante_api::{
     v1::{self, CampaignSpec, DecisionReason, OwnerTerms, Role},
 };
 use andante_client::{Client, ClientConfig};
-use andante_server::rpc::Method;
+use andante_server::{handlers::stored_settings, rpc::Method};
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
     trio::{Trio, streamed},
@@ -107,7 +107,11 @@ async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_def
     assert_eq!(fields(label.update("min_stream_ms", unbilled.clone()).await), ["spec.min_stream_ms"]);
     assert_eq!(label.import(unbilled).await.as_deref(), Some(reason::INVALID_REQUEST));
     operator.set_state(Method::PauseCampaign, "a").await.expect("pauses");
-    assert_eq!(why(label.set_state(Method::ResumeCampaign, "a").await).1, reason::WRONG_STATE);
+    for method in [Method::ResumeCampaign, Method::DeleteCampaign] {
+        assert_eq!(why(label.set_state(method, "a").await).1, reason::WRONG_STATE);
+    }
+    let misspelt = CampaignSpec { owner: "Label".into(), ..bare("c", 9) };
+    assert_eq!(fields(label.try_create(misspelt).await), ["spec.owner"]);
 
     operator.set_terms("label", OwnerTerms { max_campaigns: Some(6), ..own }).await;
     let last = bare("c", 9);
@@ -213,6 +217,7 @@ async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other
         operator.call::<_, ()>(Method::SetSuspension, request).await.expect("sets");
         assert_eq!(stopped().await, ["own"][..suspended.into()]);
         assert_eq!(is_limited(label.try_create(spec("new")).await), suspended);
+        assert_eq!(is_limited(label.set_state(Method::ResumeCampaign, "own").await), suspended);
         let own = v1::GetOwnerRequest { owner: "label".into(), with_usage: false };
         let seen = label.sees::<v1::GetOwnerResponse>(Method::GetOwner, own).await;
         assert!(!(seen + &label.probe(Method::ListBlockedTracks, "").await.expect("is open")).contains(SECRET));
@@ -280,5 +285,44 @@ async fn a_charge_uses_credit_at_once() {
     operator.call::<_, ()>(Method::BookAdjustment, charge).await.expect("books");
     assert!(is_limited(create("b", 2).await));
     create("c", 1).await.expect("fits");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_campaign_with_a_name_in_an_older_form_counts_towards_the_credit_limit() {
+    let (served, deadline) = (guarded().await, Instant::now() + TIMEOUT);
+    let (operator, router) = (Caller::operator(&served), served.node.router());
+    let priced = |name, budget| CampaignSpec { budget_micros: budget * UNIT, price_micros: 4 * UNIT, ..spec(name) };
+    let old = CampaignSpec { owner: "label ".into(), end_ms: served.node.now_ms() + 60_000, ..priced("a", 4) };
+    let old = stored_settings(&old, served.node.now_ms()).expect("is valid");
+    served.node.campaigns().create("a", old, deadline).await.expect("creates");
+    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
+    operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
+    assert!(is_limited(operator.try_create(priced("b", 7)).await));
+    let placement = loop {
+        assert!(Instant::now() < deadline, "there was no placement");
+        if let Some(placement) = router.score(&score_request("track-a", 1), deadline).await.placements.pop() {
+            break placement;
+        }
+        tokio::task::yield_now().await;
+    };
+    router.report(&streamed(&placement.token), deadline).await;
+    operator.set_state(Method::DeleteCampaign, "a").await.expect("deletes");
+    assert!(is_limited(operator.try_create(priced("b", 7)).await), "its spend stays booked");
+    operator.try_create(priced("b", 6)).await.expect("fits");
+    served.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_warns_if_it_postpones_a_running_campaign() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    operator.create(spec("a")).await;
+    for (start_ms, warnings) in [(served.node.now_ms() + 600_000, 1), (served.node.now_ms() + 700_000, 0)] {
+        let spec = Some(CampaignSpec { start_ms, ..spec("a") });
+        let record = v1::ImportCampaignsRequest { spec, update: true, ..Default::default() };
+        let done: v1::ImportCampaignsResponse = operator.call(Method::ImportCampaigns, record).await.expect("imports");
+        assert_eq!(done.changes[0].warnings.len(), warnings);
+    }
     served.stop().await;
 }
