@@ -23,6 +23,7 @@ from andante.errors import (
 from andante.history import ListenerHistory
 from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, saved, status_name
+from andante.owner import Owner, Terms
 from andante.ranking import Ranking, Slate, apply_offers
 from andante.units import from_micros
 
@@ -42,11 +43,13 @@ __all__ = [
     "ListenerHistory",
     "NotFoundError",
     "OutcomeBatcher",
+    "Owner",
     "Pacing",
     "Ranking",
     "RefusedError",
     "Slate",
     "StaleEtagError",
+    "Terms",
     "TransientError",
     "UnavailableError",
     "UnknownFateError",

@@ -86,6 +86,7 @@ class Campaign:
         explanation: Why the campaign is not delivering as planned. It is empty if the campaign is on plan.
         etag: Pass it to a change, which then fails if somebody else has changed the campaign in the meantime.
         warnings: After a creation or update, the settings that are valid but probably a mistake.
+        pause_locked: Whether the operator has paused it, so that an owner under terms can neither resume nor delete it.
     """
 
     name: str
@@ -123,6 +124,7 @@ class Campaign:
     goal_plays: int = 0
     daily_cap_plays: int = 0
     late_window: timedelta = timedelta(0)
+    pause_locked: bool = False
 
 
 @dataclass(frozen=True)
@@ -270,6 +272,7 @@ def from_message(campaign: campaign_pb2.Campaign, warnings: Sequence[str] = ()) 
         goal_plays=spec.goal_plays,
         daily_cap_plays=spec.daily_cap_plays,
         late_window=spec.late_window_ms * MILLISECOND,
+        pause_locked=campaign.pause_locked,
     )
 
 

@@ -178,7 +178,7 @@ class CampaignCalls:
         return cast("messages.ListCampaignChangesResponse", reply)
 
     async def block_track(self, track_id: str, reason: str, *, deadline_s: float = DEADLINE_S) -> messages.BlockedTrack:
-        """Stops the promotion of a track in all present and future campaigns. Their owners can read the reason."""
+        """Stops the promotion of a track in all present and future campaigns. Their owners cannot read the reason."""
         request = messages.BlockTrackRequest(track_id=track_id, reason=reason)
         reply = await self._call("BlockTrack", request, Effect.IDEMPOTENT, deadline_s)
         return cast("messages.BlockedTrack", reply.track)

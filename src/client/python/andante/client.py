@@ -12,6 +12,7 @@ from andante.campaign_calls import DEADLINE_S, CampaignCalls
 from andante.channels import AsyncNodes, BlockingNodes
 from andante.feed_calls import FeedCalls
 from andante.nodes import Method, Nodes
+from andante.owner_calls import OwnerCalls
 from andante.retry import Effect, repeat
 from andante.score_calls import ScoreCalls
 from andante.v1.score_pb2 import ClaimRequest
@@ -25,7 +26,7 @@ Answer = TypeVar("Answer")
 Arguments = ParamSpec("Arguments")
 
 
-class _Calls(ScoreCalls, CampaignCalls, FeedCalls):
+class _Calls(ScoreCalls, CampaignCalls, OwnerCalls, FeedCalls):
     """All calls as coroutines."""
 
 
@@ -104,6 +105,15 @@ class Client:
     get_report = _blocking(CampaignCalls.get_report)
     lift = _blocking(CampaignCalls.lift)
     watch_pacing = _iterating(CampaignCalls.watch_pacing)
+
+    get_owner = _blocking(OwnerCalls.get_owner)
+    list_owners = _blocking(OwnerCalls.list_owners)
+    set_terms = _blocking(OwnerCalls.set_terms)
+    set_credit_limit = _blocking(OwnerCalls.set_credit_limit)
+    record_payment = _blocking(OwnerCalls.record_payment)
+    suspend_owner = _blocking(OwnerCalls.suspend_owner)
+    reinstate_owner = _blocking(OwnerCalls.reinstate_owner)
+    book_adjustment = _blocking(OwnerCalls.book_adjustment)
 
     create_feed_reader = _blocking(FeedCalls.create_feed_reader)
     delete_feed_reader = _blocking(FeedCalls.delete_feed_reader)
