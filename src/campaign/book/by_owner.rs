@@ -3,7 +3,11 @@
 //! A former owner keeps its rows in reports, so a name stays listed for every owner that it has had. The name leaves the
 //! index when it has neither a campaign nor a history any more. Readers must still check the owner of what they find.
 
-use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,14 +20,20 @@ pub(super) struct ByOwner {
     names: BTreeSet<(u64, Arc<str>)>,
     /// The same pairs, as the campaign's key and the owner.
     owners: BTreeSet<(u64, u64)>,
+    /// The names of the owners that may have another normal form.
+    unusual: BTreeMap<u64, String>,
 }
 
 impl ByOwner {
     pub(super) fn add<'a>(&mut self, name: &Arc<str>, owners: impl IntoIterator<Item = &'a str>) {
         let key = campaign_key(name);
-        for owner in owners.into_iter().map(|owner| xxh3_64(owner.as_bytes())) {
+        for text in owners {
+            let owner = xxh3_64(text.as_bytes());
             if self.owners.insert((key, owner)) {
                 self.names.insert((owner, name.clone()));
+            }
+            if !text.is_ascii() || text.trim() != text {
+                self.unusual.entry(owner).or_insert_with(|| text.to_owned());
             }
         }
     }
@@ -32,6 +42,9 @@ impl ByOwner {
         let key = campaign_key(name);
         for (_, owner) in self.owners.extract_if((key, 0)..=(key, u64::MAX), |_| true) {
             self.names.remove(&(owner, name.clone()));
+            if self.names.range((owner, Arc::from(""))..).next().is_none_or(|(next, _)| *next != owner) {
+                self.unusual.remove(&owner);
+            }
         }
     }
 
@@ -50,8 +63,8 @@ impl ByOwner {
 
     /// A B-tree that is built at once has full nodes and needs less memory.
     pub(super) fn compact(&mut self) {
-        let Self { names, owners } = std::mem::take(self);
-        *self = Self { names: names.into_iter().collect(), owners: owners.into_iter().collect() };
+        let Self { names, owners, unusual } = std::mem::take(self);
+        *self = Self { names: names.into_iter().collect(), owners: owners.into_iter().collect(), unusual };
     }
 }
 
@@ -70,6 +83,12 @@ impl Book {
         }
         let with_campaign = |name: &Arc<str>| (name.clone(), self.stored(campaign_key(name)));
         self.by_owner.after(owners, after, limit).into_iter().map(with_campaign).collect()
+    }
+
+    /// The owners whose names have surrounding spaces or other letters than ASCII. Earlier releases stored names as they
+    /// were given, so these may be other spellings of an owner.
+    pub fn unusual_owners(&self) -> impl Iterator<Item = &str> {
+        self.by_owner.unusual.values().map(String::as_str)
     }
 
     /// Lists a campaign for these owners too.
@@ -98,7 +117,7 @@ impl Book {
 
     /// Checks that the index has no unused name.
     pub(super) fn check_owners(&self) -> Result<(), String> {
-        let ByOwner { names, owners } = &self.by_owner;
+        let ByOwner { names, owners, .. } = &self.by_owner;
         let is_sound =
             |(owner, name): &(u64, Arc<str>)| self.is_name_used(name) && owners.contains(&(campaign_key(name), *owner));
         let is_sound = names.len() == owners.len() && names.iter().all(is_sound);

@@ -22,6 +22,8 @@ const READ_AT_ONCE: usize = 32;
 pub(super) struct Scan<'a> {
     shards: Vec<&'a Shard>,
     filter: &'a ListFilter,
+    /// The owners whose campaigns are read. If it is empty, all are.
+    owners: Vec<String>,
     /// What was read of each shard and not looked at yet. An owner's name may have only a history left.
     read: Vec<VecDeque<(Arc<str>, Option<StoredCampaign>)>>,
     /// The first of these names, with the shard's position.
@@ -30,7 +32,13 @@ pub(super) struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(super) fn new(shards: Vec<&'a Shard>, filter: &'a ListFilter, after: &str) -> Self {
-        let mut scan = Self { read: vec![VecDeque::new(); shards.len()], shards, filter, firsts: BinaryHeap::new() };
+        let mut owners = filter.owner.clone().map_or_else(|| filter.owners.clone(), |owner| vec![owner]);
+        for shard in shards.iter().filter(|_| filter.any_spelling) {
+            let is_spelling = |owner: &&str| filter.owners.iter().any(|normal| *normal == crate::owners::normal(owner));
+            owners.extend(shard.book().unusual_owners().filter(is_spelling).map(str::to_owned));
+        }
+        let mut scan =
+            Self { read: vec![VecDeque::new(); shards.len()], shards, filter, owners, firsts: BinaryHeap::new() };
         (0..scan.shards.len()).for_each(|at| scan.advance(at, after));
         scan
     }
@@ -54,8 +62,7 @@ impl<'a> Scan<'a> {
     fn advance(&mut self, at: usize, after: &str) {
         let read = &mut self.read[at];
         if read.is_empty() {
-            let owners = self.filter.owner.as_ref().map_or(&self.filter.owners[..], std::slice::from_ref);
-            read.extend(self.shards[at].book().campaigns_of(owners, after, READ_AT_ONCE));
+            read.extend(self.shards[at].book().campaigns_of(&self.owners, after, READ_AT_ONCE));
         }
         self.firsts.extend(read.front().map(|(name, _)| Reverse((name.clone(), at))));
     }
