@@ -1,9 +1,8 @@
-//! sled with real syncs, with errors and panics as `io::Error`, and fail-stop after the first one.
+//! sled with real syncs and compaction. It stops working after the first failed write.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
     io,
-    panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering},
     thread,
@@ -12,11 +11,11 @@ use std::{
 
 use parking_lot::{Mutex, RwLock};
 
-use super::super::{durable_files::sync_dir, invalid_data};
-
-/// Limit of sled's page cache. The state of a shard lives in memory as its book; sled only needs the pages that it is
-/// changing, and everything once at start. It counts pages as they are on disk: in memory they take several times as much.
-const CACHE_BYTES: u64 = 16 << 20;
+use super::{
+    super::durable_files::sync_dir,
+    compaction::Compaction,
+    engine::{Batch, FILE, guarded, open_sled},
+};
 
 /// Number and interval of checks whether sled has released its file. Its IO threads hold it for the last
 /// moments of their work after the database is dropped; a reopen in this process would fail meanwhile.
@@ -31,66 +30,35 @@ const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// a batch of any size begins with everything before it synced.
 const UNSYNCED_BYTES: usize = 64 << 10;
 
-/// What a changed key costs in sled's log beyond its own bytes: headers, and its share of leaves written again.
-const PER_KEY_BYTES: usize = 256;
-
 /// One sled database.
 pub(super) struct Db {
     dir: PathBuf,
     /// `None` once closed.
-    sled: RwLock<Option<sled::Db>>,
+    open: RwLock<Option<Open>>,
+    /// Set by a failed write: sled's memory and the file may differ after it.
+    failed: AtomicBool,
+    /// Held while writing, syncing or compacting. It is taken before `open`.
+    writer: Mutex<Writer>,
+}
+
+struct Open {
+    sled: sled::Db,
     /// A second handle to sled's file: `flush` starts writing but does not wait for the disk, a sync of this handle
     /// does.
     file: File,
-    /// Set by a failed write: sled's memory and the file may differ after it.
-    failed: AtomicBool,
-    /// Bytes written since the last sync. Held while writing or syncing.
-    unsynced_bytes: Mutex<usize>,
 }
 
-/// Changes that become visible together.
-#[derive(Default)]
-pub(super) struct Batch {
-    sled: sled::Batch,
-    bytes: usize,
-    keys: usize,
-}
-
-impl Batch {
-    pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) {
-        self.bytes += key.len() + value.len();
-        self.keys += 1;
-        self.sled.insert(key, value);
-    }
-
-    pub(super) fn remove(&mut self, key: &[u8]) {
-        self.bytes += key.len();
-        self.keys += 1;
-        self.sled.remove(key);
-    }
-
-    /// What it adds to sled's log, roughly.
-    pub(super) fn cost_bytes(&self) -> usize {
-        self.bytes + self.keys * PER_KEY_BYTES
-    }
+struct Writer {
+    /// Bytes written since the last sync.
+    unsynced_bytes: usize,
+    compaction: Compaction,
 }
 
 impl Db {
     /// Opens or creates the database in `dir`. Anything in it that can't be understood is `InvalidData`.
     pub(super) fn open(dir: &Path) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
-        // sled's own background flusher would only log that a sync failed; all syncing is done by `sync`.
-        let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-        let sled = guarded(|| config.open()).map_err(|error| match error.kind() {
-            // Damage: this store never changes sled's parameters, so they can't be unsupported.
-            io::ErrorKind::InvalidInput | io::ErrorKind::UnexpectedEof => invalid_data(error.to_string()),
-            // sled has no error kind for this, only a text.
-            _ if error.to_string().contains("could not acquire lock") => {
-                io::Error::new(io::ErrorKind::ResourceBusy, error)
-            }
-            _ => error,
-        })?;
-        let file = OpenOptions::new().read(true).write(true).open(dir.join("db"))?;
+        let sled = open_sled(dir)?;
+        let file = OpenOptions::new().read(true).write(true).open(dir.join(FILE))?;
         // Done at each open, because a crash may have interrupted the first one.
         file.sync_all()?;
         File::open(dir.join("conf"))?.sync_all()?;
@@ -100,41 +68,54 @@ impl Db {
         }
         Ok(Self {
             dir: dir.to_owned(),
-            sled: RwLock::new(Some(sled)),
-            file,
+            open: RwLock::new(Some(Open { sled, file })),
             failed: AtomicBool::new(false),
-            unsynced_bytes: Mutex::new(0),
+            writer: Mutex::new(Writer { unsynced_bytes: 0, compaction: Compaction::new(dir)? }),
         })
     }
 
     /// Reads from the database. An error concerns only this call.
     pub(super) fn read<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> io::Result<T> {
-        self.with(|sled| guarded(|| call(sled)))
+        self.with(|open| guarded(|| call(&open.sled)))
     }
 
     /// Applies a batch. After an error the database is unusable.
     pub(super) fn write(&self, batch: Batch) -> io::Result<()> {
-        self.with(|sled| {
-            let mut unsynced_bytes = self.unsynced_bytes.lock();
+        let writer = &mut *self.writer.lock();
+        self.with(|open| {
             let cost_bytes = batch.cost_bytes();
-            if *unsynced_bytes > 0 && *unsynced_bytes + cost_bytes > UNSYNCED_BYTES {
-                self.sync_locked(sled, &mut unsynced_bytes)?;
+            if writer.unsynced_bytes > 0 && writer.unsynced_bytes + cost_bytes > UNSYNCED_BYTES {
+                self.sync_locked(open, writer)?;
             }
-            *unsynced_bytes += cost_bytes;
-            self.fatal(guarded(|| sled.apply_batch(batch.sled)))
+            writer.unsynced_bytes += cost_bytes;
+            writer.compaction.mirror(&batch);
+            self.fatal(guarded(|| open.sled.apply_batch(batch.into_sled())))
         })
     }
 
     /// Waits until all that was written is on the disk. After an error the database is unusable.
     pub(super) fn sync(&self) -> io::Result<()> {
-        self.with(|sled| self.sync_locked(sled, &mut self.unsynced_bytes.lock()))
+        let writer = &mut *self.writer.lock();
+        self.with(|open| self.sync_locked(open, writer))
     }
 
-    fn sync_locked(&self, sled: &sled::Db, unsynced_bytes: &mut usize) -> io::Result<()> {
-        self.fatal(guarded(|| sled.flush()))?;
-        self.fatal(self.file.sync_data())?;
-        *unsynced_bytes = 0;
+    fn sync_locked(&self, open: &Open, writer: &mut Writer) -> io::Result<()> {
+        self.fatal(guarded(|| open.sled.flush()))?;
+        self.fatal(open.file.sync_data())?;
+        writer.unsynced_bytes = 0;
         Ok(())
+    }
+
+    /// Takes one step of a compaction, if the file is too large for records of this size. An iterator that is older than
+    /// the last step keeps reading the old file. After an error the database is unusable.
+    pub(super) fn compact(&self, record_bytes: u64) -> io::Result<()> {
+        let compaction = &mut self.writer.lock().compaction;
+        let Some((sled, file)) = self.with(|open| Ok(compaction.step(&open.sled, record_bytes)))? else {
+            return Ok(());
+        };
+        self.fatal(compaction.publish())?;
+        let old = self.open.write().replace(Open { sled, file });
+        self.fatal(discard(old))
     }
 
     /// Syncs and closes; waits until the files can be opened again. Later calls fail.
@@ -150,12 +131,12 @@ impl Db {
         files.flatten().filter_map(|file| file.metadata().ok()).filter(|m| m.is_file()).map(|m| m.len()).sum()
     }
 
-    fn with<T>(&self, call: impl FnOnce(&sled::Db) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, call: impl FnOnce(&Open) -> io::Result<T>) -> io::Result<T> {
         if self.failed.load(Ordering::Acquire) {
             return Err(io::Error::other("the state store failed before; it has to be opened again"));
         }
-        match &*self.sled.read() {
-            Some(sled) => call(sled),
+        match &*self.open.read() {
+            Some(open) => call(open),
             None => Err(io::Error::other("the state store is closed")),
         }
     }
@@ -168,14 +149,13 @@ impl Db {
     }
 
     fn release(&self) -> io::Result<()> {
-        let Some(sled) = self.sled.write().take() else { return Ok(()) };
-        guarded(|| {
-            drop(sled);
-            Ok(())
-        })?;
+        let compaction = &mut self.writer.lock().compaction;
+        let Some(Open { sled, file }) = self.open.write().take() else { return Ok(()) };
+        compaction.abandon();
+        discard(sled)?;
         for _ in 0..RELEASE_CHECKS {
-            match self.file.try_lock() {
-                Ok(()) => return self.file.unlock(),
+            match file.try_lock() {
+                Ok(()) => return file.unlock(),
                 Err(TryLockError::WouldBlock) => thread::sleep(RELEASE_CHECK_INTERVAL),
                 Err(TryLockError::Error(error)) => return Err(error),
             }
@@ -192,14 +172,10 @@ impl Drop for Db {
     }
 }
 
-/// Calls sled. It panics on some kinds of damage; that is an error of the data, not of this program.
-fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
-    match catch_unwind(AssertUnwindSafe(call)) {
-        Ok(result) => result.map_err(io::Error::from),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-            Err(invalid_data(format!("sled panicked: {text}")))
-        }
-    }
+/// Drops a database. sled writes when it is dropped, so it may panic.
+fn discard<T>(database: T) -> io::Result<()> {
+    guarded(|| {
+        drop(database);
+        Ok(())
+    })
 }

@@ -5,21 +5,27 @@
 //! `InvalidData`. (sled repairs what it takes for a torn tail by going back to an earlier batch. That is an older
 //! state with its older marker, which the log leads on from.)
 
+mod compaction;
 mod db;
+mod engine;
 mod layout;
 
 use std::{
     collections::{BTreeMap, HashMap},
     io, mem,
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use self::{
-    db::{Batch, Db},
+    db::Db,
+    engine::Batch,
     layout::{Head, Marker, Totals},
 };
 use super::{StateStore, check_ascending, check_key, invalid_data};
@@ -29,11 +35,25 @@ use andante_machine::{GroupId, Record, RecordChange};
 /// enough to make the syncs between batches cheap, small enough to keep sled's buffers small.
 const BULK_BYTES: usize = 1 << 20;
 
+/// What a record counts beyond its key and value, when the size of the file is judged.
+const PER_RECORD_BYTES: usize = 64;
+
 /// The state store on sled.
 pub struct SledState {
     db: Db,
+    groups: Mutex<HashMap<GroupId, Arc<Group>>>,
+}
+
+#[derive(Default)]
+struct Group {
     /// A write reads what it replaces, so each group has one writer (or loader) at a time.
-    groups: Mutex<HashMap<GroupId, Arc<Mutex<()>>>>,
+    lock: Mutex<()>,
+    /// The size of its records. A group that was neither loaded nor replaced counts only its new ones.
+    record_bytes: AtomicU64,
+}
+
+fn record_bytes(key: &[u8], value_bytes: usize) -> u64 {
+    (key.len() + value_bytes + PER_RECORD_BYTES) as u64
 }
 
 impl SledState {
@@ -43,8 +63,7 @@ impl SledState {
         Ok(Self { db: Db::open(dir)?, groups: Mutex::default() })
     }
 
-    /// The lock of a group.
-    fn group(&self, group: GroupId) -> Arc<Mutex<()>> {
+    fn group(&self, group: GroupId) -> Arc<Group> {
         self.groups.lock().entry(group).or_default().clone()
     }
 
@@ -106,8 +125,8 @@ impl StateStore for SledState {
             check_key(&change.key)?;
             last_of_key.insert(&change.key, change.value.as_deref());
         }
-        let lock = self.group(group);
-        let _writing = lock.lock();
+        let held = self.group(group);
+        let _writing = held.lock.lock();
         let mut totals = match self.marker(group)? {
             Some(marker) => marker.totals,
             None => {
@@ -115,7 +134,7 @@ impl StateStore for SledState {
                 Totals::default()
             }
         };
-        let mut batch = Batch::default();
+        let (mut batch, mut bytes) = (Batch::default(), held.record_bytes.load(Ordering::Relaxed));
         for (key, value) in last_of_key {
             let head_key = layout::head_key(group, key);
             let mut old_chunks = 0;
@@ -123,11 +142,13 @@ impl StateStore for SledState {
                 let old = Head::decode(&old)?;
                 totals.remove(old.hash)?;
                 old_chunks = old.chunks();
+                bytes = bytes.saturating_sub(record_bytes(key, old.length));
             }
             let mut new_chunks = 0;
             if let Some(value) = value {
                 let hash = layout::record_hash(&head_key, value);
                 totals.add(hash);
+                bytes += record_bytes(key, value.len());
                 for chunk in layout::following(value) {
                     batch.insert(&layout::chunk_key(&head_key, new_chunks), chunk);
                     new_chunks += 1;
@@ -142,36 +163,42 @@ impl StateStore for SledState {
         }
         let marker = Marker { applied: Bytes::copy_from_slice(applied), totals };
         batch.insert(&layout::marker_key(group), &marker.encode());
+        held.record_bytes.store(bytes, Ordering::Relaxed);
         self.db.write(batch)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.db.sync()
+        self.db.sync()?;
+        let bytes = self.groups.lock().values().map(|group| group.record_bytes.load(Ordering::Relaxed)).sum();
+        self.db.compact(bytes)
     }
 
     fn load(&self, group: GroupId, each: &mut dyn FnMut(Record)) -> io::Result<()> {
-        let lock = self.group(group);
-        let _loading = lock.lock();
+        let held = self.group(group);
+        let _loading = held.lock.lock();
         let Some(marker) = self.marker(group)? else { return Ok(()) };
-        let mut totals = Totals::default();
+        let (mut totals, mut bytes) = (Totals::default(), 0);
         let mut heads = self.db.read(|sled| Ok(sled.scan_prefix(layout::heads_prefix(group))))?;
         while let Some((head_key, head)) = self.db.read(|_| heads.next().transpose())? {
             let head = Head::decode(&head)?;
             let value = self.value(&head_key, head)?;
             totals.add(head.hash);
+            bytes += record_bytes(layout::key_of(&head_key), value.len());
             each(Record { key: layout::key_of(&head_key).to_vec(), value });
         }
         if totals != marker.totals {
             return Err(invalid_data(format!("records of {group} are missing or not those of its marker")));
         }
+        held.record_bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }
 
     fn replace(&self, group: GroupId, records: &mut dyn Iterator<Item = Record>, applied: &[u8]) -> io::Result<()> {
-        let lock = self.group(group);
-        let _writing = lock.lock();
+        let held = self.group(group);
+        let _writing = held.lock.lock();
         self.remove_marker(group)?;
         self.remove_remains(group)?;
+        held.record_bytes.store(0, Ordering::Relaxed);
         let mut totals = Totals::default();
         let mut batch = Batch::default();
         let mut last_key = Vec::new();
@@ -180,6 +207,7 @@ impl StateStore for SledState {
             let head_key = layout::head_key(group, &key);
             let hash = layout::record_hash(&head_key, &value);
             totals.add(hash);
+            held.record_bytes.fetch_add(record_bytes(&key, value.len()), Ordering::Relaxed);
             for (number, chunk) in (0..).zip(layout::following(&value)) {
                 batch.insert(&layout::chunk_key(&head_key, number), chunk);
                 self.write_if_large(&mut batch)?;
@@ -198,10 +226,11 @@ impl StateStore for SledState {
     }
 
     fn remove_group(&self, group: GroupId) -> io::Result<()> {
-        let lock = self.group(group);
-        let _writing = lock.lock();
+        let held = self.group(group);
+        let _writing = held.lock.lock();
         self.remove_marker(group)?;
         self.remove_remains(group)?;
+        held.record_bytes.store(0, Ordering::Relaxed);
         self.db.sync()
     }
 

@@ -3,6 +3,7 @@
 mod crash;
 mod damage;
 pub(crate) mod disks;
+mod growth;
 pub(crate) mod history;
 mod side_by_side;
 
