@@ -2,7 +2,7 @@
 //!
 //! The relevance floor and the boost cap are part of [`super::score::Weights`].
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 pub use crate::book::heard::groups::{FrequencyLimit, Heard, Play};
 
@@ -75,12 +75,12 @@ impl FrequencyFilter {
         }
     }
 
-    /// A token has its first outcome: only what the book says counts from now on. `heard`: the group of plays that it
-    /// changed there.
-    pub fn reported(&mut self, token: (u32, u32), heard: Option<(u16, Arc<[Play]>)>) {
+    /// A token has its first outcome: only what the book says counts from now on. `heard` has the book's plays, and
+    /// the page that the outcome changed.
+    pub fn reported(&mut self, token: (u32, u32), heard: Option<(&Heard, u16)>) {
         self.take_back(token);
-        if let Some((group, plays)) = heard {
-            self.heard.set_group(group, plays);
+        if let Some((book, page)) = heard {
+            self.heard.follow_page(book, page);
         }
     }
 
@@ -182,9 +182,8 @@ mod tests {
         stage.0.reported((1, 0), None);
         assert!(stage.admit(1, 0), "the first token was released");
         let mut book = Heard::default();
-        let group = book.add(Play { listener: 1, heard_ms: 20 }, stage.0.limit, true);
-        let plays = book.group(group).cloned();
-        stage.0.reported((1, 1), plays.map(|plays| (group, plays)));
+        let page = book.add(Play { listener: 1, heard_ms: 20 }, stage.0.limit, true);
+        stage.0.reported((1, 1), Some((&book, page)));
         stage.0.closed(1);
         assert!(!stage.admit(1, 119) && stage.admit(1, 120), "the second was heard");
     }

@@ -58,6 +58,7 @@
 //!   - Kept terms ([`KEPT_TERMS`]): a token keeps its owner and its daily cap, cuts and deletions respect late plays,
 //!     and the feed's opening rows are split by owner.
 //!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
+//!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -174,6 +175,9 @@ pub const KEPT_TERMS: u32 = 5;
 /// From this level on the book keeps adjustments and lost times, and the allowances of a recovery lapse.
 pub const JOURNAL: u32 = 5;
 
+/// From this level on the book keeps the plays of frequency caps in pages, and forgets each when its window ends.
+pub const PAGED_PLAYS: u32 = 5;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -223,8 +227,8 @@ pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfac
             used.entry(outcome.surface).or_insert_with(|| name.clone());
         }
     }
-    let (one_play, overflows) = (level >= ONE_PLAY, level >= OVERFLOW);
-    Settle { outcomes, one_play, now_ms, overflows, archives, surfaces: used }
+    let (one_play, overflows, pages_plays) = (level >= ONE_PLAY, level >= OVERFLOW, level >= PAGED_PLAYS);
+    Settle { outcomes, one_play, now_ms, overflows, archives, surfaces: used, pages_plays }
 }
 
 /// The command for a change of settings in a cluster of this level.

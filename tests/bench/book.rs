@@ -78,6 +78,7 @@ impl Bench {
             one_play: true,
             now_ms: 1,
             overflows: true,
+            pages_plays: true,
             archives: true,
             surfaces: Default::default(),
         };

@@ -18,7 +18,7 @@ use std::{cmp, collections::BTreeMap};
 
 use self::facts::{Fact, facts};
 use crate::{
-    book::{Book, apply::refused, limits::OUTCOMES_PER_COMMAND_MAX},
+    book::{Book, apply::refused, heard::Recording, limits::OUTCOMES_PER_COMMAND_MAX},
     proto::{Kind, Outcome, OutcomeStatus, Refusal, Reply, Reverse, Settle},
 };
 
@@ -30,8 +30,8 @@ struct Rules<'a> {
     one_play: bool,
     /// Whether the plays count for frequency caps and for their tracks.
     counts_listeners: bool,
-    /// Whether a full group of listeners overflows into further groups.
-    overflows: bool,
+    /// How the plays are recorded for frequency caps.
+    recording: Recording,
     /// Whether a campaign without a history begins one.
     archives: bool,
     /// The names of the surfaces by number.
@@ -73,12 +73,12 @@ impl Book {
     }
 
     fn rules<'a>(&self, settle: &'a Settle, reversal: Option<&'a Reverse>) -> Rules<'a> {
-        let Settle { one_play, overflows, archives, now_ms, ref surfaces, .. } = *settle;
+        let Settle { one_play, overflows, pages_plays, archives, now_ms, ref surfaces, .. } = *settle;
         Rules {
             now_ms: self.time(now_ms),
             one_play,
             counts_listeners: now_ms > 0,
-            overflows,
+            recording: Recording { overflows, pages_plays },
             archives,
             surfaces,
             reversal,

@@ -181,11 +181,9 @@ impl CampaignState {
         self.awaits_late_plays.then(|| (self.late_until_ms(), self.key))
     }
 
-    /// Returns when the latest play leaves the frequency window, or `None` if no play is recorded. The time is rounded
-    /// up to a minute, so that the index by time rarely changes.
+    /// Returns when recorded plays are forgotten next, or `None` if there are none.
     pub(super) fn forgets_listeners_ms(&self) -> Option<u64> {
-        let minutes = self.heard.latest_ms()? / 60_000 + 1;
-        Some((minutes * 60_000).saturating_add(self.spec.frequency_window_ms))
+        self.heard.forgets_ms(self.spec.frequency_window_ms)
     }
 
     /// Restarts the spending plan from the current time and the money settled so far.

@@ -139,16 +139,16 @@ impl Book {
         let key = state.key;
         let latest_ms = state.ended_ms.max(state.plan_from_ms).max(state.heard.latest_ms().unwrap_or(0));
         if latest_ms.max(state.plan_stopped_ms) > now_ms || state.has_terms_after(now_ms) {
-            let mut groups = Vec::new();
+            let mut pages = Vec::new();
             self.change_indexed(at, |state| {
                 state.ended_ms = state.ended_ms.min(now_ms.max(1));
                 state.plan_from_ms = state.plan_from_ms.min(now_ms.max(1));
                 state.plan_stopped_ms = state.plan_stopped_ms.min(now_ms.max(1));
                 state.move_terms_back(now_ms);
-                groups = state.heard.move_back(now_ms);
+                pages = state.heard.move_back(now_ms);
             });
             self.mark(at, Part::Ledger);
-            groups.into_iter().for_each(|group| self.mark_heard(at, group));
+            pages.into_iter().for_each(|page| self.mark_heard(at, page));
         }
         let state = self.state(at);
         let ahead: Vec<u32> = state

@@ -90,7 +90,7 @@ pub enum Effect {
         /// Its incarnation.
         incarnation: u32,
     },
-    /// All recorded plays of a campaign have left its frequency window and were removed.
+    /// Recorded plays of a campaign have left its frequency window and were removed.
     ListenersForgotten {
         /// The key of the campaign.
         key: u64,
@@ -131,7 +131,7 @@ pub struct Reported {
     pub number: u32,
     /// The token's sequence number within it.
     pub sequence: u32,
-    /// The group of [`CampaignState::heard`](super::CampaignState::heard) in which the play now counts. `None` means
+    /// The page of [`CampaignState::heard`](super::CampaignState::heard) in which the play now counts. `None` means
     /// that the token was released.
     pub heard: Option<u16>,
 }

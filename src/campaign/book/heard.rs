@@ -3,33 +3,48 @@
 
 pub(crate) mod groups;
 
-use std::{mem, sync::Arc};
+use std::mem;
 
 use crate::{
     book::{
         Book, Effect, Reported,
-        heard::groups::{FrequencyLimit, Play},
+        heard::groups::{FrequencyLimit, Heard, Play},
         limits::CLOSINGS_PER_COMMAND_MAX,
     },
     proto::{HeardGroup, Outcome},
 };
 
+/// Rewriting a page of this many plays costs about as much as closing an allowance.
+const PLAYS_PER_CLOSING: usize = 16;
+
+/// How a command records plays.
+#[derive(Clone, Copy)]
+pub(super) struct Recording {
+    /// Whether a full group of listeners overflows into further groups.
+    pub(super) overflows: bool,
+    /// Whether the campaign keeps its plays in pages from now on.
+    pub(super) pages_plays: bool,
+}
+
 impl Book {
     /// Handles the first outcome of a token whose campaign has a frequency cap. `heard_ms` is the time of the play, or
     /// `None` if the token was released.
-    pub(super) fn count_for_cap(&mut self, at: u32, outcome: &Outcome, heard_ms: Option<u64>, overflows: bool) {
+    pub(super) fn count_for_cap(&mut self, at: u32, outcome: &Outcome, heard_ms: Option<u64>, recording: Recording) {
         let play = heard_ms.map(|heard_ms| Play { listener: outcome.listener, heard_ms });
-        let heard = play.map(|play| self.record_play(at, play, overflows));
+        let heard = play.map(|play| self.record_play(at, play, recording));
         let Outcome { campaign: key, incarnation, number, sequence, .. } = *outcome;
         self.effects.reported.push(Reported { key, incarnation, number, sequence, heard });
     }
 
-    /// Records a play and returns the group of its listener.
-    fn record_play(&mut self, at: u32, play: Play, overflows: bool) -> u16 {
+    /// Records a play and returns the page of its listener.
+    fn record_play(&mut self, at: u32, play: Play, recording: Recording) -> u16 {
+        let before = self.state(at).forgets_listeners_ms();
+        if let Some(bits) = self.state(at).heard.bits_to_grow(recording.pages_plays) {
+            self.set_page_bits(at, bits);
+        }
         let state = self.state_mut(at);
         let limit = FrequencyLimit::from(&*state.spec);
-        let before = state.forgets_listeners_ms();
-        let group = state.heard.add(play, limit, overflows);
+        let page = state.heard.add(play, limit, recording.overflows);
         let (key, after) = (state.key, state.forgets_listeners_ms());
         if before != after {
             self.listener_expiries.extend(after.map(|at_ms| (at_ms, key)));
@@ -37,40 +52,76 @@ impl Book {
                 self.listener_expiries.remove(&(at_ms, key));
             }
         }
-        self.mark_heard(at, group);
-        group
+        self.mark_heard(at, page);
+        page
     }
 
-    /// Removes the recorded plays of campaigns whose latest play has left the frequency window.
+    /// Splits or merges the pages of a campaign. The caller updates the index by time.
+    fn set_page_bits(&mut self, at: u32, bits: u8) {
+        let state = self.state_mut(at);
+        let heard = state.heard.with_page_bits(bits);
+        let pages: Vec<u16> = heard.pages().map(|(page, _)| page).collect();
+        let (key, old) = (state.key, mem::replace(&mut state.heard, heard));
+        self.changes.remove_heard(key, &old);
+        pages.into_iter().for_each(|page| self.mark_heard(at, page));
+    }
+
+    /// Removes the recorded plays that have left their frequency windows. A campaign whose plays are not in pages keeps
+    /// them until the latest one has left.
     pub(super) fn forget_listeners(&mut self) {
-        let mut forgotten = 0;
-        while forgotten < CLOSINGS_PER_COMMAND_MAX
+        let (now_ms, mut work) = (self.shard_time_ms, 0);
+        while work < CLOSINGS_PER_COMMAND_MAX
             && let Some((at_ms, key)) = self.listener_expiries.first().copied()
-            && at_ms <= self.shard_time_ms
+            && at_ms <= now_ms
         {
             self.listener_expiries.pop_first();
             let at = self.by_key[&key];
             let state = self.state_mut(at);
-            let (heard, incarnation) = (mem::take(&mut state.heard), state.incarnation);
-            forgotten += heard.groups().count();
-            self.changes.remove_heard(key, &heard);
-            self.queue_for_packing(at);
+            let incarnation = state.incarnation;
+            if let Some(from_ms) = state.heard.kept_from_ms(state.spec.frequency_window_ms, now_ms) {
+                let plays_max = (CLOSINGS_PER_COMMAND_MAX - work) * PLAYS_PER_CLOSING;
+                work += self.forget_plays(at, from_ms, plays_max).div_ceil(PLAYS_PER_CLOSING);
+            } else {
+                let heard = mem::take(&mut state.heard);
+                work += heard.pages().count();
+                self.changes.remove_heard(key, &heard);
+                self.queue_for_packing(at);
+            }
             self.effects.events.push(Effect::ListenersForgotten { key, incarnation });
         }
     }
+
+    /// Removes older plays of a campaign that also has a later one. Returns how many plays it has visited.
+    fn forget_plays(&mut self, at: u32, from_ms: u64, plays_max: usize) -> usize {
+        let state = self.state_mut(at);
+        let (key, (pages, visited)) = (state.key, state.heard.forget_before(from_ms, plays_max));
+        for page in pages {
+            if self.state(at).heard.page(page).is_some() {
+                self.mark_heard(at, page);
+            } else {
+                self.changes.remove_heard_page(key, page);
+            }
+        }
+        if let Some(bits) = self.state(at).heard.bits_to_shrink() {
+            self.set_page_bits(at, bits);
+        }
+        self.listener_expiries.extend(self.state(at).forgets_listeners_ms().map(|at_ms| (at_ms, key)));
+        visited
+    }
 }
 
-/// Converts a group's plays to their record.
-pub(super) fn to_proto(plays: &[Play]) -> HeardGroup {
+/// Converts the plays of a page to their record.
+pub(super) fn to_proto(plays: &[Play], page_bits: Option<u8>) -> HeardGroup {
     let (listeners, heard_ms) = plays.iter().map(|play| (play.listener, play.heard_ms)).unzip();
-    HeardGroup { listeners, heard_ms }
+    HeardGroup { listeners, heard_ms, page_bits: page_bits.map(u32::from) }
 }
 
-/// Reads a group's plays from their record.
-pub(super) fn plays_of(record: HeardGroup) -> Result<Arc<[Play]>, String> {
-    let HeardGroup { listeners, heard_ms } = record;
+/// Adds the record of a page to a campaign's plays.
+pub(super) fn load(heard: &mut Heard, page: u16, record: HeardGroup) -> Result<(), String> {
+    let HeardGroup { listeners, heard_ms, page_bits } = record;
     if listeners.len() != heard_ms.len() {
         return Err("listeners and times don't match".into());
     }
-    Ok(listeners.into_iter().zip(heard_ms).map(|(listener, heard_ms)| Play { listener, heard_ms }).collect())
+    let plays = listeners.into_iter().zip(heard_ms).map(|(listener, heard_ms)| Play { listener, heard_ms });
+    heard.load_page(page, plays.collect(), page_bits)
 }

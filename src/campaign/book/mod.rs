@@ -157,7 +157,7 @@ pub struct Book {
     purges: BTreeSet<(u64, u64)>,
     /// Deleted campaigns that await late plays, by the end of their last late window.
     removals: BTreeSet<(u64, u64)>,
-    /// Campaigns with recorded plays, by the time at which the last play leaves the frequency window.
+    /// Campaigns with recorded plays, by the time at which they next forget some.
     listener_expiries: BTreeSet<(u64, u64)>,
     removed: removed::RemovedHistories,
     tails: tails::Tails,

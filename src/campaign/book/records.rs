@@ -9,7 +9,7 @@
 //! | 5, campaign, incarnation, number | `Allowance` |
 //! | 6, campaign, incarnation | `Deletion`, from feature level 2 on |
 //! | 7, campaign, incarnation, number | `Allowance` of a deleted campaign, beside its `Deletion` |
-//! | 8, campaign, group | `HeardGroup`, from feature level 3 on |
+//! | 8, campaign, page | `HeardGroup`, from feature level 3 on |
 //! | 9, campaign | `Campaign` with a final ledger, from feature level 3 on |
 //! | 10, campaign, incarnation, part | A record of a history, from feature level 4 on |
 //! | 11, campaign, incarnation, number | `Tail`, from feature level 4 on |
@@ -36,7 +36,7 @@ use crate::{
         delete::{DeletedCampaign, DeletionKey},
         expiring::Expiring as _,
         heard,
-        heard::groups::{Heard, Play},
+        heard::groups::Heard,
     },
     proto,
     proto::ShardMeta,
@@ -95,7 +95,7 @@ pub(super) struct DirtyCampaign {
     ledger: bool,
     control: bool,
     allowances: Vec<u32>,
-    /// Groups of listeners.
+    /// Pages of plays.
     heard: BTreeSet<u16>,
 }
 
@@ -110,7 +110,7 @@ impl DirtyCampaign {
             let allowance = state.open.get(number).or_else(|| state.closed.get(number))?;
             Some(allowance_record(ALLOWANCE, (state.key, state.incarnation), allowance))
         });
-        let heard = |group: &u16| Some(heard_record(campaign.key(), *group, campaign.whole()?.heard.group(*group)?));
+        let heard = |page: &u16| heard_record(campaign.whole()?, *page);
         parts.chain(allowances).chain(self.heard.iter().filter_map(heard))
     }
 }
@@ -132,7 +132,11 @@ impl Changes {
     }
 
     pub(super) fn remove_heard(&mut self, campaign: u64, heard: &Heard) {
-        self.removed.extend(heard.groups().map(|(group, _)| heard_record_key(campaign, group)));
+        heard.pages().for_each(|(page, _)| self.remove_heard_page(campaign, page));
+    }
+
+    pub(super) fn remove_heard_page(&mut self, campaign: u64, page: u16) {
+        self.removed.insert(heard_record_key(campaign, page));
     }
 
     pub(super) fn remove_allowance(&mut self, campaign: u64, incarnation: u32, number: u32) {
@@ -183,9 +187,9 @@ impl Book {
         result
     }
 
-    /// Marks a group of a campaign's listeners as changed.
-    pub(super) fn mark_heard(&mut self, at: u32, group: u16) {
-        self.dirty(at).heard.insert(group);
+    /// Marks a page of a campaign's plays as changed.
+    pub(super) fn mark_heard(&mut self, at: u32, page: u16) {
+        self.dirty(at).heard.insert(page);
     }
 
     fn dirty(&mut self, at: u32) -> &mut DirtyCampaign {
@@ -372,13 +376,14 @@ fn final_ledger_record(campaign: &proto::Campaign) -> Record {
     Record { key: campaign_record_key(FINAL_LEDGER, campaign.key), value: campaign.encode_to_vec() }
 }
 
-fn heard_record(campaign: u64, group: u16, plays: &[Play]) -> Record {
-    Record { key: heard_record_key(campaign, group), value: heard::to_proto(plays).encode_to_vec() }
+fn heard_record(state: &CampaignState, page: u16) -> Option<Record> {
+    let value = heard::to_proto(state.heard.page(page)?, state.heard.page_bits()).encode_to_vec();
+    Some(Record { key: heard_record_key(state.key, page), value })
 }
 
 fn heard_records(state: Arc<CampaignState>) -> impl Iterator<Item = Record> + Send {
-    let groups: Vec<_> = state.heard.groups().map(|(group, plays)| (group, plays.clone())).collect();
-    groups.into_iter().map(move |(group, plays)| heard_record(state.key, group, &plays))
+    let pages: Vec<u16> = state.heard.pages().map(|(page, _)| page).collect();
+    pages.into_iter().filter_map(move |page| heard_record(&state, page))
 }
 
 fn campaign_record_key(kind: u8, campaign: u64) -> Vec<u8> {
@@ -393,6 +398,6 @@ pub(super) fn deletion_record_key((campaign, incarnation): DeletionKey) -> Vec<u
     [&[DELETION], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes()].concat()
 }
 
-fn heard_record_key(campaign: u64, group: u16) -> Vec<u8> {
-    [&[HEARD], &campaign.to_be_bytes()[..], &group.to_be_bytes()].concat()
+fn heard_record_key(campaign: u64, page: u16) -> Vec<u8> {
+    [&[HEARD], &campaign.to_be_bytes()[..], &page.to_be_bytes()].concat()
 }

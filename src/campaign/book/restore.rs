@@ -217,7 +217,7 @@ impl Parts {
                 let allowances = if allowance.is_open() { &mut state.open } else { &mut state.closed };
                 allowances.insert(allowance.number, Arc::new(allowance));
             }
-            _ => self.state()?.heard.set_group(heard_group(id)?, heard::plays_of(decode(&record.value)?)?),
+            _ => heard::load(&mut self.state()?.heard, heard_page(id)?, decode(&record.value)?)?,
         }
         Ok(())
     }
@@ -299,9 +299,9 @@ fn record_error(record: &Record, reason: &str) -> String {
     format!("record {key}: {reason}")
 }
 
-fn heard_group(id: &[u8]) -> Result<u16, String> {
-    let (campaign, group) = id.split_last_chunk::<2>().ok_or(WRONG_LENGTH)?;
-    campaign_id(campaign).map(|_| u16::from_be_bytes(*group))
+fn heard_page(id: &[u8]) -> Result<u16, String> {
+    let (campaign, page) = id.split_last_chunk::<2>().ok_or(WRONG_LENGTH)?;
+    campaign_id(campaign).map(|_| u16::from_be_bytes(*page))
 }
 
 fn campaign_id(id: &[u8]) -> Result<u64, String> {

@@ -606,6 +606,10 @@ pub struct Settle {
         u32,
         ::prost::alloc::string::String,
     >,
+    /// Whether a campaign that records a play for its frequency cap keeps its plays in pages from then on. See HeardGroup.
+    /// Feature level 5.
+    #[prost(bool, tag = "7")]
+    pub pages_plays: bool,
 }
 /// Reverses plays. A billed token is credited once. Any other token is released. Feature level 4.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -690,7 +694,8 @@ pub struct FeedBatch {
 ///    its flight.
 /// - A deletion is forgotten skew_margin_ms + retry_window_ms after its time, and a final ledger after purge_after_ms.
 /// - The history of a removed campaign is forgotten after purge_after_ms, and 400 days later if it has billings.
-/// - The plays of a campaign are forgotten when all of them have left its frequency window.
+/// - The plays of a campaign are forgotten when all of them have left its frequency window. If they are in
+///    pages, each play is forgotten at most a sixteenth of the window after it has left the window.
 /// - When an allowance with a late window is forgotten, the states of its tokens move to the archive. They are dropped
 ///    at issue_until_ms + hold_ms + late_window_ms + skew_margin_ms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1368,6 +1373,11 @@ pub struct HeardGroup {
     /// When the first outcome of the placement was reported, leader's time.
     #[prost(uint64, repeated, tag = "2")]
     pub heard_ms: ::prost::alloc::vec::Vec<u64>,
+    /// If present, the record is a page. It has all groups whose numbers agree in this many upper bits, 0 to 12, and its key
+    /// names the first of them. An overflow group always has its own page. All records of a campaign have the same value.
+    /// Feature level 5.
+    #[prost(uint32, optional, tag = "3")]
+    pub page_bits: ::core::option::Option<u32>,
 }
 /// What is remembered of a deleted campaign. It prevents a late retry from being applied again, possibly to a later
 /// campaign with the same name. It also gives repeated outcomes their earlier status. The key consists of the campaign

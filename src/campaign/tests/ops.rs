@@ -283,6 +283,7 @@ impl Maker {
                     surfaces: Default::default(),
                     now_ms: if newest { now_ms } else { 0 },
                     overflows: newest,
+                    pages_plays: newest,
                 })
             }
             Op::Close { step, aim, margin, retry, purge } => {

@@ -1,6 +1,6 @@
 //! Tests how campaigns count plays that are reported several times, finish plays and hold-outs, and apply frequency caps.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_campaign::{
     book::{Book, CampaignState},
@@ -9,7 +9,7 @@ use andante_campaign::{
         CloseExpired, Command, Counters, Create, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus, Reply,
         Settle, Spec, Tick, command,
     },
-    token::campaign_key,
+    token::{campaign_key, listener_hash},
 };
 use andante_machine::Record;
 use proptest::prelude::*;
@@ -19,6 +19,7 @@ const WINDOW_MS: u64 = 60_000;
 const CAP: u32 = 3;
 /// Kinds of records that programs of feature level 2 know.
 const RECORD_KINDS_OF_LEVEL_2: u8 = 7;
+const RECORD_KIND_OF_PLAYS: u8 = 8;
 
 /// Reports of one play, in any order and number: kind, and length.
 const REPORTS: [(Kind, u64); 6] = [
@@ -57,7 +58,7 @@ impl Stage {
             campaign: campaign_key("a"),
             incarnation: 1,
             number: 1,
-            n: 100,
+            n: if level >= 5 { 1_000 } else { 100 },
             holder: Some(Holder::default()),
             issue_until_ms: START_MS + 5_000,
             day: None,
@@ -82,8 +83,8 @@ impl Stage {
     fn settle(&mut self, outcome: Outcome, now_ms: u64) -> (OutcomeStatus, Vec<u64>) {
         let is_newest = self.level >= 3;
         let now_ms = if is_newest { now_ms } else { 0 };
-        let settle =
-            Settle { outcomes: vec![outcome], one_play: is_newest, now_ms, overflows: is_newest, ..Settle::default() };
+        let (one_play, overflows, pages_plays) = (is_newest, is_newest, self.level >= 5);
+        let settle = Settle { outcomes: vec![outcome], one_play, now_ms, overflows, pages_plays, ..Settle::default() };
         let reply = self.apply(command::Kind::Settle(settle));
         (reply.outcomes().next().unwrap(), reply.billed_micros.clone())
     }
@@ -212,8 +213,9 @@ proptest! {
     #[test]
     fn listeners_count_within_the_window_through_restarts(
         plays in prop::collection::vec((0..4_u64, 0..30_000_u64, 0..4_u8), 1..20),
+        level in prop::sample::select(vec![3, 5]),
     ) {
-        let mut stage = Stage::new(3, Kind::Stream);
+        let mut stage = Stage::new(level, Kind::Stream);
         let (mut now_ms, mut heard) = (START_MS, Vec::new());
         for (sequence, (listener, gap_ms, then)) in plays.into_iter().enumerate() {
             now_ms += gap_ms;
@@ -236,6 +238,35 @@ proptest! {
                 prop_assert_eq!(stage.heard(*listener, now_ms), recent.min(CAP as usize));
             }
         }
+    }
+}
+
+/// The campaign has ten plays a second and then one, and the cluster is upgraded after its first 100 plays.
+#[test]
+fn a_delivering_campaign_forgets_plays_when_their_window_ends_and_needs_few_records() {
+    let mut stage = Stage { level: 4, ..Stage::new(5, Kind::Stream) };
+    let (mut now_ms, mut times, mut stored) = (START_MS, Vec::new(), BTreeMap::new());
+    let listener = |sequence: usize| listener_hash(&sequence.to_string());
+    for sequence in 0..900 {
+        now_ms += if sequence < 800 { 100 } else { 1_000 };
+        stage.level = if sequence < 100 { 4 } else { 5 };
+        stage.report(sequence as u32, (Kind::Stream, 40_000), listener(sequence), now_ms);
+        times.push(now_ms);
+        if stage.book.next_maintenance_due_ms(0, 0, u64::MAX).is_some_and(|due_ms| due_ms <= now_ms) {
+            let close = CloseExpired { now_ms, purge_after_ms: u64::MAX, ..CloseExpired::default() };
+            stage.apply(command::Kind::CloseExpired(close));
+        }
+        let older_than = |age_ms| times.partition_point(|at_ms| now_ms - at_ms >= age_ms);
+        assert!(stage.campaign().heard.len() <= times.len() - older_than(WINDOW_MS + WINDOW_MS / 16));
+        assert_eq!(stage.heard(listener(older_than(WINDOW_MS)), now_ms), 1, "the oldest play in the window counts");
+
+        stored.extend(stage.book.take_changes().into_iter().map(|change| (change.key, change.value)));
+        let records = stored.iter().filter_map(|(key, value)| Some(Record { key: key.clone(), value: value.clone()? }));
+        let records: Vec<Record> = records.collect();
+        let pages = records.iter().filter(|record| record.key[0] == RECORD_KIND_OF_PLAYS).count();
+        assert!(stage.level < 5 || pages <= stage.campaign().heard.len().div_ceil(16), "{pages} at {sequence}");
+        let restored = Book::restore(records).unwrap();
+        assert_eq!(restored.campaign_by_name("a").unwrap().heard, stage.campaign().heard);
     }
 }
 

@@ -125,7 +125,8 @@ impl Stage {
     pub(crate) fn settle(&mut self, outcomes: Vec<Outcome>) -> Vec<OutcomeStatus> {
         let (surfaces, now_ms, archives) =
             ((1..).zip(SURFACES.map(str::to_owned)).collect(), self.now_ms, self.archives);
-        let settle = Settle { outcomes, one_play: true, now_ms, overflows: true, archives, surfaces };
+        let settle =
+            Settle { outcomes, one_play: true, now_ms, overflows: true, pages_plays: true, archives, surfaces };
         self.apply(command::Kind::Settle(settle)).outcomes().collect()
     }
 

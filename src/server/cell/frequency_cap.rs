@@ -3,15 +3,13 @@
 //! Tokens with an outcome are counted in the book and reach the cell through the log. The cell itself counts the tokens
 //! without an outcome: those that this node issued, and those that the exchange reports from other nodes.
 
-use std::sync::Arc;
-
 use andante_machine::mutant;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Block, Cell, IssuedToken, ScoreQuery, TakeRefused};
 use andante_campaign::{
     book::CampaignState,
-    guardrails::{Capped, FrequencyFilter, FrequencyLimit, Heard, Play},
+    guardrails::{Capped, FrequencyFilter, FrequencyLimit, Heard},
 };
 
 /// A cell's counts for the campaign's frequency cap. A token is named by its allowance and its sequence number.
@@ -61,8 +59,8 @@ impl<'a> FrequencyCap<'a> {
         }
     }
 
-    /// Records a token's first outcome. From now on the book counts it. `heard` is the group of plays that changed.
-    pub(crate) fn reported(self, token: (u32, u32), heard: Option<(u16, Arc<[Play]>)>) {
+    /// Records a token's first outcome. From now on the book counts it. `heard` has the page that changed.
+    pub(crate) fn reported(self, token: (u32, u32), heard: Option<(&Heard, u16)>) {
         self.filter().reported(token, heard);
     }
 

@@ -387,8 +387,8 @@ impl Shard {
         if let Some(cell) = self.cell(reported.key)
             && let Some(campaign) = book.campaign(reported.key)
         {
-            let plays = |group| Some((group, campaign.heard.group(group)?.clone()));
-            cell.frequency_cap().reported((reported.number, reported.sequence), reported.heard.and_then(plays));
+            let heard = reported.heard.map(|page| (&campaign.heard, page));
+            cell.frequency_cap().reported((reported.number, reported.sequence), heard);
         }
     }
 

@@ -121,6 +121,7 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
             one_play: true,
             now_ms,
             overflows: true,
+            pages_plays: true,
             archives: true,
             surfaces,
         }));

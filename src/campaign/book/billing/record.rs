@@ -66,7 +66,7 @@ impl Book {
             self.changes.meta = true;
         }
         if let Some(count) = change.cap {
-            self.count_for_cap(at, outcome, (count == CapCount::Heard).then_some(now_ms), rules.overflows);
+            self.count_for_cap(at, outcome, (count == CapCount::Heard).then_some(now_ms), rules.recording);
         }
         if change.is_late && token.has_late_window && token.fate == Fate::Unused {
             self.change_cut_reserves(at, outcome.number, -token.price_micros.cast_signed());

@@ -1,14 +1,18 @@
 //! Who heard a campaign with a frequency cap, and when.
 //!
-//! The book keeps the plays, and the campaign's cells read them: both share the groups, which are replaced as a whole
-//! and never changed in place.
+//! The hash of a listener names its *group*, which has a limited number of listeners. A *page* has the plays of some
+//! neighbouring groups, and is one record. The number of pages follows the number of plays, so that a page has a few dozen
+//! plays and costs little beyond them. Before feature level 5, every group has its own page.
+//!
+//! The book keeps the plays, and the campaign's cells read them. Both share the pages, which are replaced as a whole and
+//! never changed in place.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use crate::{book::limits::TIME_MAX_MS, proto::Spec};
 
-/// The upper bits of a listener's hash name its group. A play rewrites one group, which is also one record of some
-/// kilobytes. The book's `apply` depends on these constants, so they never change.
+/// The upper bits of a listener's hash name its group. The book's `apply` depends on these constants, so they never
+/// change.
 const GROUP_BITS: u32 = 12;
 /// The most listeners in one group. All groups together hold about a million.
 const LISTENERS_PER_GROUP_MAX: usize = 256;
@@ -18,6 +22,12 @@ const OVERFLOW_BITS: u32 = 15;
 const FIRST_OVERFLOW: u16 = 1 << GROUP_BITS;
 /// The most listeners in one overflow group. The first ones fill up at about 15 million listeners.
 const LISTENERS_PER_OVERFLOW_MAX: usize = 512;
+/// Pages are split when they have more plays than this on average, and merged when they have fewer than the minimum.
+const PAGE_PLAYS_MAX: usize = 64;
+const PAGE_PLAYS_MIN: usize = 16;
+/// Plays in pages are forgotten in this many steps for each window. Each step rewrites nearly all pages.
+const STEPS_PER_WINDOW: u64 = 16;
+const STEP_MIN_MS: u64 = 1_000;
 
 /// The most placements of a campaign per listener and sliding window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,16 +68,33 @@ pub struct Play {
 /// The plays of one campaign that its frequency cap counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Heard {
-    /// Each sorted and not empty.
-    groups: BTreeMap<u16, Arc<[Play]>>,
-    /// Time of the latest play.
+    /// By the number of their first group.
+    pages: BTreeMap<u16, Page>,
+    /// How many upper bits of a listener's hash name its page. `None` means the rules before feature level 5.
+    page_bits: Option<u8>,
+    /// The number of plays.
+    len: usize,
+    /// The times of the oldest and the latest play.
+    oldest_ms: u64,
     latest_ms: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Page {
+    /// Sorted and not empty.
+    plays: Arc<[Play]>,
+    oldest_ms: u64,
 }
 
 impl Heard {
     /// Whether nobody is remembered.
     pub fn is_empty(&self) -> bool {
-        self.groups.is_empty()
+        self.pages.is_empty()
+    }
+
+    /// The number of plays that are remembered.
+    pub fn len(&self) -> usize {
+        self.len
     }
 
     /// Time of the latest play; `None` if there is none.
@@ -75,23 +102,121 @@ impl Heard {
         (!self.is_empty()).then_some(self.latest_ms)
     }
 
-    /// All groups, in order.
-    pub fn groups(&self) -> impl Iterator<Item = (u16, &Arc<[Play]>)> {
-        self.groups.iter().map(|(group, plays)| (*group, plays))
+    /// All pages, in order.
+    pub(crate) fn pages(&self) -> impl Iterator<Item = (u16, &Arc<[Play]>)> {
+        self.pages.iter().map(|(number, page)| (*number, &page.plays))
     }
 
-    /// The plays of a group.
-    pub fn group(&self, group: u16) -> Option<&Arc<[Play]>> {
-        self.groups.get(&group)
+    pub(crate) fn page(&self, number: u16) -> Option<&Arc<[Play]>> {
+        self.pages.get(&number).map(|page| &page.plays)
     }
 
-    /// Replaces a group by plays that are sorted and not empty.
-    pub fn set_group(&mut self, group: u16, plays: Arc<[Play]>) {
-        self.latest_ms = plays.iter().map(|play| play.heard_ms).fold(self.latest_ms, u64::max);
-        self.groups.insert(group, plays);
+    pub(crate) fn page_bits(&self) -> Option<u8> {
+        self.page_bits
     }
 
-    /// Adds a play, and returns the group that it changed. That group forgets the plays that have left the window or
+    /// Adds a stored page.
+    pub(crate) fn load_page(&mut self, number: u16, plays: Arc<[Play]>, bits: Option<u32>) -> Result<(), String> {
+        let page_bits = bits.map(|bits| bits as u8);
+        if bits > Some(GROUP_BITS) || !self.is_empty() && self.page_bits != page_bits {
+            return Err("the size of its page is wrong".into());
+        }
+        self.page_bits = page_bits;
+        self.set_page(number, plays);
+        Ok(())
+    }
+
+    /// Takes over a page that has changed in the book. If the book has split its pages, it takes over all of them.
+    pub(crate) fn follow_page(&mut self, book: &Self, number: u16) {
+        if self.page_bits != book.page_bits {
+            self.clone_from(book);
+        } else if let Some(plays) = book.page(number) {
+            self.set_page(number, plays.clone());
+        }
+    }
+
+    fn set_page(&mut self, number: u16, plays: Arc<[Play]>) {
+        let times = || plays.iter().map(|play| play.heard_ms);
+        let oldest_ms = times().min().unwrap_or(0);
+        self.latest_ms = times().fold(self.latest_ms, u64::max);
+        self.oldest_ms = if self.is_empty() { oldest_ms } else { self.oldest_ms.min(oldest_ms) };
+        self.len += plays.len();
+        if let Some(old) = self.pages.insert(number, Page { plays, oldest_ms }) {
+            self.len -= old.plays.len();
+            if old.oldest_ms == self.oldest_ms && oldest_ms > old.oldest_ms {
+                self.find_oldest();
+            }
+        }
+    }
+
+    fn find_oldest(&mut self) {
+        self.oldest_ms = self.pages.values().map(|page| page.oldest_ms).min().unwrap_or(0);
+    }
+
+    /// The page bits that should be set before a play is added, if they must change. `begins` ends the rules before
+    /// feature level 5.
+    pub(crate) fn bits_to_grow(&self, begins: bool) -> Option<u8> {
+        let bits = self.fitting_bits();
+        self.page_bits.map_or(begins, |present| bits > present).then_some(bits)
+    }
+
+    /// The page bits that should be set after plays were forgotten, if they must change.
+    pub(crate) fn bits_to_shrink(&self) -> Option<u8> {
+        self.page_bits.filter(|bits| *bits > 0 && self.len < PAGE_PLAYS_MIN << bits).map(|_| self.fitting_bits())
+    }
+
+    fn fitting_bits(&self) -> u8 {
+        (0..GROUP_BITS).find(|bits| self.len <= PAGE_PLAYS_MAX << bits).unwrap_or(GROUP_BITS) as u8
+    }
+
+    /// The same plays in other pages.
+    pub(crate) fn with_page_bits(&self, bits: u8) -> Self {
+        let mut heard = Self { page_bits: Some(bits), ..Self::default() };
+        let plays: Vec<Play> = self.pages.range(..FIRST_OVERFLOW).flat_map(|(_, page)| &*page.plays).copied().collect();
+        let number = |play: &Play| page_of(groups_of(play.listener)[0], Some(bits));
+        for page in plays.chunk_by(|one, other| number(one) == number(other)) {
+            heard.set_page(number(&page[0]), page.into());
+        }
+        for (number, page) in self.pages.range(FIRST_OVERFLOW..) {
+            heard.set_page(*number, page.plays.clone());
+        }
+        heard
+    }
+
+    /// When the next plays are to be forgotten. The time is rounded up, so that it rarely changes.
+    pub(crate) fn forgets_ms(&self, window_ms: u64) -> Option<u64> {
+        let (heard_ms, step_ms) = match self.page_bits {
+            Some(_) => (self.oldest_ms, step_ms(window_ms)),
+            None => (self.latest_ms, 60_000),
+        };
+        (!self.is_empty()).then(|| ((heard_ms / step_ms + 1) * step_ms).saturating_add(window_ms))
+    }
+
+    /// The time before which plays are forgotten, once [`Heard::forgets_ms`] has come. `None` means all plays.
+    pub(crate) fn kept_from_ms(&self, window_ms: u64, now_ms: u64) -> Option<u64> {
+        let from_ms = now_ms.saturating_sub(window_ms) / step_ms(window_ms) * step_ms(window_ms);
+        (self.page_bits.is_some() && from_ms <= self.latest_ms).then_some(from_ms)
+    }
+
+    /// Forgets the plays before this time, which must not be after the latest play. It stops when the pages that it has
+    /// changed had `plays_max` plays. Returns those pages, and the number of their plays.
+    pub(crate) fn forget_before(&mut self, from_ms: u64, plays_max: usize) -> (Vec<u16>, usize) {
+        let (mut changed, mut visited) = (Vec::new(), 0);
+        self.pages.retain(|number, page| {
+            if page.oldest_ms < from_ms && visited < plays_max {
+                let kept: Arc<[Play]> = page.plays.iter().filter(|play| play.heard_ms >= from_ms).copied().collect();
+                changed.push(*number);
+                visited += page.plays.len();
+                self.len -= page.plays.len() - kept.len();
+                *page = Page { oldest_ms: kept.iter().map(|play| play.heard_ms).min().unwrap_or(0), plays: kept };
+            }
+            !page.plays.is_empty()
+        });
+        self.find_oldest();
+        (changed, visited)
+    }
+
+    /// Adds a play, and returns the page that it changed. The play's group forgets the plays that have left the window or
     /// exceed the cap. If it is full, it also forgets the listener who heard the campaign longest ago.
     ///
     /// Without `overflows`, the play never goes into an overflow group, as in a cluster below feature level 4.
@@ -114,8 +239,9 @@ impl Heard {
                 plays.retain(|play| play.listener != oldest.listener);
             }
         }
-        self.set_group(group, plays.into());
-        group
+        let (number, page, own) = self.locate(group);
+        self.set_page(number, [&page[..own.start], &plays, &page[own.end..]].concat().into());
+        number
     }
 
     /// How often a listener heard it within the window.
@@ -136,38 +262,67 @@ impl Heard {
         plays.len() >= max && latest_plays(plays).filter(|play| limit.covers(play.heard_ms, now_ms)).count() >= max
     }
 
-    /// Moves later plays, which have their times from a clock that was ahead, back to `now_ms`. Returns the groups that
+    /// Moves later plays, which have their times from a clock that was ahead, back to `now_ms`. Returns the pages that
     /// it changed.
     pub fn move_back(&mut self, now_ms: u64) -> Vec<u16> {
         let mut moved = Vec::new();
-        for (group, plays) in &mut self.groups {
+        for (number, Page { plays, oldest_ms }) in &mut self.pages {
             if plays.iter().any(|play| play.heard_ms > now_ms) {
                 *plays = plays.iter().map(|play| Play { heard_ms: play.heard_ms.min(now_ms), ..*play }).collect();
-                moved.push(*group);
+                *oldest_ms = now_ms.min(*oldest_ms);
+                moved.push(*number);
             }
         }
-        self.latest_ms = self.latest_ms.min(now_ms);
+        (self.oldest_ms, self.latest_ms) = (self.oldest_ms.min(now_ms), self.latest_ms.min(now_ms));
         moved
     }
 
     /// Its own invariants.
     ///
     /// # Errors
-    /// The group that breaks one.
+    /// The page that breaks one.
     pub(crate) fn check(&self) -> Result<(), String> {
-        for (group, plays) in &self.groups {
-            let is_sound = |play: &Play| groups_of(play.listener).contains(group) && play.heard_ms <= TIME_MAX_MS;
-            if plays.is_empty() || !plays.is_sorted() || !plays.iter().all(is_sound) {
-                return Err(format!("broken: listeners of group {group}"));
+        for (number, Page { plays, oldest_ms }) in &self.pages {
+            let pages_of = |play: &Play| groups_of(play.listener).map(|group| page_of(group, self.page_bits));
+            let is_sound = |play: &Play| pages_of(play).contains(number) && play.heard_ms <= TIME_MAX_MS;
+            let has_oldest = plays.iter().map(|play| play.heard_ms).min() == Some(*oldest_ms);
+            if !has_oldest || !plays.is_sorted() || !plays.iter().all(is_sound) {
+                return Err(format!("broken: listeners of page {number}"));
             }
         }
-        let latest_ms = self.groups.values().flat_map(|plays| plays.iter()).map(|play| play.heard_ms).max();
-        if latest_ms != self.latest_ms() { Err("broken: the latest play".into()) } else { Ok(()) }
+        let times = || self.pages.values().flat_map(|page| &*page.plays).map(|play| play.heard_ms);
+        let found = (times().count(), times().min().unwrap_or(0), times().max());
+        if found == (self.len, self.oldest_ms, self.latest_ms()) {
+            Ok(())
+        } else {
+            Err("broken: the number or the times of the plays".into())
+        }
     }
 
+    /// The plays of a group.
     fn plays(&self, group: u16) -> &[Play] {
-        self.groups.get(&group).map_or(&[], |plays| plays)
+        let (_, page, own) = self.locate(group);
+        &page[own]
     }
+
+    /// The number and the plays of a group's page, and where the group is in it.
+    fn locate(&self, group: u16) -> (u16, &[Play], Range<usize>) {
+        let number = page_of(group, self.page_bits);
+        let page: &[Play] = self.page(number).map_or(&[], |plays| plays);
+        let group_of = |play: &Play| groups_of(play.listener)[usize::from(group >= FIRST_OVERFLOW)];
+        let start = page.partition_point(|play| group_of(play) < group);
+        (number, page, start..page.partition_point(|play| group_of(play) <= group))
+    }
+}
+
+/// The number of a group's page.
+fn page_of(group: u16, page_bits: Option<u8>) -> u16 {
+    let shift = page_bits.filter(|_| group < FIRST_OVERFLOW).map_or(0, |bits| GROUP_BITS - u32::from(bits));
+    group >> shift << shift
+}
+
+fn step_ms(window_ms: u64) -> u64 {
+    (window_ms / STEPS_PER_WINDOW).max(STEP_MIN_MS)
 }
 
 /// A listener's group and overflow group.
@@ -216,7 +371,7 @@ mod tests {
     #[test]
     fn a_play_drops_what_its_group_no_longer_needs() {
         let mut heard = heard(&[(1, 0), (2, 50), (3, 50), (3, 60), (3, 70)]);
-        let plays = |heard: &Heard| heard.group(0).map(|plays| plays.len());
+        let plays = |heard: &Heard| heard.page(0).map(|plays| plays.len());
         assert_eq!(plays(&heard), Some(4), "two of listener 3, as many as the cap needs");
         heard.add(Play { listener: 4, heard_ms: 150 }, LIMIT, true);
         assert_eq!(plays(&heard), Some(3), "listeners 1 and 2 have left the window");
@@ -258,6 +413,31 @@ mod tests {
         }
         assert!(listeners().all(|listener| heard.count(listener, 0, LIMIT) == 2));
         assert_eq!((heard.check(), size_of::<Play>()), (Ok(()), 16));
+    }
+
+    #[test]
+    fn pages_follow_the_number_of_plays_and_change_no_count() {
+        let (mut grouped, mut paged, mut cell) = (Heard::default(), Heard::default(), Heard::default());
+        // One listener in four belongs to the first group, which overflows.
+        let listener = |number: u64| crate::merge::chance(number, 0) >> if number.is_multiple_of(4) { 12 } else { 0 };
+        for number in 0..6_000 {
+            let play = Play { listener: listener(number % 2_500), heard_ms: number / 50 };
+            if let Some(bits) = paged.bits_to_grow(true) {
+                paged = paged.with_page_bits(bits);
+            }
+            grouped.add(play, LIMIT, true);
+            let page = paged.add(play, LIMIT, true);
+            cell.follow_page(&paged, page);
+        }
+        assert_eq!((paged.check(), &cell, paged.len()), (Ok(()), &paged, grouped.len()));
+        assert_eq!((paged.page_bits(), paged.pages.range(..FIRST_OVERFLOW).count()), (Some(7), 128));
+        let counts = |heard: &Heard| Vec::from_iter((0..2_500).map(|number| heard.count(listener(number), 120, LIMIT)));
+        assert_eq!(counts(&paged), counts(&grouped));
+
+        let (changed, _) = paged.forget_before(110, 1);
+        assert_eq!((changed.len(), paged.check()), (1, Ok(())), "the rest is left for the next command");
+        paged.forget_before(110, usize::MAX);
+        assert_eq!((paged.len(), paged.bits_to_shrink(), paged.check()), (500, Some(3), Ok(())));
     }
 
     #[test]

@@ -126,6 +126,7 @@ fn rows(recorder: &mut Recorder) {
             one_play: true,
             now_ms: recorder.now_ms,
             overflows: round > 0,
+            pages_plays: false,
             archives: true,
             surfaces: (1..count.min(70)).map(|number| (number, name_of(number))).collect(),
         }));

@@ -344,6 +344,7 @@ impl Draw {
             one_play: self.level >= 3,
             now_ms: self.since(3, self.recorder.now_ms),
             overflows: self.level >= 4,
+            pages_plays: self.level >= 5,
             archives: self.level >= 4,
             surfaces: self.since(4, (1..).zip(SURFACES.map(str::to_owned)).collect()),
         }
