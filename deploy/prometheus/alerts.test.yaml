@@ -693,6 +693,21 @@ tests:
               summary: "Ticks on node-1:7401 start up to 1.99s late, so pacing reacts slowly"
               runbook: deploy/alerts.md#andantetickslate
 
+  - name: one table is nearly full
+    interval: 1m
+    input_series:
+      - { series: 'andante_table_fill_ratio{job="andante",instance="node-1:7401",table="surfaces"}', values: '0.9x20' }
+      - { series: 'andante_table_fill_ratio{job="andante",instance="node-2:7401",table="surfaces"}', values: '0.9x20' }
+      - { series: 'andante_table_fill_ratio{job="andante",instance="node-1:7401",table="nodes"}', values: '0.5x20' }
+    alert_rule_test:
+      - alertname: AndanteTableFills
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: andante, table: surfaces, severity: warning }
+            exp_annotations:
+              summary: "The table surfaces is 90% full, and refuses new entries at its limit"
+              runbook: deploy/alerts.md#andantetablefills
+
   - name: a reader of the feed has stopped, and the backlog overflows once
     interval: 1m
     input_series:

@@ -317,6 +317,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} is nearly full, so new campaigns are refused"
           runbook: deploy/alerts.md#andantedisklow
 
+      - alert: AndanteTableFills
+        expr: max by (job, table) (andante_table_fill_ratio) > 0.8
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The table {{ $labels.table }} is {{ $value | humanizePercentage }} full, and refuses new entries at its limit"
+          runbook: deploy/alerts.md#andantetablefills
+
       - alert: AndanteDiskFull
         expr: andante_disk_full_bool == 1
         labels: { severity: critical }

@@ -249,6 +249,15 @@ impl Known {
     }
 }
 
+/// The shares of their room that the blocked tracks, the blocks of owners and the suspensions take. Each is that of the
+/// fullest setting.
+pub(crate) fn fill(directory: &Directory) -> [f64; 3] {
+    let bytes = |number| directory.settings.get(&setting(number)).map_or(0, |setting| setting.value.len());
+    let fullest =
+        [(0..PARTS).map(bytes).max(), (PARTS..SUSPENSIONS_PART).map(bytes).max(), Some(bytes(SUSPENSIONS_PART))];
+    fullest.map(|bytes| bytes.unwrap_or(0) as f64 / MAX_SETTING_BYTES as f64)
+}
+
 /// What distinguishes a block from all others.
 fn key(block: &BlockedTrack) -> (&str, &str) {
     (&block.owner, &block.track_id)

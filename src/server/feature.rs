@@ -60,6 +60,8 @@
 //!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
 //!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
+//!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]).
+//!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
 //! that is upgraded marks its data directory before it proposes the first of them; programs of level 1 refuse to open
@@ -78,7 +80,7 @@ use andante_campaign::{
 };
 use andante_cluster::directory::Directory;
 
-use crate::wire_spec;
+use crate::{records::SurfaceList, wire_spec};
 
 /// Highest feature level that this program supports.
 pub const FEATURE_LEVEL: u32 = 5;
@@ -178,6 +180,9 @@ pub const JOURNAL: u32 = 5;
 /// From this level on the book keeps the plays of frequency caps in pages, and forgets each when its window ends.
 pub const PAGED_PLAYS: u32 = 5;
 
+/// From this level on unused surfaces give way to new ones, and every node reads all settings with access tokens.
+pub const ROOM: u32 = 5;
+
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {
     directory.cluster.as_ref().map_or(1, |cluster| cluster.feature_level)
@@ -209,13 +214,13 @@ pub fn lift_method(level: u32, hold_out_share: f64, number: u32, sequence: u32) 
     if level >= LIFT_BY_SHARE { Method::new(hold_out_share, number, sequence) } else { Method::default() }
 }
 
-/// The command for outcomes in a cluster of this level. `surfaces` has the names of the surfaces, from number 1 on.
-pub fn outcomes(level: u32, outcomes: Vec<Outcome>, now_ms: u64, surfaces: &[String]) -> Kind {
-    Kind::Settle(settle(level, outcomes, now_ms, surfaces))
+/// The command for outcomes in a cluster of this level, without the names of their surfaces.
+pub fn outcomes(level: u32, outcomes: Vec<Outcome>, now_ms: u64) -> Kind {
+    Kind::Settle(settle(level, outcomes, now_ms, &SurfaceList::default()))
 }
 
-/// The content of [`outcomes`].
-pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &[String]) -> Settle {
+/// The content of the command for outcomes in a cluster of this level.
+pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfaces: &SurfaceList) -> Settle {
     let counts_listeners = level >= LISTENERS;
     if !counts_listeners {
         outcomes.iter_mut().for_each(|outcome| outcome.listener = 0);
@@ -223,8 +228,8 @@ pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfac
     let now_ms = if counts_listeners { now_ms } else { 0 };
     let (archives, mut used) = (level >= HISTORY, BTreeMap::new());
     for outcome in outcomes.iter().filter(|_| archives) {
-        if let Some(name) = (outcome.surface as usize).checked_sub(1).and_then(|at| surfaces.get(at)) {
-            used.entry(outcome.surface).or_insert_with(|| name.clone());
+        if let Some(name) = surfaces.name(outcome.surface) {
+            used.entry(outcome.surface).or_insert_with(|| name.to_owned());
         }
     }
     let (one_play, overflows, pages_plays) = (level >= ONE_PLAY, level >= OVERFLOW, level >= PAGED_PLAYS);
@@ -400,12 +405,15 @@ mod tests {
     #[test]
     fn only_clusters_that_know_it_count_one_play_and_its_listener() {
         let outcome = Outcome { number: 1, listener: 7, surface: 2, ..Outcome::default() };
-        let command = |level| outcomes(level, vec![outcome], 5, &["mix".into(), "radio".into()]);
+        let names = SurfaceList { names: vec!["mix".into(), "radio".into()], ..SurfaceList::default() };
+        let command = |level| Kind::Settle(settle(level, vec![outcome], 5, &names));
         let older = Settle { outcomes: vec![Outcome { listener: 0, ..outcome }], ..Settle::default() };
         assert_eq!(command(2), Kind::Settle(older));
         let newest = Settle { outcomes: vec![outcome], one_play: true, now_ms: 5, ..Settle::default() };
         assert_eq!(command(3), Kind::Settle(newest.clone()));
         let surfaces = [(2, "radio".into())].into();
-        assert_eq!(command(4), Kind::Settle(Settle { overflows: true, archives: true, surfaces, ..newest }));
+        let archived = Settle { overflows: true, archives: true, surfaces, ..newest };
+        assert_eq!(command(4), Kind::Settle(archived.clone()));
+        assert_eq!(command(5), Kind::Settle(Settle { pages_plays: true, ..archived }));
     }
 }

@@ -26,6 +26,8 @@ use crate::{
 pub(crate) const PARTS: usize = 48;
 /// The name of the record with the default terms. No owner can have it.
 pub(crate) const DEFAULTS: &str = "";
+/// A record that only has a count can make room when its stamp is this much older than the latest one.
+const IDLE_MS: u64 = 86_400_000;
 
 /// Why a record was not changed, or may not have been.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +61,12 @@ pub(crate) fn record(directory: &Directory, owner: &str) -> OwnerRecord {
 /// All records, in no particular order.
 pub(crate) fn records(directory: &Directory) -> impl Iterator<Item = OwnerRecord> {
     (0..PARTS).flat_map(|number| part(directory, number))
+}
+
+/// The share of the room that the needed records take, in the setting that is the fullest.
+pub(crate) fn fill(directory: &Directory) -> f64 {
+    let bytes = (0..PARTS).map(|number| OwnerRecords { records: needed(part(directory, number)) }.encoded_len());
+    bytes.max().unwrap_or(0) as f64 / MAX_SETTING_BYTES as f64
 }
 
 /// All records as a backup keeps them.
@@ -125,7 +133,39 @@ fn part_with(directory: &Directory, number: usize, changed: &[OwnerRecord]) -> R
     let is_empty = |record: &OwnerRecord| *record == OwnerRecord { name: record.name.clone(), ..Default::default() };
     records.extend(changed.iter().filter(|record| !is_empty(record)).cloned());
     records.sort_by(|one, other| one.name.cmp(&other.name));
-    Some(OwnerRecords { records }.encode_to_vec())
-        .filter(|value| value.len() <= MAX_SETTING_BYTES)
-        .ok_or(RecordError::Full)
+    let mut part = OwnerRecords { records };
+    if part.encoded_len() > MAX_SETTING_BYTES {
+        part.records = needed(part.records);
+    }
+    Some(part.encode_to_vec()).filter(|value| value.len() <= MAX_SETTING_BYTES).ok_or(RecordError::Full)
+}
+
+/// Drops the records that only have an old count of an owner's campaigns. The owner's next booking counts them again.
+fn needed(mut records: Vec<OwnerRecord>) -> Vec<OwnerRecord> {
+    let latest = records.iter().map(|record| record.stamp).max().unwrap_or(0);
+    records.retain(|record| {
+        record.terms.is_some() || record.credit_limit_micros.is_some() || latest - record.stamp < IDLE_MS
+    });
+    records
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_cluster::directory::Setting;
+
+    use super::*;
+
+    #[test]
+    fn owners_without_terms_or_credit_make_room_a_day_after_their_last_booking() {
+        let record = |number: usize, stamp| OwnerRecord { name: format!("{number:060}"), stamp, ..Default::default() };
+        let mut old: Vec<_> = (0..2_000).map(|number| record(number, 1)).collect();
+        (old[0].terms, old[1].credit_limit_micros) = (Some(Vec::new()), Some(0));
+        let value = OwnerRecords { records: old.clone() }.encode_to_vec().into();
+        let directory =
+            Directory { settings: [(setting(0), Setting { value, revision: 1 })].into(), ..Default::default() };
+        assert!(matches!(part_with(&directory, 0, &[record(2_000, IDLE_MS)]), Err(RecordError::Full)));
+        let new = record(2_000, IDLE_MS + 1);
+        let kept = OwnerRecords::decode(&*part_with(&directory, 0, std::slice::from_ref(&new)).unwrap()).unwrap();
+        assert_eq!(kept.records, [old[0].clone(), old[1].clone(), new]);
+    }
 }

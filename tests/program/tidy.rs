@@ -98,10 +98,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "wire_spec",
             "words",
-            "feature",
             "records",
             "directory_setting",
             "surface_list",
+            "feature",
             "owners",
             "blocked",
             "calendar",

@@ -14,11 +14,15 @@ use crate::{
 const WINDOW: usize = 1_000;
 /// With fewer plays of other tracks, the usual share is not known.
 const PLAYS_MIN: i32 = 8;
+/// A further surface replaces the one whose last play is the oldest. The cluster has half as many at any time.
+const SURFACES_MAX: usize = 2_048;
 
 /// The latest plays on each surface.
 #[derive(Clone, Debug, Default)]
 pub struct UsualSkips {
     surfaces: BTreeMap<u32, Surface>,
+    /// The number of plays so far.
+    observed: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -27,6 +31,8 @@ struct Surface {
     latest: VecDeque<(u64, Counts)>,
     all: Counts,
     tracks: BTreeMap<u64, Counts>,
+    /// The value of [`UsualSkips::observed`] at its last play.
+    last_play: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -58,7 +64,15 @@ impl UsualSkips {
             Change::StreamedAfterSkip => Counts { plays: 0, skips: -1 },
             Change::Saved => return,
         };
+        if self.surfaces.len() >= SURFACES_MAX
+            && !self.surfaces.contains_key(&played.surface)
+            && let Some((&unused, _)) = self.surfaces.iter().min_by_key(|(_, surface)| surface.last_play)
+        {
+            self.surfaces.remove(&unused);
+        }
         let surface = self.surfaces.entry(played.surface).or_default();
+        self.observed += 1;
+        surface.last_play = self.observed;
         if surface.latest.len() == WINDOW
             && let Some((track, oldest)) = surface.latest.pop_front()
         {
@@ -96,6 +110,16 @@ mod tests {
         let mut outcomes = [Outcome { surface, track, ..Outcome::default() }];
         usual.stamp(&mut outcomes);
         outcomes[0].usual_skips_permille
+    }
+
+    #[test]
+    fn unused_surfaces_make_room() {
+        let mut usual = UsualSkips::default();
+        for surface in 1..=2 * SURFACES_MAX as u32 {
+            observe(&mut usual, 1, 0, 1, Change::Skipped);
+            observe(&mut usual, 1, surface, 1, Change::Skipped);
+        }
+        assert_eq!((usual.surfaces.len(), usual.surfaces[&0].latest.len()), (SURFACES_MAX, WINDOW));
     }
 
     #[test]

@@ -11,6 +11,7 @@
 mod certificate;
 mod first;
 mod join;
+mod parts;
 mod role;
 mod store;
 mod table;
@@ -25,7 +26,7 @@ mod proto {
 pub use certificate::{CertificateSource, ServerTls};
 pub use first::OPERATOR_TOKEN_FILE;
 pub use role::{Role, Roles};
-pub use store::{Access, AccessError, NewToken, TOKEN_NAME_BYTES_MAX, TOKENS_MAX};
+pub use store::{Access, AccessError, NewToken, TOKEN_NAME_BYTES_MAX};
 pub use table::{AccessTable, Denied, Grant, TokenInfo};
 pub use token::{AccessToken, TokenParseError};
 pub(crate) use token::{parse_id, show_id};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use andante_campaign::{limits::OWNER_BYTES_MAX, spec::is_text};
 use andante_cluster::{
-    directory::{Directory, MAX_SETTING_BYTES},
+    directory::Directory,
     env::Rng,
     host::{Host, SettingError},
     security::SecurityError,
@@ -13,13 +13,13 @@ use arc_swap::ArcSwap;
 use prost::Message as _;
 use tokio::{sync::watch, task::AbortHandle, time::Instant};
 
-use super::{AccessTable, AccessToken, Denied, Grant, Role, Roles, TokenInfo, proto};
-use crate::directory_setting;
+use super::{
+    AccessTable, AccessToken, Denied, Grant, Role, Roles, TokenInfo,
+    parts::{self, FIRST, TOKENS_PER_PART_MAX},
+    proto,
+};
+use crate::{directory_setting, feature};
 
-/// Name of the directory's setting.
-const SETTING: &str = "access_tokens";
-/// Most tokens of a cluster: with the longest names they fit into one setting of the directory (64 KiB).
-pub const TOKENS_MAX: usize = 500;
 /// Most bytes of a token's name.
 pub const TOKEN_NAME_BYTES_MAX: usize = 40;
 /// Most owners of one token, which is enough for a group of labels with all its imprints.
@@ -28,7 +28,8 @@ const OWNERS_MAX: usize = 200;
 const TTL_MIN_MS: u64 = 60_000;
 /// Longest life of a token that expires: ten years.
 const TTL_MAX_MS: u64 = 10 * 366 * 24 * 3_600_000;
-/// Expired tokens stay in the list for a month, so that operators can see why a caller is refused.
+/// Expired tokens stay in the list for a month, so that operators can see why a caller is refused. They go earlier
+/// if a new token needs their room.
 const EXPIRED_KEPT_MS: u64 = 30 * 24 * 3_600_000;
 
 /// Parameters of a new token.
@@ -55,11 +56,18 @@ pub enum AccessError {
         /// What is wrong.
         reason: String,
     },
-    /// The number of tokens is at its limit; nothing changed. Revoke some.
+    /// Valid tokens take all the room; nothing changed. Revoke some.
     #[error(
-        "the cluster already has the maximum of {TOKENS_MAX} access tokens, or of 64 KiB with their owners. Revoke one first"
+        "the cluster has no room for another access token. It holds 23,500 valid tokens, or fewer if they have many \
+         owners. Revoke one first"
     )]
     Full,
+    /// Valid tokens take all the room of the first part; nothing changed. Revoke some.
+    #[error(
+        "the cluster has no room for another such access token. It holds {TOKENS_PER_PART_MAX} valid tokens, or 64 KiB, \
+         that have the role operator or were created before feature level 5. Revoke one of them first"
+    )]
+    FirstPartFull,
     /// There is no such token.
     #[error("there is no access token with this id")]
     NotFound,
@@ -99,9 +107,8 @@ impl Access {
     pub fn start(host: Arc<Host>, rng: Arc<dyn Rng>) -> Self {
         let directory = host.directory();
         let table = Arc::new(ArcSwap::<AccessTable>::default());
-        let mut revision = 0;
-        refresh(&table, &directory.borrow(), &mut revision);
-        let follower = tokio::spawn(follow(Arc::clone(&table), directory, revision)).abort_handle();
+        refresh(&table, &directory.borrow());
+        let follower = tokio::spawn(follow(Arc::clone(&table), directory)).abort_handle();
         Self { host, rng, table, follower }
     }
 
@@ -118,9 +125,19 @@ impl Access {
         self.table.load().list()
     }
 
-    /// Whether there was ever a token in this cluster.
+    /// The shares of the room that valid tokens take: for operators, and for all others.
+    pub(crate) fn fill(&self, now_ms: u64) -> [f64; 2] {
+        let [first, further] = self.table.load().fill(now_ms);
+        [first, if self.has_further_parts() { further } else { first }]
+    }
+
+    fn has_further_parts(&self) -> bool {
+        feature::level(&self.host.directory().borrow()) >= feature::ROOM
+    }
+
+    /// Whether there was ever a token in the part that has those of operators.
     pub(super) fn exists(&self) -> bool {
-        self.host.directory().borrow().settings.contains_key(SETTING)
+        self.host.directory().borrow().settings.contains_key(&parts::setting(FIRST))
     }
 
     /// Creates a token. This node accepts it when this returns, others as soon as the directory's change reaches them.
@@ -135,8 +152,15 @@ impl Access {
     ) -> Result<(AccessToken, TokenInfo), AccessError> {
         let token = AccessToken::generate(&*self.rng);
         let info = check(new, token.id(), now_ms)?;
-        self.change(deadline, |tokens| add(tokens, &token, &info, now_ms)).await?;
-        Ok((token, info))
+        let is_further = self.has_further_parts() && !info.roles.has(Role::Operator);
+        let candidates = if is_further { parts::further(info.id).collect() } else { vec![FIRST] };
+        for part in candidates {
+            match self.change(part, deadline, |tokens| add(tokens, &token, &info, now_ms)).await {
+                Err(AccessError::Full) => {}
+                added => return added.map(|()| (token, info)),
+            }
+        }
+        Err(if is_further { AccessError::Full } else { AccessError::FirstPartFull })
     }
 
     /// Writes the cluster's first token, an operator's. `false`: there are tokens already.
@@ -155,10 +179,10 @@ impl Access {
         let info = check(new, token.id(), now_ms)?;
         let mut tokens = proto::AccessTokens::default();
         add(&mut tokens, token, &info, now_ms)?;
-        let value = tokens.encode_to_vec().into();
-        match self.host.put_setting(SETTING, Some(value), Some(0), deadline).await {
+        let (setting, value) = (parts::setting(FIRST), tokens.encode_to_vec().into());
+        match self.host.put_setting(&setting, Some(value), Some(0), deadline).await {
             Ok(revision) => {
-                directory_setting::catch_up(&self.host, SETTING, revision, deadline).await;
+                directory_setting::catch_up(&self.host, &setting, revision, deadline).await;
                 self.refresh();
                 Ok(true)
             }
@@ -172,16 +196,20 @@ impl Access {
     /// # Errors
     /// See [`AccessError`].
     pub async fn revoke(&self, id: u64, now_ms: u64, deadline: Instant) -> Result<TokenInfo, AccessError> {
-        self.change(deadline, |tokens| remove(tokens, id, now_ms)).await
+        self.refresh();
+        let part = self.table.load().part_of(id).ok_or(AccessError::NotFound)?;
+        self.change(part, deadline, |tokens| remove(tokens, id, now_ms)).await
     }
 
     async fn change<T>(
         &self,
+        part: usize,
         deadline: Instant,
         change: impl Fn(&mut proto::AccessTokens) -> Result<T, AccessError>,
     ) -> Result<T, AccessError> {
-        let changed = directory_setting::change(&self.host, SETTING, deadline, |directory| {
-            let mut tokens = match directory.settings.get(SETTING) {
+        let name = parts::setting(part);
+        let changed = directory_setting::change(&self.host, &name, deadline, |directory| {
+            let mut tokens = match directory.settings.get(&name) {
                 Some(setting) => proto::AccessTokens::decode(setting.value.clone())?,
                 None => proto::AccessTokens::default(),
             };
@@ -195,30 +223,20 @@ impl Access {
 
     /// Applies the directory's tokens at once; the task that follows the directory may be later.
     fn refresh(&self) {
-        refresh(&self.table, &self.host.directory().borrow(), &mut 0);
+        refresh(&self.table, &self.host.directory().borrow());
     }
 }
 
-async fn follow(table: Arc<ArcSwap<AccessTable>>, mut directory: watch::Receiver<Arc<Directory>>, mut revision: u64) {
+async fn follow(table: Arc<ArcSwap<AccessTable>>, mut directory: watch::Receiver<Arc<Directory>>) {
     while directory.changed().await.is_ok() {
-        refresh(&table, &directory.borrow_and_update(), &mut revision);
+        refresh(&table, &directory.borrow_and_update());
     }
 }
 
-/// Applies the directory's tokens unless they still have this `revision`.
-fn refresh(table: &ArcSwap<AccessTable>, directory: &Directory, revision: &mut u64) {
-    let setting = directory.settings.get(SETTING);
-    let found = setting.map_or(0, |setting| setting.revision);
-    if found == *revision {
-        return;
-    }
-    *revision = found;
-    match setting.map(|setting| AccessTable::decode(&setting.value)).transpose() {
-        Ok(new) => table.store(Arc::new(new.unwrap_or_default())),
-        Err(error) => {
-            tracing::error!(%error, "cannot decode the access tokens stored in the directory. The previous ones stay \
-                                     in use")
-        }
+/// The caller keeps the directory borrowed, so that older tokens never replace newer ones.
+fn refresh(table: &ArcSwap<AccessTable>, directory: &Directory) {
+    if let Some(new) = table.load().refreshed(directory) {
+        table.store(Arc::new(new));
     }
 }
 
@@ -256,9 +274,6 @@ fn add(
     now_ms: u64,
 ) -> Result<(), AccessError> {
     tokens.tokens.retain(|token| token.expires_ms == 0 || now_ms < token.expires_ms.saturating_add(EXPIRED_KEPT_MS));
-    if tokens.tokens.len() >= TOKENS_MAX {
-        return Err(AccessError::Full);
-    }
     tokens.tokens.push(proto::AccessToken {
         id: info.id,
         name: info.name.clone(),
@@ -268,23 +283,20 @@ fn add(
         created_ms: info.created_ms,
         expires_ms: info.expires_ms,
     });
-    if tokens.encoded_len() > MAX_SETTING_BYTES { Err(AccessError::Full) } else { Ok(()) }
+    while parts::fill(tokens.tokens.len(), tokens.encoded_len()) > 1.0 {
+        let expired = tokens.tokens.iter().enumerate().filter(|(_, token)| (1..=now_ms).contains(&token.expires_ms));
+        let (oldest, _) = expired.min_by_key(|(_, token)| token.expires_ms).ok_or(AccessError::Full)?;
+        tokens.tokens.remove(oldest);
+    }
+    Ok(())
 }
 
 fn remove(tokens: &mut proto::AccessTokens, id: u64, now_ms: u64) -> Result<TokenInfo, AccessError> {
     let at = tokens.tokens.iter().position(|token| token.id == id).ok_or(AccessError::NotFound)?;
     let removed = tokens.tokens.remove(at);
-    let info = |token: &proto::AccessToken| TokenInfo {
-        id: token.id,
-        name: token.name.clone(),
-        roles: Roles::from_record(&token.roles),
-        owners: token.owners.clone(),
-        created_ms: token.created_ms,
-        expires_ms: token.expires_ms,
-    };
     let operates = |info: &TokenInfo| info.roles.has(Role::Operator) && info.is_valid(now_ms);
-    let removed = info(&removed);
-    if operates(&removed) && !tokens.tokens.iter().map(info).any(|other| operates(&other)) {
+    let removed = TokenInfo::from(&removed);
+    if operates(&removed) && !tokens.tokens.iter().map(TokenInfo::from).any(|other| operates(&other)) {
         return Err(AccessError::LastOperator);
     }
     Ok(removed)
@@ -312,7 +324,7 @@ mod tests {
     fn as_many_tokens_as_there_may_be_fit_into_the_directory() {
         let mut tokens = proto::AccessTokens::default();
         let name = "n".repeat(TOKEN_NAME_BYTES_MAX);
-        for _ in 0..TOKENS_MAX {
+        for _ in 0..TOKENS_PER_PART_MAX {
             let longest = NewToken {
                 name: name.clone(),
                 roles: Role::ALL.into_iter().collect(),
@@ -355,6 +367,31 @@ mod tests {
         put(&mut tokens, new("c", Role::Score, 0), NOW + TTL_MIN_MS + EXPIRED_KEPT_MS).unwrap();
         let names: Vec<_> = tokens.tokens.iter().map(|t| t.name.as_str()).collect();
         assert_eq!(names, ["b", "c"]);
+    }
+
+    #[test]
+    fn a_full_part_drops_the_token_that_expired_first() {
+        let mut tokens = proto::AccessTokens::default();
+        for (name, ttl_ms) in [("valid", 3 * TTL_MIN_MS), ("second", 2 * TTL_MIN_MS), ("first", TTL_MIN_MS)] {
+            put(&mut tokens, new(name, Role::Score, ttl_ms), NOW).unwrap();
+        }
+        let mut put_later = || {
+            put(&mut tokens, new("new", Role::Score, 0), NOW + 2 * TTL_MIN_MS)?;
+            Ok(tokens.tokens[1].name.clone())
+        };
+        (3..TOKENS_PER_PART_MAX).for_each(|_| assert_eq!(put_later().unwrap(), "second"));
+        assert_eq!([put_later().unwrap(), put_later().unwrap()], ["second", "new"]);
+        assert!(matches!(put_later(), Err(AccessError::Full)));
+    }
+
+    #[test]
+    fn the_parts_hold_10_000_tokens_with_the_longest_name_and_two_long_owners_and_their_list_fits_into_a_message() {
+        let owners = ["a", "b"].map(|letter| letter.repeat(OWNER_BYTES_MAX)).to_vec();
+        let long = NewToken { owners, ..new(&"n".repeat(TOKEN_NAME_BYTES_MAX), Role::Campaign, TTL_MAX_MS) };
+        let mut tokens = proto::AccessTokens::default();
+        let per_part = (0..).take_while(|_| put(&mut tokens, long.clone(), NOW).is_ok()).count();
+        assert!(per_part * parts::further(0).count() >= 10_000, "{per_part}");
+        const { assert!(parts::PARTS * MAX_SETTING_BYTES < 4 << 20) };
     }
 
     #[test]

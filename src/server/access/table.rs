@@ -1,11 +1,17 @@
 //! The cluster's access tokens, parsed for lookups.
 
-use std::{collections::HashMap, fmt, sync::Arc};
+use std::{collections::HashMap, fmt, iter, sync::Arc};
 
+use andante_cluster::directory::{Directory, Setting};
 use constant_time_eq::constant_time_eq_32;
 use prost::Message as _;
 
-use super::{AccessToken, Role, Roles, proto, token::show_id};
+use super::{
+    AccessToken, Role, Roles,
+    parts::{self, FIRST, PARTS},
+    proto,
+    token::show_id,
+};
 
 /// An access token without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +34,19 @@ impl TokenInfo {
     /// Whether it is valid at this time.
     pub fn is_valid(&self, now_ms: u64) -> bool {
         self.expires_ms == 0 || now_ms < self.expires_ms
+    }
+}
+
+impl From<&proto::AccessToken> for TokenInfo {
+    fn from(token: &proto::AccessToken) -> Self {
+        Self {
+            id: token.id,
+            name: token.name.clone(),
+            roles: Roles::from_record(&token.roles),
+            owners: token.owners.clone(),
+            created_ms: token.created_ms,
+            expires_ms: token.expires_ms,
+        }
     }
 }
 
@@ -68,15 +87,25 @@ pub enum Denied {
     Bound,
 }
 
-/// All tokens. Immutable: a change makes a new table.
-#[derive(Debug, Default)]
+/// All tokens. Immutable: a change makes a new table, which shares the unchanged parts.
+#[derive(Debug)]
 pub struct AccessTable {
+    parts: Vec<Arc<Part>>,
+}
+
+/// The tokens of one setting.
+#[derive(Debug, Default)]
+struct Part {
+    revision: u64,
     tokens: HashMap<u64, Entry>,
 }
 
+#[derive(Clone)]
 struct Entry {
     secret_sha256: [u8; 32],
     info: Arc<TokenInfo>,
+    /// What it takes of its setting.
+    bytes: usize,
 }
 
 /// Without the hash.
@@ -86,27 +115,59 @@ impl fmt::Debug for Entry {
     }
 }
 
-impl AccessTable {
-    /// Reads the directory's setting. Skips invalid records: one of them must not lock out all callers, and a skipped
-    /// token allows nothing.
-    ///
-    /// # Errors
-    /// It does not decode at all.
-    pub fn decode(setting: &[u8]) -> Result<Self, prost::DecodeError> {
-        let record = proto::AccessTokens::decode(setting)?;
-        let tokens = record.tokens.into_iter().filter_map(|token| {
-            let info = TokenInfo {
-                id: token.id,
-                name: token.name,
-                roles: Roles::from_record(&token.roles),
-                owners: token.owners,
-                created_ms: token.created_ms,
-                expires_ms: token.expires_ms,
-            };
-            let secret_sha256 = token.secret_sha256.try_into().ok()?;
-            Some((token.id, Entry { secret_sha256, info: Arc::new(info) }))
+impl Part {
+    /// Skips invalid records: one of them must not lock out all callers, and a skipped token allows nothing.
+    fn decode(setting: &Setting) -> Result<Self, prost::DecodeError> {
+        let record = proto::AccessTokens::decode(&*setting.value)?;
+        let tokens = record.tokens.iter().filter_map(|token| {
+            let secret_sha256 = token.secret_sha256.as_slice().try_into().ok()?;
+            Some((token.id, Entry { secret_sha256, info: Arc::new(token.into()), bytes: token.encoded_len() }))
         });
-        Ok(Self { tokens: tokens.collect() })
+        Ok(Self { revision: setting.revision, tokens: tokens.collect() })
+    }
+
+    /// The share of the part that its valid tokens take.
+    fn fill(&self, now_ms: u64) -> f64 {
+        let valid = || self.tokens.values().filter(|entry| entry.info.is_valid(now_ms));
+        parts::fill(valid().count(), valid().map(|entry| entry.bytes).sum())
+    }
+}
+
+impl Default for AccessTable {
+    fn default() -> Self {
+        Self { parts: (0..PARTS).map(|_| Arc::default()).collect() }
+    }
+}
+
+impl AccessTable {
+    /// The table with the directory's tokens, unless this one has them already.
+    pub(super) fn refreshed(&self, directory: &Directory) -> Option<Self> {
+        let mut table = None;
+        for (number, old) in self.parts.iter().enumerate() {
+            let setting = directory.settings.get(&parts::setting(number));
+            let Some(setting) = setting.filter(|setting| setting.revision != old.revision) else { continue };
+            let part = Part::decode(setting).unwrap_or_else(|error| {
+                tracing::error!(%error, "cannot decode access tokens in the directory. The previous ones stay in use");
+                Part { revision: setting.revision, tokens: old.tokens.clone() }
+            });
+            table.get_or_insert_with(|| Self { parts: self.parts.clone() }).parts[number] = Arc::new(part);
+        }
+        table
+    }
+
+    /// The part that has the token with this id, and the token. It usually takes one or two lookups.
+    fn find(&self, id: u64) -> Option<(usize, &Entry)> {
+        iter::once(FIRST).chain(parts::further(id)).find_map(|part| Some((part, self.parts[part].tokens.get(&id)?)))
+    }
+
+    pub(super) fn part_of(&self, id: u64) -> Option<usize> {
+        self.find(id).map(|(part, _)| part)
+    }
+
+    /// The shares that valid tokens take of the first part, and of all others together.
+    pub(super) fn fill(&self, now_ms: u64) -> [f64; 2] {
+        let further: f64 = self.parts[FIRST + 1..].iter().map(|part| part.fill(now_ms)).sum();
+        [self.parts[FIRST].fill(now_ms), further / (PARTS - 1) as f64]
     }
 
     /// Authenticates the caller by its `authorization` header.
@@ -121,7 +182,7 @@ impl AccessTable {
         }
         let token = std::str::from_utf8(token).map_err(|_| Denied::Malformed)?;
         let token = AccessToken::parse(token.trim()).map_err(|_| Denied::Malformed)?;
-        let entry = self.tokens.get(&token.id()).ok_or(Denied::Unknown)?;
+        let (_, entry) = self.find(token.id()).ok_or(Denied::Unknown)?;
         if !constant_time_eq_32(&token.secret_sha256(), &entry.secret_sha256) {
             return Err(Denied::Unknown);
         }
@@ -133,7 +194,8 @@ impl AccessTable {
 
     /// All tokens, by name and id.
     pub fn list(&self) -> Vec<Arc<TokenInfo>> {
-        let mut list: Vec<_> = self.tokens.values().map(|entry| Arc::clone(&entry.info)).collect();
+        let entries = self.parts.iter().flat_map(|part| part.tokens.values());
+        let mut list: Vec<_> = entries.map(|entry| Arc::clone(&entry.info)).collect();
         list.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         list
     }
@@ -156,7 +218,10 @@ mod tests {
             owners: Vec::new(),
         };
         let broken = proto::AccessToken { id: 5, secret_sha256: vec![1], ..Default::default() };
-        AccessTable::decode(&proto::AccessTokens { tokens: vec![record, broken] }.encode_to_vec()).unwrap()
+        let value = proto::AccessTokens { tokens: vec![record, broken] }.encode_to_vec().into();
+        // This is the last part in which the token is looked for.
+        let settings = [(parts::setting(parts::further(token.id()).last().unwrap()), Setting { value, revision: 1 })];
+        AccessTable::default().refreshed(&Directory { settings: settings.into(), ..Directory::default() }).unwrap()
     }
 
     #[test]

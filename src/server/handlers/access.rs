@@ -235,7 +235,7 @@ impl From<AccessError> for ApiError {
             }
             AccessError::NoAuthority => ApiError::NoAuthority,
             AccessError::NotFound => ApiError::NoSuchToken,
-            AccessError::Full => ApiError::TooMany(error.to_string()),
+            AccessError::Full | AccessError::FirstPartFull => ApiError::TooMany(error.to_string()),
             AccessError::LastOperator => ApiError::LastOperator(error.to_string()),
         }
     }

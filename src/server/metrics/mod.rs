@@ -246,6 +246,8 @@ metrics! {
          report 0";
     pub arriving_shards: Gauge = "arriving", "shards",
         "Shards that are still moving to other nodes";
+    table_fill: ShareBy<&'static str> = "table_fill", "ratio",
+        "How full each table with a limit is, from 0 to 1. Entries that would make room for a new one do not count";
 
     settled_micros: GaugeBy<u32> = "settled", "micros",
         "Money billed, by shard";
@@ -345,6 +347,11 @@ impl Metrics {
         self.catalog_lag_entries.get_or_create(&[("shard", shard)]).set(entries.map_or(-1, gauge_value));
     }
 
+    /// Shows how full a table is. Takes a lock: for ticks, not for requests.
+    pub(crate) fn set_table_fill(&self, table: &'static str, share: f64) {
+        self.table_fill.get_or_create(&[("table", table)]).set(share);
+    }
+
     /// Shows a shard's money. Takes a lock: for ticks, not for requests.
     pub fn set_shard_money(&self, shard: u32, money: ShardMoney) {
         let label = [("shard", shard)];
@@ -415,6 +422,7 @@ mod tests {
         metrics.peer.in_flight(1).set(0);
         metrics.build.get_or_create(&[("version", "1")]).set(1);
         metrics.set_catalog_lag(0, Some(0));
+        metrics.set_table_fill("nodes", 0.5);
         metrics.set_shard_money(0, ShardMoney::default());
         metrics.set_campaign_stranded(&[("c".to_owned(), 1)]);
         metrics.set_listener_costs(&[SurfaceCost { surface: "radio".into(), ..SurfaceCost::default() }]);

@@ -19,6 +19,7 @@ mod start;
 mod status;
 mod stop;
 mod stored;
+mod tables;
 mod upgrade;
 
 use async_recursion::async_recursion as boxed;

@@ -13,8 +13,9 @@ use tokio::{
     time::{Duration, Instant, MissedTickBehavior, interval, sleep},
 };
 
-use super::{backup_schedules::furthest_behind, condition::OwnCondition, status::replication_factor};
+use super::{backup_schedules::furthest_behind, condition::OwnCondition, status::replication_factor, tables};
 use crate::{
+    access::Access,
     clock::NodeClock,
     metrics::{Metrics, ShardMoney, TOP_STRANDED},
     shard::Role,
@@ -25,6 +26,8 @@ use crate::{
 const EVERY: Duration = Duration::from_secs(1);
 /// Less often, since it takes a call to every node.
 const REPLICAS_EVERY: Duration = Duration::from_secs(10);
+/// Tables fill up slowly, and measuring full ones reads some megabytes.
+const TABLES_EVERY: Duration = Duration::from_secs(10);
 /// Replicas on a node that does not answer within this time count as not working.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A failed operation is counted for this long.
@@ -42,6 +45,8 @@ pub(super) struct Sampled {
     pub(super) metrics: Arc<Metrics>,
     pub(super) condition: OwnCondition,
     pub(super) blocking: Arc<dyn Blocking>,
+    pub(super) access: Arc<Access>,
+    pub(super) max_campaigns: u64,
     /// Port on which clients reach the node; 0: not known.
     pub(super) client_port: u32,
 }
@@ -51,6 +56,7 @@ pub(super) fn start(sampled: Sampled) -> JoinHandle<()> {
     tokio::spawn(async move {
         tokio::join!(
             sample(&sampled),
+            measure_tables(&sampled),
             count_under_replicated(&sampled.host, &sampled.metrics),
             compute_digests(&sampled),
             compare_digests(&sampled)
@@ -106,6 +112,15 @@ async fn sample(sampled: &Sampled) {
         lag(topology, metrics);
         money(topology, metrics);
         feed(topology, clock.now_ms(), metrics);
+    }
+}
+
+async fn measure_tables(Sampled { topology, access, max_campaigns, metrics, .. }: &Sampled) {
+    loop {
+        for (table, share) in tables::fills(topology, access, *max_campaigns) {
+            metrics.set_table_fill(table, share);
+        }
+        sleep(TABLES_EVERY).await;
     }
 }
 

@@ -147,6 +147,8 @@ impl Node {
                 metrics: self.metrics.clone(),
                 condition: self.condition.clone(),
                 blocking,
+                access: self.access.clone(),
+                max_campaigns: self.settings.max_campaigns,
                 client_port: config.client_port.into(),
             }),
         ]);

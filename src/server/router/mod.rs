@@ -81,7 +81,7 @@ impl Router {
             cluster_id: host.identity().cluster_id,
             keys: ArcSwap::from_pointee(keys),
             level: AtomicU32::new(0),
-            surfaces: Surfaces::start(host.clone()),
+            surfaces: Surfaces::start(host.clone(), clock.clone()),
             topology,
             settings,
             demand: Demand::default(),
@@ -131,10 +131,13 @@ impl Router {
         let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
         if intent(request) != Intent::Preview {
             self.demand.count(&request.market);
-            match self.surfaces.known(surface.hash) {
+            match self.surfaces.known(surface.hash, deadline) {
                 Some(number) => surface.number = number,
                 None if self.feature_level() < feature::OFFERS => {}
-                None => surface.number = Box::pin(self.surfaces.assign(&request.surface, deadline)).await,
+                None => {
+                    let promotes = || self.may_promote(call);
+                    surface.number = Box::pin(self.surfaces.assign(&request.surface, promotes, deadline)).await;
+                }
             }
         }
         match self.score_locally(call, surface, deadline) {
@@ -142,6 +145,13 @@ impl Router {
             // Boxed, so that requests without a remote part have small futures.
             LocalScore::Partial(part) => Box::pin(self.score_remotely(part.0, part.1, deadline)).await,
         }
+    }
+
+    /// Whether a campaign promotes one of the candidates, or the catalog cannot tell.
+    fn may_promote(&self, call: &ScoreCall) -> bool {
+        let catalog = self.topology.catalog.pin();
+        candidates::Candidates::of(call).tracks.iter().any(|track| catalog.entries(*track).is_some())
+            || self.topology.catalog.stale_shards().iter().next().is_some()
     }
 
     /// Stops settling. The results of outcomes in flight may stay unknown.

@@ -1,10 +1,13 @@
-//! The numbers by which tokens name surfaces. The directory's setting `surfaces` assigns them.
+//! The numbers by which tokens name surfaces. The directory's [list of surfaces](surface_list) assigns them.
 //!
-//! The first request for offers or slots on a new surface has its name appended to the setting, and waits briefly for
+//! The first request on a new surface that has a promoted candidate enters the name in the list, and waits briefly for
 //! that. A token records 0 if the name has no number in time, or if the list is full. Targeting compares the hashes of
 //! the names, so it never depends on these numbers.
+//!
+//! A node looks each number up again every few minutes. It then also records in the list, once a day, that the surface is
+//! still in use.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use andante_campaign::{key_hash::KeyState, token::surface_hash};
 use andante_cluster::{
@@ -20,102 +23,111 @@ use tokio::{
 };
 
 use crate::{
-    directory_setting,
-    records::SurfaceList,
-    surface_list::{SETTING, names},
+    clock::NodeClock,
+    directory_setting, feature,
+    surface_list::{self, SETTING, SLOTS},
 };
 
-/// The most surfaces with a number. Callers have a few dozen, and this many fit into one setting.
-const SURFACES_MAX: usize = 1_024;
 /// Requests wait for a number until this long after the node has asked for it.
 const WAIT: Duration = Duration::from_millis(100);
 /// The timeout of a write. The next request after this time asks again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-
-#[derive(Clone, Copy)]
-enum Number {
-    Assigned(u16),
-    /// The node asked for a number at this time.
-    Requested(Instant),
-}
+/// How long a number is used without a look at the list. It is much longer than the deadline of a request.
+const CHECKED_FOR: Duration = Duration::from_secs(600);
 
 /// The numbers that this node knows.
 pub(super) struct Surfaces {
     host: Arc<Host>,
-    /// By the hash of the name.
-    numbers: papaya::HashMap<u64, Number, KeyState>,
-    /// The revision of the setting that `numbers` reflects, and how many names it has.
-    loaded: Mutex<(u64, usize)>,
+    clock: Arc<NodeClock>,
+    /// The number of each surface in use and the time until which it is valid, by the hash of the name.
+    checked: papaya::HashMap<u64, (u16, Instant), KeyState>,
+    loaded: Mutex<Loaded>,
     requests: mpsc::Sender<String>,
     writer: JoinHandle<()>,
 }
 
+/// The directory's list, as this node has read it last.
+#[derive(Default)]
+struct Loaded {
+    /// The revision of the setting, the day on which it was read, and whether the cluster recorded days then.
+    version: Option<(u64, u32, bool)>,
+    /// The number and the last day of each surface, by the hash of its name.
+    listed: BTreeMap<u64, (u16, u32)>,
+    has_room: bool,
+    /// When the node asked for each number that it is waiting for.
+    requested: BTreeMap<u64, Instant>,
+}
+
 impl Surfaces {
-    pub(super) fn start(host: Arc<Host>) -> Self {
-        let (requests, queue) = mpsc::channel(SURFACES_MAX);
-        let writer = tokio::spawn(write(host.clone(), queue));
-        Self { host, numbers: papaya::HashMap::default(), loaded: Mutex::default(), requests, writer }
+    pub(super) fn start(host: Arc<Host>, clock: Arc<NodeClock>) -> Self {
+        let (requests, queue) = mpsc::channel(SLOTS);
+        let writer = tokio::spawn(write(host.clone(), clock.clone(), queue));
+        Self { host, clock, checked: papaya::HashMap::default(), loaded: Mutex::default(), requests, writer }
     }
 
-    /// The number of the surface with this hash, if the node knows it.
+    /// The number of the surface with this hash, if the node knows it for a request with this deadline.
     #[inline]
-    pub(super) fn known(&self, hash: u64) -> Option<u16> {
-        match self.numbers.pin().get(&hash) {
-            Some(Number::Assigned(number)) => Some(*number),
-            Some(Number::Requested(_)) | None => None,
-        }
+    pub(super) fn known(&self, hash: u64, deadline: Instant) -> Option<u16> {
+        self.checked.pin().get(&hash).filter(|(_, until)| deadline < *until).map(|(number, _)| *number)
     }
 
-    /// The number of a surface that is not [`Surfaces::known`], or 0. Uses at most half of the time until `deadline`.
-    pub(super) async fn assign(&self, name: &str, deadline: Instant) -> u16 {
+    /// The number of a surface that is not [`Surfaces::known`], or 0. A new surface gets one only if the request may lead
+    /// to a token, which `promotes` says. Uses at most half of the time until `deadline`.
+    pub(super) async fn assign(&self, name: &str, promotes: impl FnOnce() -> bool, deadline: Instant) -> u16 {
         let (hash, now) = (surface_hash(name), Instant::now());
         let mut directory = self.host.directory();
-        let is_full = self.load(&directory.borrow_and_update());
-        if self.known(hash).is_none()
-            && !is_full
+        let mut number = self.look_up(name, hash, &directory.borrow_and_update());
+        if number.is_none()
+            && promotes()
             && let Some(asked_at) = self.request(name, hash, now)
         {
             let until = (asked_at + WAIT).min(now + deadline.saturating_duration_since(now) / 2);
-            while self.known(hash).is_none()
+            while number.is_none()
                 && Instant::now() < until
                 && matches!(timeout_at(until, directory.changed()).await, Ok(Ok(())))
             {
-                self.load(&directory.borrow_and_update());
+                number = self.look_up(name, hash, &directory.borrow_and_update());
             }
         }
-        self.known(hash).unwrap_or(0)
+        number.unwrap_or(0)
     }
 
-    /// Asks for a number unless the node has done so recently. Returns when it asked.
-    fn request(&self, name: &str, hash: u64, now: Instant) -> Option<Instant> {
-        // The lock keeps a number that is being loaded from being overwritten.
-        let _loaded = self.loaded.lock();
-        let numbers = self.numbers.pin();
-        match numbers.get(&hash) {
-            Some(Number::Assigned(_)) => return None,
-            Some(Number::Requested(at)) if now < *at + WRITE_TIMEOUT => return Some(*at),
-            None if numbers.len() >= 2 * SURFACES_MAX => return None,
-            Some(Number::Requested(_)) | None => {}
-        }
-        self.requests.try_send(name.into()).ok()?;
-        numbers.insert(hash, Number::Requested(now));
-        Some(now)
-    }
-
-    /// Takes over the directory's numbers. Returns whether the list is full.
-    fn load(&self, directory: &Directory) -> bool {
+    /// Finds a surface in the directory's list, and has its use recorded.
+    fn look_up(&self, name: &str, hash: u64, directory: &Directory) -> Option<u16> {
+        let today = surface_list::day(self.clock.agreed_ms());
+        let records_days = feature::level(directory) >= feature::ROOM;
+        let version =
+            Some((directory.settings.get(SETTING).map_or(0, |setting| setting.revision), today, records_days));
         let mut loaded = self.loaded.lock();
-        if let Some(setting) = directory.settings.get(SETTING).filter(|setting| setting.revision > loaded.0) {
-            let names = names(directory);
-            for (number, name) in (1..).zip(&names) {
-                self.numbers.pin().insert(surface_hash(name), Number::Assigned(number));
-            }
-            *loaded = (setting.revision, names.len());
-            if names.len() >= SURFACES_MAX {
-                tracing::warn!("callers have used {SURFACES_MAX} surfaces, so tokens will not record any further one");
-            }
+        if loaded.version != version {
+            let list = surface_list::names(directory);
+            loaded.listed = list.entries().map(|(name, number, day)| (surface_hash(name), (number, day))).collect();
+            // The first write after an upgrade starts the days after which the old names give way.
+            let lacks_days = records_days && list.last_days.len() < list.names.len();
+            (loaded.version, loaded.has_room) = (version, lacks_days || list.taken(today) < SLOTS);
+            let is_listed = |hash: &u64, number: u16| loaded.listed.get(hash).is_some_and(|listed| listed.0 == number);
+            self.checked.pin().retain(|hash, (number, _)| is_listed(hash, *number));
         }
-        loaded.1 >= SURFACES_MAX
+        let (number, last_day) = *loaded.listed.get(&hash)?;
+        if records_days && last_day < today {
+            let _next_look_tries_again = self.requests.try_send(name.into());
+        }
+        self.checked.pin().insert(hash, (number, Instant::now() + CHECKED_FOR));
+        Some(number)
+    }
+
+    /// Asks for a number unless the list is full, or the node has asked recently. Returns when it asked.
+    fn request(&self, name: &str, hash: u64, now: Instant) -> Option<Instant> {
+        let Loaded { has_room, requested, .. } = &mut *self.loaded.lock();
+        if !*has_room {
+            return None;
+        }
+        requested.retain(|_, at| now < *at + WRITE_TIMEOUT);
+        if !requested.contains_key(&hash) && requested.len() < SLOTS {
+            self.requests.try_send(name.into()).ok()?;
+            requested.insert(hash, now);
+        }
+        requested.get(&hash).copied()
     }
 
     pub(super) fn stop(&self) {
@@ -123,44 +135,20 @@ impl Surfaces {
     }
 }
 
-/// Appends the names that are new and that fit.
-fn appended(mut names: Vec<String>, requested: &[String]) -> Vec<String> {
-    for name in requested {
-        if names.len() < SURFACES_MAX && !names.contains(name) {
-            names.push(name.clone());
-        }
-    }
-    names
-}
-
-/// Writes the requested names to the directory, all waiting ones at once.
-async fn write(host: Arc<Host>, mut queue: mpsc::Receiver<String>) {
+/// Enters the requested names in the directory's list, all waiting ones at once.
+async fn write(host: Arc<Host>, clock: Arc<NodeClock>, mut queue: mpsc::Receiver<String>) {
     let mut requested = Vec::new();
-    while queue.recv_many(&mut requested, SURFACES_MAX).await > 0 {
+    while queue.recv_many(&mut requested, SLOTS).await > 0 {
         let written = directory_setting::change(&host, SETTING, Instant::now() + WRITE_TIMEOUT, |directory| {
-            Ok::<_, SettingError>((SurfaceList { names: appended(names(directory), &requested) }.encode_to_vec(), ()))
+            // With a wrong clock, surfaces that are in use could lose their slots.
+            let records_days = feature::level(directory) >= feature::ROOM && clock.trusted();
+            let mut list = surface_list::names(directory);
+            list.enter(&requested, records_days.then(|| surface_list::day(clock.agreed_ms())));
+            Ok::<_, SettingError>((list.encode_to_vec(), ()))
         });
         if let Err(error) = written.await {
-            tracing::debug!(%error, "new surfaces could not be given a number yet");
+            tracing::debug!(%error, "surfaces could not be entered in the directory's list yet");
         }
         requested.clear();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use andante_campaign::limits::SURFACE_BYTES_MAX;
-    use andante_cluster::directory::MAX_SETTING_BYTES;
-
-    use super::*;
-
-    #[test]
-    fn a_name_keeps_its_position_and_a_full_list_fits_into_a_setting() {
-        let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        assert_eq!(appended(list(&["radio"]), &list(&["mix", "radio", "mix"])), ["radio", "mix"]);
-        let many: Vec<String> = (0..2 * SURFACES_MAX).map(|i| format!("{i:0SURFACE_BYTES_MAX$}")).collect();
-        let names = appended(Vec::new(), &many);
-        assert_eq!(names, many[..SURFACES_MAX]);
-        assert!(SurfaceList { names }.encoded_len() <= MAX_SETTING_BYTES);
     }
 }

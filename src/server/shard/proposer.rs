@@ -258,7 +258,8 @@ async fn settle_all(target: &Target, mut jobs: Vec<Job>) {
         let mut outcomes: Vec<_> = jobs.iter().flat_map(|job| job.outcomes.iter().copied()).collect();
         usual_skips.lock().stamp(&mut outcomes);
         let directory = host.directory().borrow().clone();
-        let kind = feature::outcomes(feature::level(&directory), outcomes, clock.now_ms(), &surfaces.get(&directory));
+        let settle = feature::settle(feature::level(&directory), outcomes, clock.now_ms(), &surfaces.get(&directory));
+        let kind = proto::command::Kind::Settle(settle);
         let command = proto::Command { kind: Some(kind) };
         let result = Box::pin(host.submit(shard, Bytes::from(command.encode_to_vec()), until)).await;
         metrics.propose.observe_micros(now.elapsed().as_micros() as u64);

@@ -19,3 +19,4 @@ mod reports;
 mod shares;
 mod slates;
 mod status;
+mod tables;

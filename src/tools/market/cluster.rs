@@ -334,7 +334,7 @@ impl Cluster {
         }
         if !outcomes.is_empty() {
             self.usual_skips.stamp(&mut outcomes);
-            self.apply(feature::outcomes(FEATURE_LEVEL, outcomes, self.now_ms, &[]));
+            self.apply(feature::outcomes(FEATURE_LEVEL, outcomes, self.now_ms));
             self.book.last_effects().played.iter().for_each(|played| self.usual_skips.observe(played));
         }
     }

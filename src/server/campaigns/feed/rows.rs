@@ -13,7 +13,7 @@ use andante_campaign::{
 };
 use prost::Message as _;
 
-use crate::{calendar, shard::Shard};
+use crate::{calendar, records::SurfaceList, shard::Shard};
 
 /// The tag of `ReadFeedResponse.rows`, which comes before each row.
 const ROW_TAG: u8 = 0x0a;
@@ -24,7 +24,7 @@ const ROW_BYTES: usize = 160;
 pub(super) fn encode(
     shard: &Shard,
     page: &FeedPage,
-    surfaces: &[String],
+    surfaces: &SurfaceList,
     listener_key: &[u8; 32],
     now_ms: u64,
 ) -> Vec<u8> {
@@ -88,7 +88,7 @@ fn fill(row: &mut v1::FeedRow, stored: &proto::FeedRow) {
 /// The names for the hashes and numbers in the tokens of one page.
 struct Names<'a> {
     shard: &'a Shard,
-    surfaces: &'a [String],
+    surfaces: &'a SurfaceList,
     listener_key: &'a [u8; 32],
     /// By the campaign's key and incarnation.
     tracks: BTreeMap<(u64, u32), Tracks>,
@@ -105,8 +105,7 @@ impl Names<'_> {
         row.day.push_str(self.days.entry(stored.day).or_insert_with(|| calendar::date(stored.day).to_string()));
         let letters = (outcome.market as u16).to_be_bytes().into_iter().filter(|letter| *letter != 0);
         row.market.extend(letters.map(char::from));
-        let surface = (outcome.surface as usize).checked_sub(1).and_then(|at| self.surfaces.get(at));
-        row.surface.push_str(surface.map_or("", String::as_str));
+        row.surface.push_str(self.surfaces.name_at(outcome.surface, stored.at_ms).unwrap_or_default());
         let tracks = self.tracks.entry((campaign_key(&stored.campaign), stored.incarnation)).or_insert_with(|| {
             let history = self.shard.book().history_of(&stored.campaign, stored.incarnation);
             Tracks::new(history)

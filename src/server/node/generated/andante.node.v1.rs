@@ -618,7 +618,17 @@ pub struct ClusterSettings {
 /// Feature level 4.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SurfaceList {
-    /// The first name has the number 1. Names are only appended, so a number never changes its meaning.
+    /// The name in each of at most 1,024 slots. The first slot has the number 1, until it is given to another name.
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// How often each slot was given to another name. Each time, its number rises by 1,024. This list and the following ones
+    /// may be shorter than `names`. Feature level 5.
+    #[prost(uint32, repeated, tag = "2")]
+    pub turns: ::prost::alloc::vec::Vec<u32>,
+    /// The day on which the name got its slot, counted from 1970 in UTC. Feature level 5.
+    #[prost(uint32, repeated, tag = "3")]
+    pub first_days: ::prost::alloc::vec::Vec<u32>,
+    /// The last day on which a request had the name. Feature level 5.
+    #[prost(uint32, repeated, tag = "4")]
+    pub last_days: ::prost::alloc::vec::Vec<u32>,
 }

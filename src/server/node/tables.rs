@@ -1,0 +1,44 @@
+//! Measures how full the tables are that refuse new entries at their limit.
+//!
+//! A new table either evicts, or gets a row here and a remedy under `AndanteTableFills` in `deploy/alerts.md`.
+
+use andante_campaign::{
+    book::Book,
+    limits::{ADJUSTMENTS_MAX, CAMPAIGNS_PER_SHARD_MAX, FEED_READERS_MAX, HISTORY_KEPT_MS},
+};
+use andante_cluster::directory::MAX_NODES;
+
+use crate::{access::Access, blocked, owners, surface_list, topology::Topology};
+
+/// The name of each table, and the share of its limit that it takes. Of a table that every shard has, the fullest replica
+/// on this node counts.
+pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) -> [(&'static str, f64); 12] {
+    let (directory, now_ms) = (topology.host.directory().borrow().clone(), topology.clock.agreed_ms());
+    let share = |count: usize, max: usize| count as f64 / max as f64;
+    let fullest = |count: fn(&Book) -> usize, max| {
+        share(topology.shards.iter().map(|shard| count(&shard.book())).max().unwrap_or(0), max)
+    };
+    let [operator_tokens, access_tokens] = access.fill(now_ms);
+    let [blocked_tracks, owner_blocks, suspensions] = blocked::fill(&directory);
+    let surfaces = surface_list::names(&directory).taken(surface_list::day(now_ms));
+    [
+        ("access_tokens", access_tokens),
+        ("adjustments", fullest(recent_adjustments, ADJUSTMENTS_MAX)),
+        ("blocked_tracks", blocked_tracks),
+        ("campaigns", share(topology.catalog.campaigns(), max_campaigns as usize)),
+        ("feed_readers", fullest(|book| book.backlog().readers.len(), FEED_READERS_MAX)),
+        ("nodes", share(directory.nodes.len(), MAX_NODES)),
+        ("operator_tokens", operator_tokens),
+        ("owner_blocks", owner_blocks),
+        ("owners", owners::fill(&directory)),
+        ("shard_campaigns", fullest(Book::len, CAMPAIGNS_PER_SHARD_MAX)),
+        ("surfaces", share(surfaces, surface_list::SLOTS)),
+        ("suspensions", suspensions),
+    ]
+}
+
+/// The adjustments that a new one cannot replace yet.
+fn recent_adjustments(book: &Book) -> usize {
+    let adjustments = book.journal().adjustments;
+    adjustments.iter().filter(|adjustment| adjustment.at_ms + HISTORY_KEPT_MS > book.shard_time_ms()).count()
+}
