@@ -74,6 +74,9 @@ const GAPS_MEMORY: f64 = 10.0;
 /// Opportunities of one step whose values are known.
 pub const SAMPLES: usize = 16;
 
+/// A follower's cell that issues no tokens reports when it has counted this many opportunities.
+pub const QUIET_OPPORTUNITIES: u64 = 64;
+
 /// Tracks that are held back keep at most this share of their candidates. Together they get at most as many placements
 /// as this share of the budget pays for.
 const PROBE_SHARE: f64 = 0.05;
@@ -232,6 +235,8 @@ pub struct Pacer {
     late_reserve: LateReserve,
     /// The nodes that bid for the campaign.
     nodes: usize,
+    /// How long other nodes may wait before they report their traffic.
+    quiet_ms: u64,
     means: Means,
     ratios: Ratios,
     contests: Contests,
@@ -271,6 +276,7 @@ impl Pacer {
             quality: 1.0,
             late_reserve: LateReserve::default(),
             nodes: 1,
+            quiet_ms: 0,
             means: Means::default(),
             ratios: Ratios::default(),
             contests: Contests::default(),
@@ -328,9 +334,19 @@ impl Pacer {
         self.late_reserve = reserve;
     }
 
-    /// Sets how many nodes bid for the campaign. They share the credit of its throttle.
-    pub fn set_nodes(&mut self, nodes: usize) {
-        self.nodes = nodes;
+    /// Sets how many nodes bid for the campaign, and how long the followers among them may wait before they report their
+    /// traffic. The nodes share the credit of the throttle.
+    pub fn set_nodes(&mut self, nodes: usize, quiet_ms: u64) {
+        (self.nodes, self.quiet_ms) = (nodes, quiet_ms);
+    }
+
+    /// The opportunities that followers may have counted and not yet reported, if traffic is as expected.
+    fn unreported(&self, now_ms: u64) -> f64 {
+        if self.nodes < 2 {
+            return 0.0;
+        }
+        let expected = self.traffic.expected(now_ms.saturating_sub(self.quiet_ms), now_ms).unwrap_or(0.0);
+        expected.min((QUIET_OPPORTUNITIES * (self.nodes as u64 - 1)) as f64)
     }
 
     /// One step: learns from what happened, plans the multiplier, and returns the weights to score with until the next
@@ -341,7 +357,7 @@ impl Pacer {
         if input.opportunities > 0
             && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
         {
-            self.surge.observe(input.opportunities, expected);
+            self.surge.observe(input.opportunities, expected, self.unreported(input.now_ms));
         }
         self.traffic.observe(input.now_ms, input.opportunities);
         if self.last.now_ms > 0 {
@@ -351,7 +367,8 @@ impl Pacer {
         }
         let StepInput { now_ms, settled_micros, open_micros, holds, day, .. } = *input;
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
-        self.claims.observe(input.wins(), input.takes, elapsed_ms, self.settings.flight_ms());
+        // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more offers.
+        self.claims.observe(input.wins(), input.takes + input.throttled, elapsed_ms, self.settings.flight_ms());
         self.last = LastStep { now_ms, settled_micros, open_micros, holds, day };
         if input.opportunities > 0 {
             self.learn(input);

@@ -11,7 +11,7 @@ pub mod usual;
 
 use std::sync::Arc;
 
-use crate::{proto::TrackPlays, token::TRACK_MASK};
+use crate::{merge::chance, proto::TrackPlays, token::TRACK_MASK};
 use plays::Recent;
 
 /// A track's factor is estimated as if the track also had this many plays with the usual share of skips.
@@ -59,7 +59,13 @@ impl Quality {
 
 /// The tracks of a campaign whose quality is not neutral. Clones share the list.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Qualities(Option<Arc<[(u64, Quality)]>>);
+pub struct Qualities(Option<Arc<Listed>>);
+
+#[derive(Debug, PartialEq)]
+struct Listed {
+    digest: u64,
+    tracks: Box<[(u64, Quality)]>,
+}
 
 impl Qualities {
     /// The qualities that these plays show at `now_ms`.
@@ -78,7 +84,12 @@ impl Qualities {
     /// The tracks in the order of their hashes, of which they have the bits in [`TRACK_MASK`].
     #[inline]
     pub fn tracks(&self) -> &[(u64, Quality)] {
-        self.0.as_deref().unwrap_or_default()
+        self.0.as_ref().map_or(&[], |listed| &listed.tracks)
+    }
+
+    /// A hash by which two nodes can tell that they have the same qualities. It is 0 if all are neutral.
+    pub fn digest(&self) -> u64 {
+        self.0.as_ref().map_or(0, |listed| listed.digest)
     }
 }
 
@@ -86,7 +97,10 @@ impl FromIterator<(u64, Quality)> for Qualities {
     fn from_iter<I: IntoIterator<Item = (u64, Quality)>>(tracks: I) -> Self {
         let mut tracks: Vec<_> = tracks.into_iter().filter(|(_, quality)| *quality != Quality::NEUTRAL).collect();
         tracks.sort_unstable_by_key(|(track, _)| *track);
-        Self((!tracks.is_empty()).then(|| tracks.into()))
+        let digest = tracks.iter().fold(1, |digest, (track, Quality { factor, excess_skips })| {
+            chance(chance(digest, *track), u64::from(factor.to_bits()) << 32 | u64::from(excess_skips.to_bits()))
+        });
+        Self((!tracks.is_empty()).then(|| Arc::new(Listed { digest, tracks: tracks.into() })))
     }
 }
 

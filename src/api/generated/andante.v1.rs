@@ -7899,7 +7899,7 @@ pub enum ClaimStatus {
     /// The listener has reached the campaign's frequency cap since the offer. A campaign may offer more of its tracks than
     /// the cap has room for, so an earlier quote of the same claim can be the cause.
     FrequencyCap = 7,
-    /// The rest of the budget has been billed or reserved since the offer.
+    /// Since the offer, other placements have taken the rest of the budget, or all that its plan allows for now.
     NoBudget = 8,
     /// No token could be issued before the deadline. You may claim the quote again. If the answer of another node was
     /// lost, the money of one token stays reserved until that token expires.

@@ -9,11 +9,11 @@
 //! | When does the leader request an allowance? When is the actor idle? When is a checkpoint due? | this file |
 //! | How large is the leader's allowance, and how long does it last? | [`grants`] |
 //! | Which other nodes get allowances, and how large are they? | [`sharing`] |
-//! | When does traffic make the next step due? | [`schedule`] |
+//! | When does traffic make the next step due? How long may other nodes be quiet? | [`schedule`] |
 //!
 //! The caller has these duties:
 //! 1. Call [`Controller::step`] when [`schedule`] says that a step is due, and at [`Decision::wake_ms`].
-//! 2. Publish the weights and propose the grants and the checkpoint.
+//! 2. Publish the weights and the guidance, and propose the grants and the checkpoint.
 //! 3. Call [`Controller::entry_done`] when the entry with the grants was applied or has failed.
 //! 4. Issue tokens only from allowances that the book contains, never from a proposed grant.
 
@@ -30,7 +30,7 @@ use crate::{
     pacing::{Pacer, Settings, StepInput},
     proto::{Checkpoint, Control, Counters, Grant, Holder},
     quality::{self, Qualities},
-    score::Weights,
+    score::{Throttle, Weights},
     traffic::{HOUR_MS, Shape},
 };
 use grants::{Current, grant, money};
@@ -116,6 +116,8 @@ pub struct Decision {
     pub weights: Weights,
     /// The qualities of the campaign's tracks, if they may have changed.
     pub qualities: Option<Qualities>,
+    /// How the leader's cell answers other nodes until the next step.
+    pub guidance: Guidance,
     /// Whether the leader's cell must seal its allowance and return the unissued tokens.
     pub seal: bool,
     /// The grants to propose in one entry. Their numbers are consecutive, and the leader's own grant comes first.
@@ -132,6 +134,23 @@ pub struct Decision {
     pub status: Option<PacingStatus>,
     /// The traffic of all nodes that this step learned from.
     pub traffic: StepInput,
+}
+
+/// What the leader's cell tells and allows the cells of other nodes. The default holds before the actor's first step.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Guidance {
+    /// How long they may be [`schedule::Quiet`].
+    pub quiet_ms: u64,
+    /// The nodes that get no allowance for now.
+    pub refused: Vec<u64>,
+    /// Other nodes get the leader's tokens while this allows the number that it has issued since the step.
+    pub token_throttle: Throttle,
+}
+
+impl Default for Guidance {
+    fn default() -> Self {
+        Self { quiet_ms: 0, refused: Vec::new(), token_throttle: Throttle::OPEN }
+    }
 }
 
 /// A campaign's pacing, as operators see it.
@@ -163,6 +182,8 @@ pub struct Controller {
     sharing: Sharing,
     /// The revision of the campaign that the pacer's settings come from.
     revision: u64,
+    /// Since when the actor has paced that revision.
+    revision_since_ms: u64,
     /// The outcomes that the pacer has learned from.
     counters: Counters,
     /// The hour since 1970 in which the qualities were last computed.
@@ -194,6 +215,7 @@ impl Controller {
             pacer,
             sharing: Sharing::default(),
             revision: campaign.revision,
+            revision_since_ms: time.now_ms,
             // The first step learns from the outcomes since the checkpoint.
             counters: control.and_then(|control| control.learned).unwrap_or(campaign.counters),
             qualities_hour: None,
@@ -224,17 +246,21 @@ impl Controller {
         let weights = self.pace(time, campaign, seen.allowance, traffic);
         let has_traffic = traffic.opportunities > 0;
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
-        let idle_at_ms = self.expected_until_ms().max(self.last_traffic_ms.max(self.last_preview_ms) + IDLE_MS);
+        let idle_at_ms =
+            self.expected_until_ms(now_ms, campaign).max(self.last_traffic_ms.max(self.last_preview_ms) + IDLE_MS);
         let has_demand = traffic.has_demand() || seen.claim_waits;
         let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
         let is_used_up = |today: &Today| {
             campaign.free_micros_on(today.day.number, today.settled_micros) < campaign.spec.price_micros
         };
+        let grants = self.plan_grants(time, campaign, need);
+        let (quiet_ms, token_throttle) = (self.quiet_ms(now_ms, campaign), self.pacer.token_throttle());
         Decision {
             weights,
             qualities,
+            guidance: Guidance { quiet_ms, refused: self.sharing.refused(), token_throttle },
             seal: seen.allowance.is_some() && usable.is_none(),
-            grants: self.plan_grants(time, campaign, need),
+            grants,
             capped_until_ms: time.today.filter(is_used_up).map_or(0, |today| today.day.ends_ms),
             checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
             wake_ms: usable.map_or(idle_at_ms, |allowance| wake_ms(campaign, time.today, allowance.issue_until_ms + 1)),
@@ -297,12 +323,12 @@ impl Controller {
         traffic: StepInput,
     ) -> Weights {
         if campaign.revision != self.revision {
-            self.revision = campaign.revision;
+            (self.revision, self.revision_since_ms) = (campaign.revision, time.now_ms);
             self.pacer.set(Settings::from(campaign));
         }
         let (before, after) = (std::mem::replace(&mut self.counters, campaign.counters), campaign.counters);
         self.pacer.set_late_reserve(campaign.late_reserve);
-        self.pacer.set_nodes(self.sharing.nodes());
+        self.pacer.set_nodes(self.sharing.nodes(), self.quiet_ms(time.now_ms, campaign));
         let ever_expired = |counters: Counters| counters.expired + counters.billed_late;
         let expired = if ever_expired(after) > ever_expired(before) { self.expired(campaign) } else { 0 };
         self.closed_until_ms = time.shard_time_ms;
@@ -365,7 +391,7 @@ impl Controller {
         let wanted = if need.has_allowance {
             need.has_demand && need.runs_out
         } else {
-            need.has_demand || starts_soon || time.now_ms < self.expected_until_ms()
+            need.has_demand || starts_soon || time.now_ms < self.expected_until_ms(time.now_ms, campaign)
         };
         if !wanted {
             return None;
@@ -377,10 +403,17 @@ impl Controller {
         Some(if is_standby { Grant { n: grant.n.min(STANDBY_TOKENS), ..grant } } else { grant })
     }
 
-    /// Until when the next opportunity is expected.
-    fn expected_until_ms(&self) -> u64 {
+    /// Until when the leader expects to hear of the next opportunity.
+    fn expected_until_ms(&self, now_ms: u64, campaign: &CampaignState) -> u64 {
         let gap_ms = self.pacer.usual_ms_between_opportunities().unwrap_or(0.0);
-        self.last_traffic_ms + ((EXPECTED_GAPS * gap_ms) as u64).min(EXPECTED_MAX_MS)
+        let unreported_ms = if self.sharing.nodes() > 1 { self.quiet_ms(now_ms, campaign) } else { 0 };
+        self.last_traffic_ms + unreported_ms + ((EXPECTED_GAPS * gap_ms) as u64).min(EXPECTED_MAX_MS)
+    }
+
+    fn quiet_ms(&self, now_ms: u64, campaign: &CampaignState) -> u64 {
+        let (start_ms, end_ms) = (campaign.spec.start_ms, campaign.spec.end_ms);
+        let steady_ms = now_ms.saturating_sub(self.revision_since_ms.max(start_ms));
+        schedule::quiet_ms(end_ms.saturating_sub(start_ms), self.sharing.nodes(), steady_ms)
     }
 
     fn is_checkpoint_due(&self, now_ms: u64, campaign: &CampaignState) -> bool {

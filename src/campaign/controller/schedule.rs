@@ -3,15 +3,25 @@
 //! On the leader, a step runs the controller. On another node, a step sends a report to the leader. A step costs the
 //! same however little it learns, so a campaign with little traffic steps seldom. The cost of many campaigns therefore
 //! follows their traffic and not their number.
+//!
+//! The leader's answer can make a follower's cell [`Quiet`]. The cell then reports far less often, until it issues a token
+//! or needs something from the leader.
 
-use crate::pacing::SAMPLES;
+use crate::{
+    explain::NO_TRAFFIC_MS,
+    pacing::{QUIET_OPPORTUNITIES, SAMPLES},
+};
 
 /// A flight that has traffic throughout gets at least this many steps.
 const STEPS_MIN: u64 = 1_000;
 /// Longest interval between two steps of a cell that has reached its step threshold.
 pub const BUSY_INTERVAL_MAX_MS: u64 = 1_000;
 /// Longest interval of a cell below its threshold. It grows in proportion to the threshold.
-const QUIET_INTERVAL_MAX_MS: u64 = 30_000;
+const SLOW_INTERVAL_MAX_MS: u64 = 30_000;
+/// A quiet follower that has traffic throughout reports at least this often in a flight.
+const QUIET_REPORTS_MIN: u64 = 100;
+/// Longest interval of a quiet follower. With a longer one, the leader could conclude that the campaign has no traffic.
+const QUIET_MAX_MS: u64 = NO_TRAFFIC_MS - 10_000;
 /// The step threshold of a new campaign. The pacer learns this many values in one step.
 pub const FIRST_STEP_THRESHOLD: u64 = SAMPLES as u64;
 /// The leader requests the next allowance when the current one lasts for this many ticks. A grant takes two.
@@ -58,6 +68,35 @@ pub fn step_threshold(learned: u64) -> u64 {
     (2 * learned).clamp(FIRST_STEP_THRESHOLD, 4 * FIRST_STEP_THRESHOLD)
 }
 
+/// How long the followers among these `nodes` may be quiet. All nodes together still make the steps that a flight needs.
+///
+/// Weights change quickly while they are new, so the time is at most `steady_ms`. That is how long the actor has paced
+/// the campaign with its current settings.
+pub fn quiet_ms(flight_ms: u64, nodes: usize, steady_ms: u64) -> u64 {
+    let reports = (STEPS_MIN / nodes.max(1) as u64).max(QUIET_REPORTS_MIN);
+    (flight_ms / reports).min(QUIET_MAX_MS).min(steady_ms)
+}
+
+/// Lets a follower's cell that issues no token put off its next report. The default puts off nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Quiet {
+    /// The report is due this long after the previous one.
+    pub interval_ms: u64,
+    /// The quiet ends early when the cell has counted this many opportunities.
+    pub opportunities: u64,
+}
+
+impl Quiet {
+    /// The quiet that follows an answer with this [`quiet_ms`]. A cell `is_supplied` if it has tokens or knows that it must
+    /// take them from the leader. Any other cell asks for an allowance at its first opportunity.
+    pub fn after_answer(interval_ms: u64, is_supplied: bool) -> Self {
+        match interval_ms {
+            0 => Self::default(),
+            _ => Self { interval_ms, opportunities: if is_supplied { QUIET_OPPORTUNITIES } else { 1 } },
+        }
+    }
+}
+
 /// How often a cell steps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cadence {
@@ -65,7 +104,7 @@ pub struct Cadence {
     pub last_step_ms: u64,
     /// The longest time until the next step, if there is traffic. It is 0 before the first step.
     pub interval_ms: u64,
-    /// The opportunities that the pacer has learned from. It stays 0 on a follower, because reports are cheap.
+    /// The opportunities that the pacer has learned from. It stays 0 on a follower.
     pub learned: u64,
 }
 
@@ -75,15 +114,15 @@ impl Cadence {
     pub fn after_step(self, site: Site, monotonic_ms: u64, opportunities: u64, flight_ms: u64) -> Self {
         let learned = if site.is_leader { self.learned + opportunities } else { 0 };
         let threshold = step_threshold(learned);
-        let quiet_max_ms = QUIET_INTERVAL_MAX_MS * threshold / FIRST_STEP_THRESHOLD;
+        let slow_max_ms = SLOW_INTERVAL_MAX_MS * threshold / FIRST_STEP_THRESHOLD;
         let elapsed_ms = monotonic_ms.saturating_sub(self.last_step_ms);
         let interval_ms = match opportunities {
             // The first step cannot measure a rate.
             _ if self.interval_ms == 0 => site.tick_ms,
             // A busy cell steps at every tick at first, and then less and less often.
             _ if opportunities >= threshold => (2 * self.interval_ms).min(BUSY_INTERVAL_MAX_MS),
-            0 => quiet_max_ms,
-            few => (elapsed_ms.saturating_mul(threshold) / few).clamp(self.interval_ms.min(quiet_max_ms), quiet_max_ms),
+            0 => slow_max_ms,
+            few => (elapsed_ms.saturating_mul(threshold) / few).clamp(self.interval_ms.min(slow_max_ms), slow_max_ms),
         };
         let interval_ms = interval_ms.max(site.tick_ms).min(flight_ms / STEPS_MIN);
         Self { last_step_ms: monotonic_ms, interval_ms, learned }
@@ -127,8 +166,10 @@ pub struct Backlog {
     pub opportunities: u64,
     /// Unissued tokens wait to be returned, or a claim or another node waits for an allowance.
     pub is_urgent: bool,
-    /// The cell is on a follower that may hold an allowance, and the leader had tokens when it last answered.
+    /// The cell is on a follower that may get an allowance, and the leader had tokens when it last answered.
     pub may_request: bool,
+    /// What the leader's latest answer allows a follower.
+    pub quiet: Quiet,
 }
 
 impl Outlook {
@@ -159,7 +200,8 @@ impl Outlook {
             || takes > 0 && !site.is_leader
             || backlog.opportunities >= step_threshold(cadence.learned);
         let interval_ms = if is_busy { cadence.interval_ms.min(BUSY_INTERVAL_MAX_MS) } else { cadence.interval_ms };
-        let regular_ms = cadence.last_step_ms + interval_ms;
+        let is_quiet = takes == 0 && backlog.opportunities < backlog.quiet.opportunities;
+        let regular_ms = cadence.last_step_ms + interval_ms.max(if is_quiet { backlog.quiet.interval_ms } else { 0 });
         match supply {
             Some(supply) => {
                 let expires_ms = at.monotonic_ms + supply.issue_until_ms.saturating_sub(at.now_ms);
@@ -167,7 +209,9 @@ impl Outlook {
                 // One step requests the next allowance in time. If that fails, the next step comes after the expiry.
                 regular_ms.min(if cadence.last_step_ms < renews_ms { renews_ms } else { expires_ms + 1 })
             }
-            None if backlog.may_request => regular_ms.min(cadence.last_step_ms + TICKS_BETWEEN_REQUESTS * site.tick_ms),
+            None if backlog.may_request && !is_quiet => {
+                regular_ms.min(cadence.last_step_ms + TICKS_BETWEEN_REQUESTS * site.tick_ms)
+            }
             None => regular_ms,
         }
     }
@@ -222,6 +266,12 @@ mod tests {
         let supply = |tokens, issue_until_ms| Some(Supply { tokens, issue_until_ms });
         let calm = Backlog::default();
         let busy = Backlog { opportunities: FIRST_STEP_THRESHOLD, ..calm };
+        let quiet = |is_supplied: bool, opportunities| Backlog {
+            opportunities,
+            may_request: !is_supplied,
+            quiet: Quiet::after_answer(50_000, is_supplied),
+            ..calm
+        };
         for (case, site, takes, supply, backlog, due_ms) in [
             ("little traffic", LEADER, 1, supply(100, 99_000), calm, 40_000),
             ("the threshold is reached", LEADER, 1, supply(100, 99_000), busy, 11_000),
@@ -236,8 +286,28 @@ mod tests {
             ("a follower renews earlier", FOLLOWER, 0, supply(100, 20_000), calm, 17_000),
             ("a follower that issues tokens", FOLLOWER, 1, supply(100, 99_000), calm, 11_000),
             ("a follower that may request", FOLLOWER, 0, None, Backlog { may_request: true, ..calm }, 10_200),
+            ("a quiet follower that was refused", FOLLOWER, 0, None, quiet(true, 63), 60_000),
+            ("the same with enough opportunities", FOLLOWER, 0, None, quiet(true, 64), 11_000),
+            ("a quiet holder", FOLLOWER, 0, supply(100, 99_000), quiet(true, 63), 60_000),
+            ("a quiet holder renews in time", FOLLOWER, 0, supply(100, 20_000), quiet(true, 1), 17_000),
+            ("a token ends the quiet", FOLLOWER, 1, supply(100, 99_000), quiet(true, 1), 11_000),
+            ("a quiet follower with only previews", FOLLOWER, 0, None, quiet(false, 0), 60_000),
+            ("the same after its first opportunity", FOLLOWER, 0, None, quiet(false, 1), 10_200),
         ] {
             assert_eq!(Outlook { site, cadence, takes, supply }.due_ms(at, backlog), due_ms, "{case}");
+        }
+    }
+
+    #[test]
+    fn followers_are_quiet_for_longer_in_a_long_flight_a_large_cluster_and_a_steady_campaign() {
+        for (flight_ms, nodes, steady_ms, expected_ms) in [
+            (30 * DAY_MS, 3, DAY_MS, 50_000),
+            (30 * DAY_MS, 3, 700, 700),
+            (600_000, 2, DAY_MS, 1_200),
+            (600_000, 5, DAY_MS, 3_000),
+            (600_000, 50, DAY_MS, 6_000),
+        ] {
+            assert_eq!(quiet_ms(flight_ms, nodes, steady_ms), expected_ms, "{flight_ms} {nodes} {steady_ms}");
         }
     }
 

@@ -2,6 +2,9 @@
 //!
 //! A holder issues its tokens without a call to another node, and returns the rest when its allowance ends. If a
 //! campaign has too few deliveries left to divide, only the leader issues its tokens.
+//!
+//! A node whose request fails is *refused*, and stops asking. The leader judges it again with each of its reports, and
+//! lifts the refusal once a request would succeed.
 
 use super::grants::Current;
 use crate::{
@@ -12,8 +15,9 @@ use crate::{
     proto::{Grant, Holder},
 };
 
-/// Opportunities after which older ones have a third of their weight in the shares.
-const MEMORY: f64 = 200.0;
+/// After this many opportunities for each node, older ones have a third of their weight in the shares. That spans several
+/// reports of a quiet follower.
+const MEMORY_PER_NODE: f64 = 200.0;
 /// A holder gets at least this many tokens, or none.
 const TOKENS_MIN: u64 = 4;
 /// A holder gets tokens for this many times its expected traffic, so that it does not run out by chance.
@@ -71,8 +75,10 @@ struct Other {
     newest: (u64, u32),
     /// A decaying count of its opportunities.
     demand: f64,
-    /// Whether it has requested an allowance since the previous call of [`Sharing::grants`].
+    /// Whether it has reported since the previous call of [`Sharing::grants`], and whether it requested an allowance.
+    has_reported: bool,
     asks: bool,
+    is_refused: bool,
 }
 
 /// The holders of one campaign, as the leader knows them.
@@ -89,7 +95,7 @@ impl Sharing {
     pub(super) fn learn(&mut self, own: StepInput, reports: &[Report]) -> StepInput {
         let mut all = own;
         reports.iter().for_each(|report| all.add(&report.seen));
-        let keep = (-(all.opportunities as f64) / MEMORY).exp();
+        let keep = (-(all.opportunities as f64) / (MEMORY_PER_NODE * self.nodes() as f64)).exp();
         self.own = self.own * keep + own.opportunities as f64;
         self.others.iter_mut().for_each(|other| other.demand *= keep);
         for Report { holder, current, newest, runs_out, seen } in reports {
@@ -100,11 +106,20 @@ impl Sharing {
             let at = self.others.iter().position(|other| other.holder.node_id == holder.node_id);
             let at = at.unwrap_or_else(|| {
                 let (holder, current, newest) = (*holder, *current, *newest);
-                self.others.push(Other { holder, current, newest, demand: 0.0, asks: false });
+                self.others.push(Other {
+                    holder,
+                    current,
+                    newest,
+                    demand: 0.0,
+                    has_reported: false,
+                    asks: false,
+                    is_refused: false,
+                });
                 self.others.len() - 1
             });
             let other = &mut self.others[at];
             (other.holder, other.current, other.newest, other.asks) = (*holder, *current, *newest, *runs_out);
+            other.has_reported = true;
             other.demand += seen.opportunities as f64;
         }
         all
@@ -129,6 +144,11 @@ impl Sharing {
     /// The nodes that have recently had traffic for the campaign. The leader always counts.
     pub(super) fn nodes(&self) -> usize {
         self.others.len() + 1
+    }
+
+    /// The nodes that get no allowance for now.
+    pub(super) fn refused(&self) -> Vec<u64> {
+        self.others.iter().filter(|other| other.is_refused).map(|other| other.holder.node_id).collect()
     }
 
     /// The allowances that other nodes issue tokens from.
@@ -161,9 +181,14 @@ impl Sharing {
         let own_micros = own.map_or(0, |grant| u64::from(grant.n) * price_micros);
         let free = campaign.grantable_micros(today).saturating_sub(own_micros) / price_micros;
         let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
-        let holders = self.others.len() as u64 + 1;
+        let holders = self.nodes() as u64;
         for other in &mut self.others {
-            if !std::mem::take(&mut other.asks) || !campaign.is_eligible(now_ms) || other.is_granted(campaign) {
+            let (has_reported, asks) = (std::mem::take(&mut other.has_reported), std::mem::take(&mut other.asks));
+            if !(has_reported && (asks || other.is_refused)) {
+                continue;
+            }
+            if other.is_granted(campaign) {
+                other.is_refused = false;
                 continue;
             }
             let share = other.demand / all.max(1.0);
@@ -172,7 +197,12 @@ impl Sharing {
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
             let n = ((HEADROOM * expected) as u64).min(free / (FREE_DIVISOR * holders));
             let is_late = now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
-            if n < TOKENS_MIN || is_late || campaign.open.len() + grants.len() >= OPEN_MAX {
+            other.is_refused = n < TOKENS_MIN
+                || is_late
+                || campaign.open.len() + grants.len() >= OPEN_MAX
+                || !campaign.is_eligible(now_ms)
+                || !pacer.is_divisible(holders as usize);
+            if other.is_refused || !asks {
                 continue;
             }
             grants.push(Grant {
@@ -284,7 +314,35 @@ mod tests {
             let state = book.campaigns().next().expect("it was created");
             let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
             assert!(grants.is_empty(), "{deliveries} at {now_ms}: {grants:?}");
+            assert_eq!(sharing.refused(), [2]);
         }
+    }
+
+    #[test]
+    fn a_refusal_is_lifted_when_a_request_would_succeed_and_only_a_request_gets_a_grant() {
+        let mut sharing = Sharing::default();
+        for (deliveries, runs_out, expected) in [
+            (10, true, (0, vec![2])),
+            (10, false, (0, vec![2])),
+            (1_000_000, false, (0, vec![])),
+            (1_000_000, true, (1, vec![])),
+        ] {
+            let (book, pacer) = campaign(deliveries);
+            sharing.learn(saw(10), &[Report { runs_out, ..report(2, 10) }]);
+            let state = book.campaigns().next().expect("it was created");
+            let grants = sharing.grants(&pacer, state, None, None, DAY_MS / 2, ALLOWANCE_LIFE_MAX_MS);
+            assert_eq!((grants.len(), sharing.refused()), expected, "{deliveries} {runs_out}");
+        }
+    }
+
+    #[test]
+    fn fifty_nodes_that_report_in_turn_keep_about_equal_shares() {
+        let mut sharing = Sharing::default();
+        for node_id in (0..20).flat_map(|_| 2..=50) {
+            sharing.learn(saw(1), &[report(node_id, 64)]);
+        }
+        assert_eq!(sharing.nodes(), 50);
+        assert!(sharing.others.iter().all(|other| (160.0..=240.0).contains(&other.demand)), "{sharing:?}");
     }
 
     #[test]

@@ -375,19 +375,26 @@ fn a_preview_that_wakes_an_idle_campaign_gets_no_standby_allowance() {
 
 #[test]
 fn a_campaign_whose_offers_are_seldom_claimed_offers_for_more_candidates() {
-    let mu = |claimed| {
+    let mu = |claimed, throttled| {
         let mut stage = Stage::new(100_000, START_MS);
-        let traffic =
-            StepInput { offered: 20, claimed, takes: claimed, ratios: previews(0).traffic.ratios, ..traffic(100) };
+        let traffic = StepInput {
+            offered: 20,
+            claimed,
+            throttled,
+            takes: claimed,
+            ratios: previews(0).traffic.ratios,
+            ..traffic(100)
+        };
         let seen = Observation { traffic, ..Observation::default() };
         let last = (0..60).map(|second| stage.step(START_MS + second * 1_000, &seen)).last().expect("it has stepped");
         let share = last.status.expect("a second has passed").claimed_share;
-        assert!((share * 20.0 / claimed as f64 - 1.0).abs() < 0.05, "{share}");
+        assert!((share * 20.0 / (claimed + throttled) as f64 - 1.0).abs() < 0.05, "{share}");
         last.weights.mu
     };
     // The plan needs 2.3 placements a second. These are the best 2.3 % of the candidates, or the best 46 %.
-    let (always, seldom) = (mu(20), mu(1));
+    let (always, seldom) = (mu(20, 0), mu(1, 0));
     assert!(always > 1.4 && (0.9..1.15).contains(&seldom), "{always} {seldom}");
+    assert!(mu(1, 19) > 1.4, "a claim that the leader refuses is a claim");
 }
 
 #[test]

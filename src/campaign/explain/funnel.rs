@@ -41,7 +41,7 @@ impl Funnel {
         let add = |sum: &mut f32, more: f64| *sum = (f64::from(*sum) * keep + more) as f32;
         self.lost.iter_mut().zip(step.lost.each()).for_each(|(sum, (_, count))| add(sum, count as f64));
         add(&mut self.opportunities, step.opportunities as f64);
-        add(&mut self.wins, step.wins() as f64);
+        add(&mut self.wins, step.wins().saturating_sub(step.throttled) as f64);
         add(&mut self.takes, step.takes as f64);
         add(&mut self.elapsed_ms, elapsed_ms);
         add(&mut self.needed, needed_per_ms * elapsed_ms);

@@ -24,6 +24,8 @@ pub struct StepInput {
     pub offered: u64,
     /// The tokens among `takes` that claims took.
     pub claimed: u64,
+    /// The claims of other nodes that the leader's token throttle refused. Only the leader counts them.
+    pub throttled: u64,
     /// Tokens taken.
     pub takes: u64,
     /// Their price, at their allowances'.
@@ -65,7 +67,7 @@ impl StepInput {
 
     /// Whether callers wanted the campaign's tokens. A claim may come to a node that has not made the offer.
     pub fn has_demand(&self) -> bool {
-        self.opportunities > 0 || self.claimed > 0
+        self.opportunities > 0 || self.takes > 0 || self.claimed > 0
     }
 
     /// The valid part of `ratios`.
@@ -90,6 +92,7 @@ impl StepInput {
         self.previews += other.previews;
         self.offered += other.offered;
         self.claimed += other.claimed;
+        self.throttled += other.throttled;
         self.value_sum += other.value_sum;
         self.price_sum_micros += other.price_sum_micros;
         self.takes += other.takes;

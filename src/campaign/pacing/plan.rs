@@ -44,6 +44,9 @@ const SURGE_DIP: f64 = 0.5;
 
 /// Each node uses the throttle's credit by itself. A follower uses it twice before the leader's answer reflects its wins.
 const USES_PER_NODE: usize = 2;
+/// The leader gives other nodes this many tokens beyond the credit, because they often bid with a credit that one take has
+/// used up since. Without them it refused 4 % of the claims for small budgets on three nodes.
+const SPARE_TOKENS: f32 = 2.0;
 
 /// The plan since the campaign's latest change, at one moment. Amounts are in plays.
 struct Course {
@@ -110,10 +113,34 @@ impl Pacer {
 
     /// Limits how many bids each node may win for the campaign until the pacer's next step.
     pub(super) fn throttle(&self) -> Throttle {
-        let stricter = |one: Throttle, other: Throttle| if other.credit < one.credit { other } else { one };
-        let all = self.plans().flat_map(|plan| [plan.throttle(), plan.surge_throttle()]).fold(Throttle::OPEN, stricter);
+        let all = self.throttle_of_all(self.claims.mean(), 0.0);
         let uses = if self.nodes > 1 { (USES_PER_NODE * self.nodes) as f32 } else { 1.0 };
         Throttle { credit: all.credit / uses, credit_per_ms: all.credit_per_ms / uses, ..all }
+    }
+
+    /// Limits how many tokens the leader may have issued since this step when another node asks it for one.
+    ///
+    /// A node may win one bid with any credit, however small its part is. Without this limit, a small budget could
+    /// therefore run ahead by one play for each node.
+    pub fn token_throttle(&self) -> Throttle {
+        if self.nodes > 1 { self.throttle_of_all(1.0, SPARE_TOKENS) } else { Throttle::OPEN }
+    }
+
+    /// Whether the throttle's lead has a whole play for each of these nodes. Otherwise only the leader can keep the
+    /// campaign to its plan, so it must issue all tokens.
+    pub fn is_divisible(&self, nodes: usize) -> bool {
+        self.plans().all(|plan| LEAD * self.plays(plan.settings.budget_micros as f64) >= nodes as f64)
+    }
+
+    /// Limits the wins of all nodes together, if this share of them takes a token. The `spare` wins do not count after a
+    /// surge.
+    fn throttle_of_all(&self, claimed_share: f64, spare: f32) -> Throttle {
+        let with_spare = |throttle: Throttle| Throttle { credit: throttle.credit + spare, ..throttle };
+        let stricter = |one: Throttle, other: Throttle| if other.credit < one.credit { other } else { one };
+        let throttles = self
+            .plans()
+            .flat_map(|plan| [with_spare(plan.throttle(claimed_share)), plan.surge_throttle(claimed_share)]);
+        throttles.fold(Throttle::OPEN, stricter)
     }
 
     /// How long a token's money is reserved, on average: what is reserved over the rate of takes (Little's law), at
@@ -207,7 +234,7 @@ impl Plan<'_> {
     }
 
     /// Limits the wins of all nodes together, so that the expected plays stay within [`LEAD`] of the course.
-    fn throttle(&self) -> Throttle {
+    fn throttle(&self, claimed_share: f64) -> Throttle {
         let at_ms = self.pacer.last.now_ms.max(self.settings.plan_starts_ms());
         let Course { plays, due, done } = self.course(at_ms);
         // Before its first step, the pacer does not know what has been spent since the plan began.
@@ -216,7 +243,7 @@ impl Plan<'_> {
         if allowed >= plays || plays <= 1.0 {
             return Throttle::OPEN;
         }
-        let plays_per_win = self.pacer.share.mean() * self.pacer.claims.mean();
+        let plays_per_win = self.pacer.share.mean() * claimed_share;
         let shape = self.pacer.traffic.shape();
         let rest = shape.mass(at_ms, self.horizon_ms(at_ms)).max(1.0);
         let plays_per_ms = (plays - due) * shape.weight(hour_of_week(at_ms)) / rest;
@@ -228,7 +255,7 @@ impl Plan<'_> {
     /// billable share, so this limit relies on neither. It also ignores the earlier horizon.
     ///
     /// With steady traffic it would only do harm. It lowered the value ratio of small budgets from 0.71 to 0.66.
-    fn surge_throttle(&self) -> Throttle {
+    fn surge_throttle(&self, claimed_share: f64) -> Throttle {
         let (pacer, settings) = (self.pacer, Settings { daily_cap_micros: 0, ..self.settings });
         let plays = pacer.plays(settings.budget_micros as f64);
         let share = pacer.peak_share.at_least(pacer.share.mean());
@@ -249,7 +276,7 @@ impl Plan<'_> {
         let billing = (pacer.plays(self.holds.expected_micros(share)) + by_chance).min(undecided);
         let room = allowed - pacer.plays(self.settled_micros as f64) - billing;
         // Every new placement may bill, and the offer for the last play may be claimed however few others are.
-        let claimed_share = if room < 1.0 { 1.0 } else { pacer.claims.mean() };
+        let claimed_share = if room < 1.0 { 1.0 } else { claimed_share };
         let plays_per_ms =
             (plays - planned) * shape.weight(hour_of_week(at_ms)) / shape.mass(at_ms, settings.end_ms).max(1.0);
         let credit = 1.0 + (room - 1.0) / claimed_share;

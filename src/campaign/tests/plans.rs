@@ -6,9 +6,10 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use andante_campaign::{
+    controller::schedule::quiet_ms,
     day::DAY_MS,
     pacing::{DaySpend, Holds, Pacer, Settings, StepInput},
-    score::Weights,
+    score::{Throttle, Weights},
     traffic::{HOUR_MS, Shape},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -65,6 +66,8 @@ struct Flight {
     billed: Vec<u64>,
     /// The tokens that the budget and the daily cap still allow.
     free: u64,
+    /// The tokens that were issued since the pacer's latest step.
+    issued: u64,
 }
 
 impl Flight {
@@ -84,22 +87,21 @@ impl Flight {
             plan_from_micros: 0,
         };
         let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
-        pacer.set_nodes(case.nodes);
+        pacer.set_nodes(case.nodes, quiet_ms(case.flight_ms, case.nodes, case.flight_ms));
         let nodes = vec![Node { weights: pacer.weights(), wins: 0, unreported: StepInput::default() }; case.nodes];
         let (rng, billed) = (StdRng::seed_from_u64(case.seed), vec![0; (case.flight_ms / DAY_MS + 2) as usize]);
-        let mut flight = Flight { case, rng, pacer, nodes, placed: VecDeque::new(), billed, free: 0 };
+        let mut flight = Flight { case, rng, pacer, nodes, placed: VecDeque::new(), billed, free: 0, issued: 0 };
         (0..=(case.flight_ms + STREAM_MS) / case.step_ms).map(|step| flight.step(step * case.step_ms)).collect()
     }
 
     /// Serves the requests of the step that ends at this time of the flight, and steps the pacer.
     fn step(&mut self, at_ms: u64) -> u64 {
         let mut input = StepInput::default();
-        let mut takes = 0;
+        self.issued = 0;
         let published = self.nodes[0].weights;
         for at in 0..self.nodes.len() {
             let seen =
                 if at_ms > 0 && at_ms <= self.case.flight_ms { self.serve(at, at_ms) } else { StepInput::default() };
-            takes += seen.takes;
             if at == 0 {
                 input.add(&seen);
             } else {
@@ -107,6 +109,7 @@ impl Flight {
                 self.nodes[at].publish(published);
             }
         }
+        let takes = self.issued;
         let streams = self.binomial(takes, BILLED_SHARE);
         if takes > 0 {
             self.placed.push_back(Placed { at_ms: at_ms - 1, streams, skips: takes - streams });
@@ -130,8 +133,13 @@ impl Flight {
         let offered =
             (0..passed).take_while(|more| weights.throttle.allows(wins + more, START_MS + at_ms)).count() as u64;
         self.nodes[node].wins += offered;
-        let takes = self.binomial(offered, CLAIMED_SHARE).min(self.free);
+        let claims = self.binomial(offered, CLAIMED_SHARE).min(self.free);
+        // A follower has tokens of its own if the budget is divisible. Otherwise it asks the leader for each one.
+        let asks_leader = node > 0 && !self.pacer.is_divisible(nodes);
+        let limit = if asks_leader { self.pacer.token_throttle() } else { Throttle::OPEN };
+        let takes = (0..claims).take_while(|more| limit.allows(self.issued + more, START_MS + at_ms)).count() as u64;
         self.free -= takes;
+        self.issued += takes;
         StepInput {
             opportunities,
             value_sum: opportunities as f64,
@@ -254,8 +262,9 @@ fn a_hundredfold_surge_does_not_outrun_the_plan_of_any_budget() {
                     [before_surge, &billed].map(|billed| lead_and_lag(billed, plays, flight_ms / step_ms).0);
                 steady_lead = steady_lead.max(before);
                 lead = lead.max(if ever > before { ever } else { 0.0 });
-                // A node cannot win a part of a play, so each node may exceed its share of a small credit.
-                let rounding = if plays < 1_000 { nodes as f64 } else { 0.0 };
+                // A campaign cannot win a part of a play, so it may exceed a small credit. All followers together add one
+                // more play, because the leader checks their takes.
+                let rounding = if plays < 1_000 { nodes.min(2) as f64 } else { 0.0 };
                 is_outrun |= ever > before.max(lead_max(plays) + rounding) || before > steady_lead_max(plays);
                 delivered += billed[billed.len() - 1] as f64 / (plays * seeds) as f64;
             }

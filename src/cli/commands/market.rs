@@ -67,8 +67,8 @@ pub(crate) struct Args {
     /// Multiply all relevance by this factor in the second half, as a retrained model might. From 0.000001 to 1,000,000.
     #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
     rescale: f64,
-    /// Number of nodes, from 1 to 16. The requests are spread evenly over them.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=16))]
+    /// Number of nodes, from 1 to 64. The requests are spread evenly over them.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     nodes: u64,
     /// Let the callers ask for ten slots. By default they rank with offers and claim those in a slate of 30 tracks.
     #[arg(long)]
@@ -281,6 +281,14 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
             out,
             "equals        identical campaigns split their plays {equal:.1} : {:.1} at worst",
             100.0 - equal
+        )?;
+    }
+    if let Some(exchange) = report.exchange.filter(|_| args.nodes > 1) {
+        let (reports, calls) = (exchange.reports, exchange.calls_for_tokens);
+        writeln!(
+            out,
+            "exchange      {reports} reports and {calls} calls for tokens, for {} opportunities",
+            exchange.opportunities
         )?;
     }
     if let Some(used) = report.daily_cap_used {

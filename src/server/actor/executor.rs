@@ -53,6 +53,7 @@ impl Executor {
         let decision = self.controller.step(step_time(book, campaign, at.now_ms), campaign, &observation);
         self.cell.set_capped_until(decision.capped_until_ms);
         self.cell.publish_weights(decision.weights);
+        self.cell.inbox().publish_guidance(&decision.guidance);
         if let Some(qualities) = &decision.qualities {
             self.cell.publish_qualities(qualities.clone());
         }

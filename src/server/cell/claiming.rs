@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use andante_api::v1::ClaimStatus;
-use andante_campaign::{book::CampaignState, explain::LostReason};
+use andante_campaign::{book::CampaignState, controller::schedule::Moment, explain::LostReason};
 use andante_machine::mutant;
 
 use super::{Cell, CellSettings, HolderState, ScoreQuery, TakeRefused, Taken};
@@ -16,7 +16,7 @@ const PAUSE_MS: u64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct State {
-    /// A claim has found no token since the actor's previous step.
+    /// A claim or another node has found no token since the actor's previous step.
     waits: AtomicBool,
     /// Until this monotonic time, free money alone is no reason to make an offer.
     paused_until_ms: AtomicU64,
@@ -90,6 +90,23 @@ impl Cell {
         }
     }
 
+    /// Like [`Cell::claim`], for a claim that another node has passed on. It also fails if the campaign is too far ahead
+    /// of its plan.
+    pub fn claim_for_peer(
+        &self,
+        query: &ScoreQuery,
+        revision: u32,
+        awaits_allowance: impl FnOnce() -> bool,
+    ) -> Result<Taken, ClaimRefused> {
+        if self.inbox().admits_take(query.now_ms) {
+            return self.claim(query, revision, awaits_allowance);
+        }
+        check_quote(&self.view.load().settings, query.now_ms, revision)?;
+        self.traffic().throttled();
+        self.schedule().wake();
+        Err(ClaimRefused::Final(ClaimStatus::NoBudget))
+    }
+
     /// Has the actor request an allowance for a claim that found no token on the leader.
     fn request_allowance(&self, is_awaited: bool) -> ClaimRefused {
         if self.state() == HolderState::Quarantined {
@@ -99,9 +116,14 @@ impl Cell {
             self.traffic().lost(LostReason::NoAllowance);
             return ClaimRefused::Final(ClaimStatus::NoBudget);
         }
+        self.wait_for_allowance();
+        ClaimRefused::NotYet
+    }
+
+    /// Has the actor step at the next tick, and request an allowance for the leader's cell.
+    pub(super) fn wait_for_allowance(&self) {
         self.activity().claims.waits.store(true, Ordering::Relaxed);
         self.schedule().wake_now();
-        ClaimRefused::NotYet
     }
 
     /// Whether the cell on the leader `node_id` can expect another allowance. It can if money is free, if it is about to
@@ -143,11 +165,11 @@ impl Cell {
     }
 
     /// Whether a claim that arrives now would soon get a token from a new allowance.
-    pub(super) fn can_get_allowance(&self, query: &ScoreQuery) -> bool {
+    pub(super) fn can_get_allowance(&self, at: Moment) -> bool {
         !self.funds.is_nothing_free()
-            && !self.is_capped(query.now_ms)
+            && !self.is_capped(at.now_ms)
             && matches!(self.state(), HolderState::Dormant | HolderState::Running)
-            && query.monotonic_ms >= self.activity().claims.paused_until_ms.load(Ordering::Relaxed)
+            && at.monotonic_ms >= self.activity().claims.paused_until_ms.load(Ordering::Relaxed)
     }
 
     /// Whether earlier claims on this node are first in line for the next tokens.

@@ -6,13 +6,18 @@ use parking_lot::Mutex;
 
 use super::{Cell, Granted, HolderState, pending_messages::PendingMessages};
 use andante_campaign::{
-    book::CampaignState, controller::sharing::Report, proto::Shrink, quality::Qualities, score::Weights,
+    book::CampaignState,
+    controller::{Guidance, schedule::Moment, sharing::Report},
+    proto::Shrink,
+    quality::Qualities,
+    score::Weights,
 };
 
 #[derive(Default)]
 pub(super) struct State {
     /// The reports since the actor's previous step, merged into one for each node.
     reports: Mutex<Vec<Report>>,
+    guidance: Mutex<Guidance>,
     pending: PendingMessages,
 }
 
@@ -24,8 +29,12 @@ pub struct LeaderAnswer {
     pub actor: HolderState,
     /// The weights to score with.
     pub weights: Weights,
-    /// The qualities of the campaign's tracks.
-    pub qualities: Qualities,
+    /// The qualities of the campaign's tracks, unless the cell has them already.
+    pub qualities: Option<Qualities>,
+    /// How long the cell may be quiet.
+    pub quiet_ms: u64,
+    /// Whether the reporting node gets no allowance for now.
+    pub is_refused: bool,
     /// Whether the leader can issue tokens for a node that has none.
     pub has_tokens: bool,
     /// Whether the campaign's free money does not pay for another token.
@@ -45,9 +54,45 @@ impl<'a> Inbox<'a> {
         &self.0.activity().inbox
     }
 
-    /// Queues another node's report and shrinks for the actor's next step.
-    pub fn queue_report(self, report: Report, shrinks: Vec<Shrink>) {
+    /// Queues another node's report and shrinks for the actor's next step, and answers the report. `campaign` is the
+    /// campaign's state in the leader's book.
+    pub fn receive(
+        self,
+        report: Report,
+        shrinks: Vec<Shrink>,
+        campaign: Option<&CampaignState>,
+        at: Moment,
+    ) -> LeaderAnswer {
+        let guidance = self.state().guidance.lock();
+        let (quiet_ms, is_refused) = (guidance.quiet_ms, guidance.refused.contains(&report.holder.node_id));
+        drop(guidance);
         self.0.tokens().add_shrinks(shrinks);
+        // A refused node would not fetch a grant, so its request does not count.
+        self.queue(Report { runs_out: report.runs_out && !is_refused, ..report });
+        let needs_own_tokens = report.seen.has_demand() && (is_refused || report.current.is_none() && !report.runs_out);
+        let has_own_tokens = || self.0.tokens().block().is_some_and(|block| block.has_left());
+        if needs_own_tokens && !has_own_tokens() && self.0.can_get_allowance(at) {
+            self.0.wait_for_allowance();
+        }
+        let newer = campaign.into_iter().flat_map(|campaign| campaign.open.range(report.newest_received() + 1..));
+        let granted = newer.filter(|(_, allowance)| allowance.holder == report.holder || mutant!(GrantedToAnybody));
+        LeaderAnswer {
+            actor: match self.0.state() {
+                HolderState::Running if self.is_suspended(at.monotonic_ms) => HolderState::Failed,
+                state => state,
+            },
+            weights: self.0.view().weights,
+            qualities: Some(self.0.view().qualities.clone()),
+            quiet_ms,
+            is_refused,
+            has_tokens: self.0.tokens().can_issue(at.monotonic_ms),
+            nothing_free: self.0.funds.is_nothing_free(),
+            capped_until_ms: self.0.capped_until_ms(),
+            granted: granted.map(|(_, allowance)| Granted::from(&**allowance)).collect(),
+        }
+    }
+
+    fn queue(self, report: Report) {
         let mut reports = self.state().reports.lock();
         match reports.iter_mut().find(|earlier| earlier.holder.node_id == report.holder.node_id) {
             Some(earlier) => earlier.merge(&report),
@@ -64,22 +109,16 @@ impl<'a> Inbox<'a> {
         }
     }
 
-    /// The answer to a report. `campaign` is the campaign's state in the leader's book.
-    pub fn answer(self, report: &Report, campaign: Option<&CampaignState>, monotonic_ms: u64) -> LeaderAnswer {
-        let newer = campaign.into_iter().flat_map(|campaign| campaign.open.range(report.newest_received() + 1..));
-        let granted = newer.filter(|(_, allowance)| allowance.holder == report.holder || mutant!(GrantedToAnybody));
-        LeaderAnswer {
-            actor: match self.0.state() {
-                HolderState::Running if self.is_suspended(monotonic_ms) => HolderState::Failed,
-                state => state,
-            },
-            weights: self.0.view().weights,
-            qualities: self.0.view().qualities.clone(),
-            has_tokens: self.0.tokens().can_issue(monotonic_ms),
-            nothing_free: self.0.funds.is_nothing_free(),
-            capped_until_ms: self.0.capped_until_ms(),
-            granted: granted.map(|(_, allowance)| Granted::from(&**allowance)).collect(),
-        }
+    /// Replaces what the cell tells and allows other nodes.
+    pub(crate) fn publish_guidance(self, guidance: &Guidance) {
+        self.state().guidance.lock().clone_from(guidance);
+    }
+
+    /// Whether the campaign's plan allows a token for another node now. That node has bid with older weights, and without
+    /// knowing what the others have won.
+    pub fn admits_take(self, now_ms: u64) -> bool {
+        let throttle = self.state().guidance.lock().token_throttle;
+        !self.0.shard.hosts_actors() || throttle.allows(self.0.traffic().takes(), now_ms)
     }
 
     /// Removes and returns the queued reports.
@@ -106,9 +145,10 @@ impl<'a> Inbox<'a> {
         self.0.shard.is_late(since_ms, monotonic_ms)
     }
 
-    /// Forgets the messages of the previous actor.
-    pub(super) fn forget_messages(self) {
+    /// Forgets the messages and the guidance of the previous actor.
+    pub(super) fn forget_actor(self) {
         self.state().pending.clear();
+        self.publish_guidance(&Guidance::default());
     }
 
     /// The monotonic time since which the actor has had its oldest unhandled message, or 0.

@@ -61,7 +61,7 @@ pub use self::{
 };
 use andante_campaign::{
     book::CampaignState,
-    controller::PacingStatus,
+    controller::{Guidance, PacingStatus},
     guardrails::{FrequencyFilter, Heard},
     proto::Spec,
     quality::Qualities,
@@ -216,6 +216,11 @@ impl Cell {
         }
         if self.tokens().block().is_some_and(|block| !settings.active || block.number < settings.recalled_below) {
             self.tokens().give_back();
+        }
+        if settings.revision != before.settings.revision && self.was_used() {
+            // The weights and the refusals date from the old settings.
+            self.inbox().publish_guidance(&Guidance::default());
+            self.schedule().end_quiet();
         }
         let is_recall = settings.recalled_below > before.settings.recalled_below;
         if is_recall && self.state() == HolderState::Running && !self.shard.hosts_actors() {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{Block, Cell, WakeReason};
 use andante_campaign::{
-    controller::schedule::{BUSY_INTERVAL_MAX_MS, Backlog, Cadence, Moment, Outlook, step_threshold},
+    controller::schedule::{BUSY_INTERVAL_MAX_MS, Backlog, Cadence, Moment, Outlook, Quiet, step_threshold},
     pacing::StepInput,
     proto::Grant,
 };
@@ -20,6 +20,11 @@ pub(super) struct State {
     last_step_ms: AtomicU64,
     interval_ms: AtomicU64,
     learned: AtomicU64,
+    /// The fields of a follower's [`Quiet`]. Each step ends it, and the leader's answer may begin the next one.
+    quiet_ms: AtomicU64,
+    quiet_opportunities: AtomicU64,
+    /// A step was requested since the previous one. An answer that was already on its way must not put it off.
+    is_requested: AtomicBool,
 }
 
 /// Decides at which tick a cell steps.
@@ -56,7 +61,42 @@ impl<'a> Schedule<'a> {
     /// Schedules a step within a second of the previous one, even if the cell has little traffic.
     pub(crate) fn request_step(self) {
         self.state().interval_ms.fetch_min(BUSY_INTERVAL_MAX_MS, Ordering::Relaxed);
+        self.state().is_requested.store(true, Ordering::Relaxed);
         self.wake_now();
+    }
+
+    /// Puts off a follower's next report.
+    pub(super) fn begin_quiet(self, quiet: Quiet) {
+        self.state().quiet_ms.store(quiet.interval_ms, Ordering::Relaxed);
+        self.state().quiet_opportunities.store(quiet.opportunities, Ordering::Relaxed);
+    }
+
+    /// Has a quiet cell report its traffic within a second of its previous report, because it needs a newer answer.
+    pub(super) fn end_quiet(self) {
+        let quiet = &self.state().quiet_opportunities;
+        if quiet.load(Ordering::Relaxed) != 0 {
+            quiet.store(0, Ordering::Relaxed);
+            self.state().interval_ms.fetch_min(BUSY_INTERVAL_MAX_MS, Ordering::Relaxed);
+            if self.has_timer() {
+                self.wake_now();
+            }
+        }
+    }
+
+    fn quiet(self) -> Quiet {
+        let State { quiet_ms, quiet_opportunities, is_requested, .. } = self.state();
+        if is_requested.load(Ordering::Relaxed) {
+            return Quiet::default();
+        }
+        Quiet {
+            interval_ms: quiet_ms.load(Ordering::Relaxed),
+            opportunities: quiet_opportunities.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Whether a whole tick has passed since the previous step.
+    pub(super) fn has_waited_a_tick(self, monotonic_ms: u64) -> bool {
+        monotonic_ms >= self.cadence().last_step_ms + self.0.shard.tick_ms
     }
 
     /// Returns whether the cell should step at this tick. If it should not, sets the timer.
@@ -93,6 +133,7 @@ impl<'a> Schedule<'a> {
 
     /// Makes a new holder step at every tick at first.
     pub(super) fn restart(self) {
+        self.end_quiet();
         self.state().learned.store(0, Ordering::Relaxed);
         self.state().interval_ms.store(0, Ordering::Relaxed);
     }
@@ -100,6 +141,8 @@ impl<'a> Schedule<'a> {
     /// Starts a step. Returns the traffic since the previous step and resets its counters. `reported` is the number of
     /// opportunities that other nodes have reported for this step.
     pub(crate) fn begin_step(self, monotonic_ms: u64, reported: u64) -> StepInput {
+        self.begin_quiet(Quiet::default());
+        self.state().is_requested.store(false, Ordering::Relaxed);
         let traffic = self.0.traffic().drain();
         let (opportunities, flight_ms) = (traffic.opportunities + reported, self.0.view().settings.flight_ms());
         let cadence = self.cadence().after_step(self.0.shard.site(), monotonic_ms, opportunities, flight_ms);
@@ -117,7 +160,10 @@ impl<'a> Schedule<'a> {
 
     /// How many opportunities justify a step.
     pub(super) fn step_threshold(self) -> u64 {
-        step_threshold(self.state().learned.load(Ordering::Relaxed))
+        match self.state().quiet_opportunities.load(Ordering::Relaxed) {
+            0 => step_threshold(self.state().learned.load(Ordering::Relaxed)),
+            quiet => quiet,
+        }
     }
 
     /// Whether the opportunities since the previous step have reached the step threshold.
@@ -163,7 +209,9 @@ impl<'a> Schedule<'a> {
                 || cell.shard.hosts_actors() && cell.has_waiting_claim(),
             may_request: !cell.shard.hosts_actors()
                 && follower.leader_has_tokens()
+                && !follower.relies_on_leader()
                 && follower.may_hold(&cell.view().settings),
+            quiet: self.quiet(),
         }
     }
 }

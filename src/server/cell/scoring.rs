@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::{Cell, CellSettings, HolderState, View};
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
+    controller::schedule::Moment,
     explain::LostReason,
     guardrails::Capped,
     merge::chance,
@@ -39,6 +40,11 @@ impl ScoreQuery {
     #[inline]
     pub fn value(&self, campaign: u64, track: u64, relevance: f64) -> f64 {
         scattered(bounded(relevance / self.typical_relevance), self.random(campaign, track))
+    }
+
+    #[inline]
+    pub(super) fn moment(&self) -> Moment {
+        Moment { now_ms: self.now_ms, monotonic_ms: self.monotonic_ms }
     }
 
     /// A random number from 0 to 1 that depends on the request and on both arguments.
@@ -207,7 +213,12 @@ impl Cell {
     /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens.
     #[inline]
     pub(super) fn check_delivery(&self, query: &ScoreQuery, view: &View) -> Result<(), Refusal> {
-        if !view.weights.throttle.allows(self.traffic().wins(), query.now_ms) {
+        let wins = self.traffic().wins();
+        if !view.weights.throttle.allows(wins, query.now_ms) {
+            if wins > 0 {
+                // The cell has used up its part of the credit, and only the leader can give it more.
+                self.needs_answer(query);
+            }
             return Err((None, self.why_paced(query)));
         }
         if view.settings.frequency.cap > 0 {
@@ -217,21 +228,31 @@ impl Cell {
             })?;
         }
         let can_get_token = || {
-            let at_leader = !self.shard.hosts_actors() && self.follower().leader_has_tokens();
-            match query.intent {
-                Intent::Slots => at_leader,
-                _ => !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query)),
+            let is_follower = !self.shard.hosts_actors();
+            if query.intent == Intent::Slots {
+                return is_follower && self.follower().expects_token(query);
             }
+            let at_leader = is_follower && self.follower().leader_has_tokens();
+            !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query.moment()))
         };
         if self.tokens().can_issue(query.monotonic_ms) || can_get_token() {
             return Ok(());
         }
+        // The leader may have tokens again since its latest answer.
+        self.needs_answer(query);
         let reason = match (self.funds.is_nothing_free(), self.is_capped(query.now_ms)) {
             (true, _) => DecisionReason::BudgetReserved,
             (false, true) => DecisionReason::DailyCap,
             (false, false) => DecisionReason::NoAllowance,
         };
         Err((Some(LostReason::NoAllowance), reason))
+    }
+
+    /// Ends a follower's quiet, because an outdated answer may have cost it a placement.
+    fn needs_answer(&self, query: &ScoreQuery) {
+        if query.intent != Intent::Preview {
+            self.schedule().end_quiet();
+        }
     }
 
     #[inline]
@@ -289,7 +310,7 @@ impl Cell {
         }
         match self.follower().may_hold(settings).then(|| self.take_here(query, settings)) {
             Some(decided @ (Ok(_) | Err(TakeRefused::FrequencyCap))) => decided,
-            _ if self.follower().leader_has_tokens() => Err(TakeRefused::AtLeader),
+            _ if self.follower().expects_token(query) => Err(TakeRefused::AtLeader),
             _ => Err(TakeRefused::NoAllowance),
         }
     }

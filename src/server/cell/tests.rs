@@ -1,3 +1,5 @@
+mod exchange;
+
 use super::*;
 use andante_api::v1::{ClaimStatus, DecisionReason};
 use andante_campaign::{

@@ -86,7 +86,7 @@ impl<'a> Tokens<'a> {
 
     fn begin_locked(self, current: &mut u64, epoch: u64) {
         *current = epoch;
-        self.0.inbox().forget_messages();
+        self.0.inbox().forget_actor();
         self.0.schedule().restart();
         self.store(HolderState::Running);
     }
@@ -135,9 +135,15 @@ impl<'a> Tokens<'a> {
         }
     }
 
+    /// The epoch of the running holder, if there is one.
+    pub(super) fn running_epoch(self) -> Option<u64> {
+        let current = self.state().epoch.lock();
+        self.is_running().then_some(*current)
+    }
+
     /// Whether the holder of this epoch is running.
     pub(crate) fn is_held_by(self, epoch: u64) -> bool {
-        *self.state().epoch.lock() == epoch && self.is_running()
+        self.running_epoch() == Some(epoch)
     }
 
     /// Whether the holder ended before it installed this allowance, so that none of its tokens will ever be issued.

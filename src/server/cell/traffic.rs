@@ -16,6 +16,7 @@ pub struct Traffic {
     previews: AtomicU64,
     offered: AtomicU64,
     claimed: AtomicU64,
+    throttled: AtomicU64,
     takes: AtomicU64,
     taken_micros: AtomicU64,
     /// The offers and slots that were won with the current throttle. A step does not reset this.
@@ -85,6 +86,11 @@ impl Traffic {
         self.claimed.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts another node's claim that the token throttle has refused.
+    pub(super) fn throttled(&self) {
+        self.throttled.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Brings the counters into the processor's cache.
     pub(super) fn preload(&self) {
         let lost = self.lost[LostReason::NoSlot as usize].load(Ordering::Relaxed);
@@ -129,6 +135,7 @@ impl Traffic {
             previews: take(&self.previews),
             offered: take(&self.offered),
             claimed: take(&self.claimed),
+            throttled: take(&self.throttled),
             takes: take(&self.takes),
             taken_micros: take(&self.taken_micros),
             lost: Losses::new(self.lost.each_ref().map(take)),

@@ -1,7 +1,8 @@
-//! Tells every node which tokens the others have issued, so that frequency caps hold across nodes.
+//! Tells the nodes with a replica of a shard which tokens the others have issued, so that frequency caps hold across
+//! nodes. A node without a replica issues no such tokens, so it gets none.
 //!
 //! With its next call, a node tells the shard's leader which tokens it issued to which listeners. The leader passes
-//! them on to the other nodes when they call. A token therefore counts everywhere after about a second. Until then,
+//! them on to the other replicas when they call. A token therefore counts on all of them after about a second. Until then,
 //! nodes that serve the same listener at the same time may each issue tokens up to the cap. Once a token has an
 //! outcome, the book counts it.
 
@@ -54,15 +55,15 @@ impl Listeners {
         kept.first += forgotten as u64;
     }
 
-    /// The tokens from `position` on that other nodes than `node` have issued, and the position after them. An unknown
+    /// The tokens from `position` on that `node` counts and has not issued itself, and the position after them. An unknown
     /// position dates from an earlier start of this node, and reading then starts at the oldest token.
-    fn since(&self, position: u64, node: NodeId) -> (Vec<IssuedToken>, u64) {
+    fn since(&self, position: u64, node: NodeId, counts: impl Fn(&IssuedToken) -> bool) -> (Vec<IssuedToken>, u64) {
         let kept = self.kept.lock();
         let (first, end) = (kept.first, kept.first + kept.tokens.len() as u64);
         let from = if (first..=end).contains(&position) { position } else { first };
         let until = end.min(from + TOKENS_MAX as u64);
         let news = kept.tokens.range((from - first) as usize..(until - first) as usize);
-        (news.filter(|(of, _)| *of != node).map(|(_, token)| *token).collect(), until)
+        (news.filter(|(of, token)| *of != node && counts(token)).map(|(_, token)| *token).collect(), until)
     }
 
     /// The position up to which this node has read a leader's tokens.
@@ -111,18 +112,25 @@ impl Exchange {
         }
     }
 
-    /// Counts and keeps the tokens that `node` has issued. Returns those of the other nodes from `position` on, and the
-    /// position after them.
+    /// Those of these shards whose tokens this node cannot count.
+    pub(super) fn uncounted(&self, shards: &[ShardId]) -> Vec<u32> {
+        shards.iter().filter(|shard| !self.topology.host.has_replica(**shard)).map(|shard| shard.0).collect()
+    }
+
+    /// Counts and keeps the tokens that `node` has issued. Returns those of the other nodes from `position` on, except in
+    /// its `uncounted` shards, and the position after them.
     pub(super) fn share_listeners(
         &self,
         node: NodeId,
         tokens: Vec<v1::HandedOut>,
         position: u64,
+        uncounted: &[u32],
     ) -> (Vec<v1::HandedOut>, u64) {
         let tokens: Vec<IssuedToken> = tokens.into_iter().take(TOKENS_MAX).map(from_wire).collect();
         self.count_listeners(&tokens);
         self.listeners.keep(node, tokens);
-        let (news, position) = self.listeners.since(position, node);
+        let counts = |token: &IssuedToken| !uncounted.contains(&self.topology.host.shard_of(token.campaign).0);
+        let (news, position) = self.listeners.since(position, node, counts);
         (news.into_iter().map(to_wire).collect(), position)
     }
 
@@ -169,6 +177,10 @@ mod tests {
         IssuedToken { campaign: 1, incarnation: 1, number: 1, sequence, listener: 7, at_ms: 5 }
     }
 
+    fn all(_: &IssuedToken) -> bool {
+        true
+    }
+
     fn sequences(tokens: &[IssuedToken]) -> Vec<u32> {
         tokens.iter().map(|token| token.sequence).collect()
     }
@@ -178,15 +190,25 @@ mod tests {
         let listeners = Listeners::new(3);
         listeners.keep(1, vec![token(0), token(1)]);
         listeners.keep(2, vec![token(2)]);
-        let (news, position) = listeners.since(0, 2);
+        let (news, position) = listeners.since(0, 2, all);
         assert_eq!(sequences(&news), [0, 1]);
-        assert_eq!(listeners.since(position, 2), (Vec::new(), position));
+        assert_eq!(listeners.since(position, 2, all), (Vec::new(), position));
         listeners.keep(1, vec![token(3)]);
-        assert_eq!(sequences(&listeners.since(position, 2).0), [3]);
-        assert_eq!(sequences(&listeners.since(position, 3).0), [3]);
+        assert_eq!(sequences(&listeners.since(position, 2, all).0), [3]);
+        assert_eq!(sequences(&listeners.since(position, 3, all).0), [3]);
         let after_a_restart = Listeners::new(4);
         after_a_restart.keep(1, vec![token(4)]);
-        assert_eq!(sequences(&after_a_restart.since(position, 2).0), [4]);
+        assert_eq!(sequences(&after_a_restart.since(position, 2, all).0), [4]);
+    }
+
+    #[test]
+    fn a_node_skips_the_tokens_that_it_does_not_count_and_can_read_them_later() {
+        let listeners = Listeners::new(3);
+        listeners.keep(1, vec![token(0), IssuedToken { campaign: 2, ..token(1) }, token(2)]);
+        let (news, position) = listeners.since(0, 2, |token| token.campaign == 2);
+        assert_eq!(sequences(&news), [1]);
+        assert_eq!(listeners.since(position, 2, all), (Vec::new(), position));
+        assert_eq!(sequences(&listeners.since(0, 2, all).0), [0, 1, 2]);
     }
 
     #[test]
@@ -196,7 +218,7 @@ mod tests {
         listeners.keep(1, (0..count).map(token).collect());
         let (mut position, mut got) = (0, Vec::new());
         loop {
-            let (news, next) = listeners.since(position, 2);
+            let (news, next) = listeners.since(position, 2, all);
             if news.is_empty() {
                 break;
             }

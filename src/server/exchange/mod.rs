@@ -6,7 +6,11 @@
 //! At each tick a node makes at most one call to each other node, with the reports of all cells that are due. A node
 //! that has traffic but nothing to report calls at every second tick, so that it learns of failed actors. An idle node
 //! calls once a second, because its cells may issue tokens only while the leader answers.
+//!
+//! Some reports are [`Carried`] by the router's calls for tokens instead.
 
+mod answer;
+mod carried;
 mod listeners;
 mod wire;
 
@@ -23,6 +27,7 @@ use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
 
+pub(crate) use self::carried::Carried;
 use self::listeners::Listeners;
 use crate::{
     cell::{Cell, HolderState, LocalShard},
@@ -122,28 +127,10 @@ impl Exchange {
             leads.push(v1::LedShard { shard: shard.id.0, applied_index });
             quarantined.extend(shard.local.quarantined());
         }
-        let cells =
-            request.cells.into_iter().map(|report| self.answer_report(node, report).unwrap_or_default()).collect();
-        let (handed_out, position) = self.share_listeners(request.node_id, request.handed_out, request.position);
+        let cells = request.cells.into_iter().map(|report| answer::answer(&self.topology, node, report)).collect();
+        let (handed_out, position) =
+            self.share_listeners(request.node_id, request.handed_out, request.position, &request.uncounted_shards);
         v1::ExchangeResponse { leads, cells, quarantined, handed_out, position }
-    }
-
-    /// Queues a report for the campaign's actor and answers it. Returns `None` if that actor is not on this node.
-    fn answer_report(&self, node: Holder, mut report: v1::CellReport) -> Option<v1::CellAnswer> {
-        let shard = self.topology.shards.get(self.topology.host.shard_of(report.campaign))?;
-        let cell = shard.cell(report.campaign).filter(|cell| cell.incarnation == report.incarnation)?;
-        if shard.role() != Role::Leading {
-            return None;
-        }
-        if let Some(off_target) = wire::off_target_from_wire(&report) {
-            cell.sample_off_target(off_target, self.topology.clock.now_ms());
-        }
-        let shrinks = std::mem::take(&mut report.shrinks);
-        let report = wire::report_from_wire(node, report);
-        cell.inbox().queue_report(report, shrinks);
-        let monotonic_ms = self.topology.clock.monotonic_ms();
-        let answer = cell.inbox().answer(&report, shard.book().campaign(cell.key), monotonic_ms);
-        Some(wire::answer_to_wire(answer))
     }
 
     /// Does the local work of a tick. Returns whether the node should call the leaders.
@@ -204,7 +191,7 @@ impl Exchange {
 
     /// The reports of the cells of these shards that are due now.
     fn reports(&self, shards: &[ShardId]) -> Vec<Sent> {
-        let (node, at) = (self.node(), self.topology.clock.moment());
+        let (node, at) = (this_node(&self.topology), self.topology.clock.moment());
         let mut reports = Vec::new();
         for shard in shards.iter().filter_map(|shard| self.topology.shards.get(*shard)) {
             for (campaign, reason) in shard.local.take_woken(at.monotonic_ms) {
@@ -230,22 +217,17 @@ impl Exchange {
         reports
     }
 
-    /// This node as a holder, without a cell's epoch.
-    fn node(&self) -> Holder {
-        let identity = self.topology.host.identity();
-        Holder { node_id: identity.node_id, boot_id: identity.boot_id, cell_epoch: 0 }
-    }
-
     /// Calls the `leader` of these shards and applies its answer. Returns `leader`.
     async fn call(&self, leader: NodeId, shards: Vec<ShardId>, sent: Vec<Sent>) -> NodeId {
-        let Holder { node_id, boot_id, .. } = self.node();
+        let Holder { node_id, boot_id, .. } = this_node(&self.topology);
         let (issued, position) = (self.take_issued(&shards), self.listeners.known(leader));
         let now_ms = self.topology.clock.now_ms();
-        let to_wire = |Sent { cell, report, shrinks }: &Sent| {
-            wire::report_to_wire((cell.key, cell.incarnation), report, shrinks, cell.off_target(now_ms))
-        };
-        let cells = sent.iter().map(to_wire).collect();
-        let request = v1::ExchangeRequest { node_id, boot_id, cells, handed_out: issued.clone(), position };
+        let cells =
+            sent.iter().map(|sent| wire::cell_to_wire(&sent.cell, &sent.report, &sent.shrinks, now_ms)).collect();
+        let uncounted = self.uncounted(&shards);
+        let (handed_out, uncounted_shards) = (issued.clone(), uncounted.clone());
+        let request = v1::ExchangeRequest { node_id, boot_id, cells, handed_out, position, uncounted_shards };
+        self.topology.metrics.reports_sent.inc_by(sent.len() as u64);
         let called_ms = self.topology.clock.monotonic_ms();
         let Ok(answer) = self.topology.links.exchange(leader, request, Instant::now() + TIMEOUT).await else {
             // Shrinks are idempotent and are sent again. The traffic counts are dropped, since only pacing uses them.
@@ -254,7 +236,9 @@ impl Exchange {
             return leader;
         };
         // The cells must count other nodes' tokens before the answer lets them issue for longer.
-        self.learn_listeners(leader, answer.handed_out, position..answer.position);
+        // If a replica has arrived during the call, the next call reads the same positions again, with its tokens.
+        let read_until = if self.uncounted(&shards) == uncounted { answer.position } else { position };
+        self.learn_listeners(leader, answer.handed_out, position..read_until);
         for v1::LedShard { shard, applied_index } in answer.leads {
             if let Some(shard) = shards.iter().copied().find(|asked| asked.0 == shard) {
                 self.topology.local(shard).leader_answered(called_ms, applied_index);
@@ -281,4 +265,10 @@ impl Exchange {
             self.expiries.lock().insert((block.issue_until_ms, cell.shard.id, cell.key));
         }
     }
+}
+
+/// This node as a holder, without a cell's epoch.
+fn this_node(topology: &Topology) -> Holder {
+    let identity = topology.host.identity();
+    Holder { node_id: identity.node_id, boot_id: identity.boot_id, cell_epoch: 0 }
 }

@@ -1,7 +1,7 @@
 //! Converts reports and answers to and from the messages of `andante.peer.v1`.
 
 use crate::{
-    cell::{Granted, HolderState, LeaderAnswer, OffTarget},
+    cell::{Cell, Granted, HolderState, LeaderAnswer, OffTarget},
     peer::v1::{self, Owner},
     topology::listing,
 };
@@ -30,7 +30,13 @@ fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 12] {
     ]
 }
 
-pub(super) fn report_to_wire(
+/// A cell's report, with the facts that only the leader's cell reads.
+pub(super) fn cell_to_wire(cell: &Cell, report: &Report, shrinks: &[Shrink], now_ms: u64) -> v1::CellReport {
+    let wire = report_to_wire((cell.key, cell.incarnation), report, shrinks, cell.off_target(now_ms));
+    v1::CellReport { qualities_digest: cell.view().qualities.digest(), ..wire }
+}
+
+fn report_to_wire(
     (campaign, incarnation): (u64, u32),
     report: &Report,
     shrinks: &[Shrink],
@@ -65,6 +71,7 @@ pub(super) fn report_to_wire(
             OffTarget::Market(market) => market.into(),
             OffTarget::Surface => Vec::new(),
         }),
+        qualities_digest: 0,
     }
 }
 
@@ -103,7 +110,8 @@ pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
     }
 }
 
-pub(super) fn answer_to_wire(answer: LeaderAnswer) -> v1::CellAnswer {
+/// The answer for a cell whose qualities have this digest.
+pub(super) fn answer_to_wire(answer: LeaderAnswer, qualities_digest: u64) -> v1::CellAnswer {
     // The protocol calls the campaign's actor its owner.
     let owner = match answer.actor {
         HolderState::Running | HolderState::Dormant => Owner::Alive,
@@ -115,11 +123,14 @@ pub(super) fn answer_to_wire(answer: LeaderAnswer) -> v1::CellAnswer {
     });
     let weights = Some(listing::to_wire(&answer.weights));
     let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
-    let qualities = listing::qualities_to_wire(&answer.qualities);
+    let qualities = answer.qualities.filter(|qualities| qualities.digest() != qualities_digest);
     v1::CellAnswer {
         owner: owner.into(),
         weights,
-        qualities,
+        same_qualities: qualities.is_none(),
+        qualities: qualities.as_ref().map(listing::qualities_to_wire).unwrap_or_default(),
+        quiet_ms: answer.quiet_ms,
+        refused: answer.is_refused,
         has_tokens,
         nothing_free,
         capped_until_ms,
@@ -141,11 +152,13 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
     });
     let weights = listing::from_wire(answer.weights.unwrap_or_default());
     let (has_tokens, nothing_free, capped_until_ms) = (answer.has_tokens, answer.nothing_free, answer.capped_until_ms);
-    let qualities = listing::qualities_from_wire(answer.qualities);
+    let qualities = (!answer.same_qualities).then(|| listing::qualities_from_wire(answer.qualities));
     Some(LeaderAnswer {
         actor,
         weights,
         qualities,
+        quiet_ms: answer.quiet_ms,
+        is_refused: answer.refused,
         has_tokens,
         nothing_free,
         capped_until_ms,
@@ -155,7 +168,47 @@ pub(super) fn answer_from_wire(answer: v1::CellAnswer) -> Option<LeaderAnswer> {
 
 #[cfg(test)]
 mod tests {
+    use andante_campaign::quality::{Qualities, Quality};
+
     use super::*;
+
+    #[test]
+    fn qualities_travel_only_to_a_cell_that_has_other_ones() {
+        let of = |factor| Qualities::from_iter([(7, Quality { factor, excess_skips: 0.25 })]);
+        let neutral = Qualities::default();
+        // A node of feature level 4 sends no digest, which reads as neutral qualities.
+        for (leader, cell, travels) in [
+            (of(0.5), of(0.5), false),
+            (of(0.5), of(0.6), true),
+            (of(0.5), neutral.clone(), true),
+            (neutral, of(0.5), true),
+        ] {
+            let answer = LeaderAnswer {
+                actor: HolderState::Running,
+                weights: listing::from_wire(v1::Weights::default()),
+                qualities: Some(leader.clone()),
+                quiet_ms: 9,
+                is_refused: true,
+                has_tokens: true,
+                nothing_free: false,
+                capped_until_ms: 0,
+                granted: Vec::new(),
+            };
+            let wire = answer_to_wire(answer, cell.digest());
+            assert!(travels || wire.qualities.is_empty());
+            let arrived = answer_from_wire(wire).expect("the actor runs");
+            assert_eq!((arrived.quiet_ms, arrived.is_refused), (9, true));
+            assert_eq!(arrived.qualities.as_ref().map(Qualities::digest), travels.then(|| leader.digest()));
+            assert_eq!(arrived.qualities.unwrap_or(cell), leader);
+        }
+    }
+
+    #[test]
+    fn a_leader_of_level_4_refuses_no_cell_and_always_sends_the_qualities() {
+        let wire = v1::CellAnswer { owner: Owner::Alive.into(), ..v1::CellAnswer::default() };
+        let answer = answer_from_wire(wire).expect("the actor runs");
+        assert_eq!((answer.quiet_ms, answer.is_refused, answer.qualities), (0, false, Some(Qualities::default())));
+    }
 
     #[test]
     fn a_report_arrives_as_it_was_sent() {

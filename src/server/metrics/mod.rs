@@ -115,6 +115,8 @@ macro_rules! metrics {
 metrics! {
     pub stale_routes: Counter = "router_stale", "routes",
         "Score requests that were forwarded to a node that no longer led the shard";
+    pub reports_sent: Counter = "exchange_sent", "reports",
+        "Reports of campaigns' traffic that this node sent to the leaders of their shards";
     pub grpc_connections: Gauge = "grpc_open", "connections",
         "Open gRPC connections";
     pub failed_handshakes: Counter = "grpc_failed", "handshakes",

@@ -13,6 +13,7 @@ use tokio::time::{Duration, Instant};
 use super::{Router, mint::Token};
 use crate::{
     cell::{Cell, ClaimRefused, WaitingClaim, track_key},
+    exchange::Carried,
     feature,
     peer::v1 as peer,
 };
@@ -42,6 +43,8 @@ struct Terms {
     measured: bool,
     hold_out_share: f64,
     hold_ms: u64,
+    /// Whether another node has passed the claim on.
+    for_peer: bool,
 }
 
 /// A token with the name of its campaign.
@@ -58,6 +61,7 @@ impl Router {
             measured: request.hold_out || request.measures_lift || request.hold_out_share > 0.0,
             hold_out_share: request.hold_out_share,
             hold_ms: request.hold_ms,
+            for_peer: false,
         };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
@@ -149,6 +153,7 @@ impl Router {
             measured: request.hold_out || request.measures_lift,
             hold_out_share: request.hold_out_share,
             hold_ms: request.hold_ms,
+            for_peer: true,
         };
         let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, terms);
         let answers = request.quotes.iter().map(|quote| match attempt(quote) {
@@ -206,7 +211,11 @@ impl Router {
                 .stored(cell.key)
                 .is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me, query.now_ms))
         };
-        let taken = cell.claim(&query, quote.revision, awaits_allowance)?;
+        let taken = if terms.for_peer {
+            cell.claim_for_peer(&query, quote.revision, awaits_allowance)?
+        } else {
+            cell.claim(&query, quote.revision, awaits_allowance)?
+        };
         let method = if terms.measured {
             feature::lift_method(self.feature_level(), terms.hold_out_share, taken.number, taken.sequence)
         } else {
@@ -255,7 +264,7 @@ impl Router {
         quotes: Vec<Open<'a>>,
         deadline: Instant,
     ) -> Vec<(Open<'a>, Result<Claimed, ClaimRefused>)> {
-        let call = peer::TakeRequest {
+        let mut call = peer::TakeRequest {
             quotes: quotes.iter().map(|(position, _)| request.quotes[*position].clone()).collect(),
             hold_out: request.hold_out,
             measures_lift: request.measures_lift || request.hold_out_share > 0.0,
@@ -263,7 +272,11 @@ impl Router {
             hold_ms: request.hold_ms,
             ..peer::TakeRequest::default()
         };
-        let mut answers = self.topology.links.take(node, call, deadline).await.unwrap_or_default().taken.into_iter();
+        let carried =
+            Carried::add(&self.topology, quotes.iter().filter_map(|(_, quote)| self.cell_of(quote)), &mut call);
+        let mut response = self.topology.links.take(node, call, deadline).await.ok();
+        carried.apply(response.as_mut());
+        let mut answers = response.unwrap_or_default().taken.into_iter();
         let attempt = |answer: Option<peer::Taken>| {
             let mut answer = answer.ok_or(ClaimRefused::Final(ClaimStatus::Unavailable))?;
             let refused = match ClaimStatus::try_from(answer.claim_status) {
@@ -311,7 +324,7 @@ fn refused(status: ClaimStatus) -> v1::ClaimResult {
         }
         ClaimStatus::FrequencyCap => "the listener has reached the campaign's frequency cap",
         ClaimStatus::NoBudget => {
-            "the rest of the campaign's budget or daily cap has been billed or reserved since the offer"
+            "other placements have taken what the campaign's budget, daily cap or plan allowed at the offer"
         }
         ClaimStatus::Unavailable => "no token could be issued before the deadline",
         ClaimStatus::PromotedShare => "the slate already has the cluster's share of promoted tracks",

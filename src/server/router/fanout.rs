@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     cell::Bid,
+    exchange::Carried,
     peer::{CallError, v1 as peer},
     topology::{Entry, Route, ShardSet, TrackEntries},
 };
@@ -292,7 +293,7 @@ impl<'a> FanOut<'a> {
         offers: Vec<Offer>,
         until: Instant,
     ) -> (NodeId, Vec<Offer>, Result<peer::TakeResponse, CallError>) {
-        let request = peer::TakeRequest {
+        let mut request = peer::TakeRequest {
             listener: self.scoring.query.listener,
             surface: self.scoring.query.surface,
             market: self.scoring.query.market.to_vec(),
@@ -303,7 +304,10 @@ impl<'a> FanOut<'a> {
             arm: self.scoring.request.arm,
             ..peer::TakeRequest::default()
         };
-        let result = self.router.topology.links.take(node, request, until).await;
+        let cells = offers.iter().filter_map(|offer| self.scoring.entry(offer)).map(|entry| entry.cell.clone());
+        let carried = Carried::add(&self.router.topology, cells, &mut request);
+        let mut result = self.router.topology.links.take(node, request, until).await;
+        carried.apply(result.as_mut().ok());
         (node, offers, result)
     }
 

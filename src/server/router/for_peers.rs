@@ -8,6 +8,7 @@ use tonic::Status;
 use super::{Router, mint::Token};
 use crate::{
     cell::{ScoreQuery, SlateTerms},
+    exchange::Carried,
     peer::v1,
     topology::ShardSet,
 };
@@ -100,28 +101,31 @@ impl Router {
         Ok(())
     }
 
-    /// Tokens for another node's winners or quotes.
+    /// Tokens for another node's winners or quotes, and answers to the reports that came with them.
     pub(crate) fn take_for_peer(&self, request: &v1::TakeRequest) -> Result<v1::TakeResponse, Status> {
-        let count = request.campaigns.len().max(request.quotes.len());
+        let count = request.campaigns.len().max(request.quotes.len()).max(request.reports.len());
         if count > CANDIDATES_MAX {
             return Err(Status::invalid_argument(format!(
-                "expected at most {CANDIDATES_MAX} campaigns or quotes, but got {count}"
+                "expected at most {CANDIDATES_MAX} campaigns, quotes or reports, but got {count}"
             )));
         }
-        if !request.quotes.is_empty() {
-            return Ok(v1::TakeResponse { taken: self.claim_for_peer(request) });
-        }
+        let taken = if request.quotes.is_empty() { self.slots_for_peer(request) } else { self.claim_for_peer(request) };
+        Ok(v1::TakeResponse { taken, answers: Carried::answer(&self.topology, request) })
+    }
+
+    fn slots_for_peer(&self, request: &v1::TakeRequest) -> Vec<v1::Taken> {
         let query = self.score_query(request.listener, request.surface, &request.market, Intent::Slots);
         let (surface, arm) = (request.surface_number as u16, request.arm as u16);
         let take = |(campaign, track): (&u64, u64)| {
             let shard = self.topology.shards.get(self.topology.host.shard_of(*campaign));
             let cell = shard.filter(|shard| shard.hosts_actors()).and_then(|shard| shard.cell(*campaign));
+            let cell = cell.filter(|cell| cell.inbox().admits_take(query.now_ms));
             let origin = Origin { surface, arm, track, ..Origin::default() };
             let token = cell.and_then(|cell| self.take_token(&query, &cell, origin, request.hold_ms).ok());
             token.map(Token::for_peer).unwrap_or_default()
         };
         // Nodes before feature level 4 send no tracks.
         let tracks = request.tracks.iter().copied().chain(repeat(0));
-        Ok(v1::TakeResponse { taken: request.campaigns.iter().zip(tracks).map(take).collect() })
+        request.campaigns.iter().zip(tracks).map(take).collect()
     }
 }

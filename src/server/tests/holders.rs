@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use andante_api::v1::{OutcomeStatus, Placement, ScoreRequest, ScoreResponse};
+use andante_api::v1::{ClaimRequest, ClaimStatus, OutcomeStatus, Placement, ScoreRequest, ScoreResponse};
 use andante_campaign::{
     proto::{Spec, State},
     score::SCATTER,
@@ -102,6 +102,37 @@ async fn a_node_answers_by_itself_and_every_token_bills_once() {
         assert_eq!(results[0].status(), OutcomeStatus::Billed, "{:?}", results[0]);
     }
     assert_eq!(asked(&trio, other), before, "without a call");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_reports() {
+    const PLAYS: u64 = 100;
+    const MONTH_MS: u64 = 30 * 86_400_000;
+    let (trio, leader) = start(|spec| {
+        (spec.budget_micros, spec.hold_ms) = (PLAYS * spec.price_micros, 3_600_000);
+        spec.end_ms = spec.start_ms + MONTH_MS;
+    })
+    .await;
+    let follower = trio.node((leader + 1) % NODES);
+    let for_offers = ScoreRequest { offers: true, ..request(CAMPAIGN, 0) };
+    let (mut quotes, mut placed) = (Vec::new(), 0);
+    let mut round = async || {
+        // One request causes at most three reports by itself. The follower's further ones have come with the claims.
+        let reports = follower.metrics().reports_sent.get();
+        let offers = follower.router().score(&for_offers, trio.deadline()).await.offers;
+        quotes.extend(offers.into_iter().map(|offer| offer.quote));
+        let mut status = ClaimStatus::Unspecified;
+        for quote in std::iter::repeat_n(quotes.last(), 8).flatten() {
+            let claim = ClaimRequest { quotes: vec![quote.clone()], ..ClaimRequest::default() };
+            status = follower.router().claim(&claim, trio.deadline()).await[0].status();
+            placed += u64::from(status == ClaimStatus::Placed);
+            sleep(Duration::from_millis(Settings::default().tick_ms)).await;
+        }
+        status == ClaimStatus::NoBudget && follower.metrics().reports_sent.get() >= reports + 6
+    };
+    timeout(PATIENCE, async { while !round().await {} }).await.expect("the leader refuses claims that carry reports");
+    // The plan allows a lead of four plays, and expects half of the tokens to bill.
+    assert!((8..PLAYS / 4).contains(&placed), "{placed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

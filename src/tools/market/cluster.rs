@@ -36,7 +36,7 @@ use andante_server::{
 };
 use anyhow::Context as _;
 
-use super::{record::Balance, world::Fate};
+use super::{record::Balance, report::Exchange, world::Fate};
 
 /// The position of the node that leads the shard.
 const LEADER: usize = 0;
@@ -64,6 +64,7 @@ pub(super) struct Cluster {
     stranded_micros: Vec<u64>,
     /// The lost placements that the controllers have seen.
     lost: Losses,
+    exchange: Exchange,
     /// The most recent epoch of a holder.
     epoch: u64,
     now_ms: u64,
@@ -144,6 +145,7 @@ impl Cluster {
             usual_skips: UsualSkips::default(),
             stranded_micros: vec![0; keys.len()],
             lost: Losses::default(),
+            exchange: Exchange::default(),
             epoch: 0,
             now_ms,
         })
@@ -200,26 +202,47 @@ impl Cluster {
         &self.lost
     }
 
+    pub(super) fn exchanged(&self) -> Exchange {
+        self.exchange
+    }
+
     /// Takes a token for a request that came to this node. Like the router, it asks the leader if the node has none.
-    pub(super) fn take(&self, node: usize, campaign: usize, query: &ScoreQuery) -> Option<Taken> {
+    pub(super) fn take(&mut self, node: usize, campaign: usize, query: &ScoreQuery) -> Option<Taken> {
         match self.cell(node, campaign).take(query) {
-            Err(TakeRefused::AtLeader) => self.cell(LEADER, campaign).take(query).ok(),
+            Err(TakeRefused::AtLeader) => self.ask_leader(node, campaign, |cell, _| {
+                cell.inbox().admits_take(query.now_ms).then(|| cell.take(query).ok()).flatten()
+            }),
             taken => taken.ok(),
         }
     }
 
     /// Makes one attempt to claim an offer at this node. Like the router, it asks the leader if the node has no token.
-    pub(super) fn claim(&self, node: usize, campaign: usize, query: &ScoreQuery) -> Result<Taken, ClaimRefused> {
-        let state = self.state(campaign);
-        let attempt = |cell: &Cell| {
-            cell.claim(query, state.revision as u32, || {
-                cell.awaits_allowance(state, holder(LEADER, 0).node_id, query.now_ms)
-            })
-        };
-        match attempt(self.cell(node, campaign)) {
-            Err(ClaimRefused::NotYet) if node != LEADER => attempt(self.cell(LEADER, campaign)),
+    pub(super) fn claim(&mut self, node: usize, campaign: usize, query: &ScoreQuery) -> Result<Taken, ClaimRefused> {
+        let awaits =
+            |cell: &Cell, state: &CampaignState| cell.awaits_allowance(state, holder(LEADER, 0).node_id, query.now_ms);
+        let (cell, state) = (self.cell(node, campaign), self.state(campaign));
+        let result = match cell.claim(query, state.revision as u32, || awaits(cell, state)) {
+            Err(ClaimRefused::NotYet) if node != LEADER => self.ask_leader(node, campaign, |cell, state| {
+                cell.claim_for_peer(query, state.revision as u32, || awaits(cell, state))
+            }),
             result => result,
+        };
+        self.exchange.refused_claims += u64::from(matches!(result, Err(ClaimRefused::Final(_))));
+        result
+    }
+
+    /// Makes a follower's call for one of the leader's tokens, with the report that it carries.
+    fn ask_leader<T>(&mut self, node: usize, campaign: usize, take: impl FnOnce(&Cell, &CampaignState) -> T) -> T {
+        let (follower, leader, at) = (self.cell(node, campaign).follower(), self.cell(LEADER, campaign), self.moment());
+        let report = follower.carried_report(holder(node, 0), at);
+        let taken = take(leader, self.state(campaign));
+        if let Some(report) = report {
+            let answer = leader.inbox().receive(report, Vec::new(), Some(self.state(campaign)), at);
+            follower.apply_carried(&report, Some(answer));
+            self.exchange.reports += 1;
         }
+        self.exchange.calls_for_tokens += 1;
+        taken
     }
 
     /// Has a caller report the outcome of a placement at `due_ms`.
@@ -356,6 +379,8 @@ impl Cluster {
         });
         let decision = actor.step(at, campaign, &self.book);
         self.lost.add(&decision.traffic.lost);
+        self.exchange.opportunities += decision.traffic.opportunities;
+        self.exchange.steps += 1;
         entry.checkpoints.extend(decision.checkpoint);
         if let Some(status) = decision.status {
             self.stranded_micros[position] = status.stranded_micros;
@@ -410,8 +435,8 @@ impl Cluster {
         }
         for (position, (report, shrinks)) in sent {
             let cell = &leader.cells[position];
-            cell.inbox().queue_report(report, shrinks);
-            let answer = cell.inbox().answer(&report, self.book.campaign(cell.key), at.monotonic_ms);
+            let answer = cell.inbox().receive(report, shrinks, self.book.campaign(cell.key), at);
+            self.exchange.reports += 1;
             follower.expiries.extend(answer.granted.iter().map(|granted| (granted.issue_until_ms + 1, position)));
             follower.cells[position].follower().apply(&report, answer);
         }

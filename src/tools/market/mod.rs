@@ -33,7 +33,7 @@ pub use allocation::{Allocation, CampaignResult, ListenerShare, PopularityClass,
 pub use live::run_live;
 pub use offline::run;
 pub use recording::{RECORDING_BYTES_MAX, Recording, SHEET_CAMPAIGNS_MAX};
-pub use report::{HourShare, Lost, Progress, Report, SizeClass};
+pub use report::{Exchange, HourShare, Lost, Progress, Report, SizeClass};
 pub use survey::Popularity;
 
 /// The start of an offline market: a Monday, 00:00 UTC.

@@ -105,7 +105,7 @@ impl<'a> Market<'a> {
         self.cluster.finish(self.world.end_ms + AFTER_FLIGHT_MS);
         let campaigns = 0..self.world.campaigns.len();
         let balances: Vec<_> = campaigns.map(|campaign| self.cluster.balance(campaign)).collect();
-        Report::new(&self.record, &balances, self.cluster.lost())
+        Report { exchange: Some(self.cluster.exchanged()), ..Report::new(&self.record, &balances, self.cluster.lost()) }
     }
 
     fn reach(&mut self, at_ms: u64, milestone: Milestone) {

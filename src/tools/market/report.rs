@@ -55,6 +55,23 @@ pub struct Report {
     pub daily_cap_used: Option<f64>,
     /// Listener cost, net gain, and who got the placements.
     pub allocation: Allocation,
+    /// The work between the nodes. A live market does not know it.
+    pub exchange: Option<Exchange>,
+}
+
+/// What the cells of an offline market and their leader have done for each other.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Exchange {
+    /// The opportunities of all nodes that the actors have learned from.
+    pub opportunities: u64,
+    /// The steps of the actors.
+    pub steps: u64,
+    /// The reports of the followers' cells, including those that a call for a token carried.
+    pub reports: u64,
+    /// The followers' calls for a token of the leader.
+    pub calls_for_tokens: u64,
+    /// The claims that a node refused.
+    pub refused_claims: u64,
 }
 
 /// The state of a market at one time of the flight. All figures are shares.
@@ -151,6 +168,7 @@ impl Report {
             progress: record.samples.iter().map(|(at_ms, balances)| progress(record, *at_ms, balances)).collect(),
             daily_cap_used: world.options.daily_cap.map(|_| daily_cap_used(record)),
             allocation: record.hearing.allocation(balances),
+            exchange: None,
         }
     }
 }

@@ -76,6 +76,45 @@ fn small_budgets_stay_on_plan_for_two_hours_and_buy_good_opportunities() {
 }
 
 #[test]
+fn small_budgets_are_delivered_on_fifty_nodes_that_seldom_see_them() {
+    for slots in [false, true] {
+        let report = small_market([10, 100], Options { nodes: 50, slots, ..Options::default() });
+        assert!(report.utilisation[2] >= 0.97, "{:?}", report.utilisation);
+        // Small budgets aim to finish a tenth of the flight early.
+        assert!(report.progress.iter().all(|at| (at.billed - at.planned).abs() <= 0.15), "{:?}", report.progress);
+    }
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
+fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_budgets() {
+    const PLAYS: [u64; 4] = [30, 100, 300, 1_000];
+    const REQUESTS: u64 = 40_000;
+    const FLIGHT_MS: u64 = 60 * MINUTE_MS;
+    // Each request has four tracks of each campaign, so a cell gets about one opportunity a second.
+    let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
+    let (all, mut rng, mut text) = (format!("{:?}", tracks(0..16)), StdRng::seed_from_u64(1), String::new());
+    for at_ms in (0..=REQUESTS).map(|request| request * FLIGHT_MS / REQUESTS) {
+        let relevances: [u8; 16] = rng.random();
+        writeln!(text, r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {all}, "relevances": {relevances:?}}}"#)
+            .unwrap();
+    }
+    let sheet = (0..).zip(PLAYS).map(|(line, plays)| {
+        (line, campaign(&format!("c{line}"), tracks(4 * line..4 * line + 4), plays, [START_MS, START_MS + FLIGHT_MS]))
+    });
+    let mut recording = Recording::read(&text).unwrap();
+    assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
+    let options = Options { nodes: 50, reports: Reports::Complete, optimum_slates: 0, ..Options::default() };
+    let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
+    let (exchange, results) = (report.exchange.unwrap(), &report.allocation.campaigns);
+    let billed: Vec<u64> = results.iter().map(|campaign| campaign.billed).collect();
+    println!("{exchange:?}, {} placements, {billed:?} plays", report.placements);
+    assert!(exchange.opportunities >= 20 * exchange.reports, "{exchange:?}");
+    assert!(billed.iter().zip(PLAYS).all(|(billed, plays)| 100 * billed >= 97 * plays), "{billed:?}");
+    assert_eq!(report.overspend_micros, 0);
+}
+
+#[test]
 fn small_budgets_are_delivered_in_a_day_that_is_played_in_ten_minutes() {
     let report = small_market([10, 30], Options { flight_ms: 10 * MINUTE_MS, speed: 144, ..Options::default() });
     assert!(report.utilisation[2] >= 0.95, "{:?}", report.utilisation);
@@ -87,6 +126,7 @@ fn ten_minutes_are_enough_if_every_placement_is_finished_and_edits_take_effect_a
     let report = small_market([30, 200], Options { reports: Reports::Complete, ..short });
     assert!(report.utilisation[0] >= 0.97, "{:?}", report.utilisation);
     assert_eq!(report.at_old_price, 0);
+    assert!(report.exchange.unwrap().refused_claims <= report.placements / 50, "{:?}", report.exchange);
 }
 
 #[test]

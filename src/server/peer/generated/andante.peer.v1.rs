@@ -126,6 +126,14 @@ pub struct TakeRequest {
     /// The hold-out share that the claim states, or 0. Feature level 5.
     #[prost(double, tag = "12")]
     pub hold_out_share: f64,
+    /// The calling node and its boot id, if the request carries reports. Feature level 5.
+    #[prost(uint64, tag = "13")]
+    pub node_id: u64,
+    #[prost(uint64, tag = "14")]
+    pub boot_id: u64,
+    /// The reports of the cells that need these tokens. They have no shrinks. Feature level 5.
+    #[prost(message, repeated, tag = "15")]
+    pub reports: ::prost::alloc::vec::Vec<CellReport>,
 }
 /// One answer per campaign or quote of the request, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -133,6 +141,9 @@ pub struct TakeResponse {
     /// The answers.
     #[prost(message, repeated, tag = "1")]
     pub taken: ::prost::alloc::vec::Vec<Taken>,
+    /// One answer for each report, in order. Feature level 5.
+    #[prost(message, repeated, tag = "2")]
+    pub answers: ::prost::alloc::vec::Vec<CellAnswer>,
 }
 /// The result of one take.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -610,6 +621,9 @@ pub struct ExchangeRequest {
     /// The `position` of the called node's latest answer. The calling node knows the tokens of other nodes up to there.
     #[prost(uint64, tag = "5")]
     pub position: u64,
+    /// The shards whose tokens the calling node does not count, because it has no replica of them. Feature level 5.
+    #[prost(uint32, repeated, tag = "6")]
+    pub uncounted_shards: ::prost::alloc::vec::Vec<u32>,
 }
 /// A token of a campaign with a frequency cap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -670,6 +684,9 @@ pub struct CellReport {
     /// is empty if the request missed the surfaces. Feature level 4.
     #[prost(bytes = "vec", optional, tag = "11")]
     pub off_target: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// The digest of the qualities that the cell has, or 0 if all are neutral. Feature level 5.
+    #[prost(fixed64, tag = "12")]
+    pub qualities_digest: u64,
 }
 /// Traffic of a campaign on one node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -790,6 +807,15 @@ pub struct CellAnswer {
     /// If the daily cap leaves nothing for another allowance, this is when the next day begins. Feature level 4.
     #[prost(uint64, tag = "7")]
     pub capped_until_ms: u64,
+    /// True if `qualities` is left out, because the cell has them already. Feature level 5.
+    #[prost(bool, tag = "8")]
+    pub same_qualities: bool,
+    /// How long the cell may wait with its next report if it issues no token and has little traffic. Feature level 5.
+    #[prost(uint64, tag = "9")]
+    pub quiet_ms: u64,
+    /// True if the node gets no allowance for now. A later answer tells when that has changed. Feature level 5.
+    #[prost(bool, tag = "10")]
+    pub refused: bool,
 }
 /// An allowance that was applied for a holder.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
