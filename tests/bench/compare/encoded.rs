@@ -1,7 +1,11 @@
 //! Calls with messages that stay encoded. They cost the caller so little that it can keep a node busy with requests of
 //! 500 candidates.
 
-use prost::bytes::{Buf as _, BufMut as _, Bytes};
+use andante_api::v1::Offer;
+use prost::{
+    Message as _,
+    bytes::{Buf as _, BufMut as _, Bytes},
+};
 use tonic::{
     Request, Status,
     client::Grpc,
@@ -14,6 +18,7 @@ use super::scores::DEADLINE;
 
 pub(crate) const SCORE: &str = "/andante.v1.ScoreService/Score";
 pub(crate) const CLAIM: &str = "/andante.v1.ScoreService/Claim";
+pub(crate) const REPORT: &str = "/andante.v1.OutcomeService/Report";
 
 /// Sends an encoded request and returns the encoded reply.
 pub(crate) async fn call(channel: &Channel, method: &'static str, message: Bytes) -> anyhow::Result<Bytes> {
@@ -21,6 +26,19 @@ pub(crate) async fn call(channel: &Channel, method: &'static str, message: Bytes
     request.set_timeout(DEADLINE);
     client.ready().await?;
     Ok(client.unary(request, PathAndQuery::from_static(method), Unchanged).await?.into_inner())
+}
+
+/// The offers of a `ScoreResponse`, which stay encoded.
+#[derive(prost::Message)]
+struct EncodedOffers {
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    offers: Vec<Bytes>,
+}
+
+/// The quotes of at most `count` offers in an encoded `ScoreResponse`.
+pub(crate) fn quotes(scored: Bytes, count: usize) -> anyhow::Result<Vec<Vec<u8>>> {
+    let offers = EncodedOffers::decode(scored)?.offers.into_iter().take(count);
+    offers.map(|offer| Ok(Offer::decode(offer)?.quote)).collect()
 }
 
 pub(crate) struct Unchanged;

@@ -75,22 +75,29 @@ impl Row {
     }
 
     fn median(&self, of: impl Fn(&[Figure; 2]) -> f64) -> f64 {
-        let values = self.sorted(of);
-        values[values.len() / 2]
+        median(self.rounds.iter().map(of))
     }
 
-    fn sorted(&self, of: impl Fn(&[Figure; 2]) -> f64) -> Vec<f64> {
-        let mut values: Vec<f64> = self.rounds.iter().map(of).collect();
-        values.sort_by(f64::total_cmp);
-        values
-    }
-
-    /// Median, lowest and highest of the rounds' ratios.
     fn ratio(&self, of: impl Fn(&Figure) -> f64) -> String {
-        let ratio = |round: &[Figure; 2]| of(&round[0]) / of(&round[1]);
-        let all = self.sorted(ratio);
-        format!("{:.2} x ({:.2} to {:.2})", self.median(ratio), all[0], all[all.len() - 1])
+        ratios(self.rounds.iter().map(|round| of(&round[0]) / of(&round[1])))
     }
+}
+
+fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values
+}
+
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let values = sorted(values);
+    values[values.len() / 2]
+}
+
+/// The median, the lowest and the highest of the rounds' ratios.
+pub(crate) fn ratios(ratios: impl Iterator<Item = f64>) -> String {
+    let all = sorted(ratios);
+    format!("{:.2} x ({:.2} to {:.2})", all[all.len() / 2], all[0], all[all.len() - 1])
 }
 
 /// Medians, ratios and their spread.

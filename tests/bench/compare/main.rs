@@ -12,6 +12,7 @@
 //! ```
 #![allow(clippy::print_stdout, missing_docs, reason = "a benchmark tells its figures")]
 
+mod budgets;
 mod echo;
 mod encoded;
 mod etcd;
@@ -66,6 +67,9 @@ enum With {
     SmallOwner,
     /// On each of `--programs`, the latency with 200,000 active campaigns with that with 2,000.
     Active,
+    /// The recommended flow with small, large and mixed budgets on three nodes, and with mixed ones on one node, for each of
+    /// `--programs`. It prints CPU time and peer bytes in tables of its own.
+    Budgets,
     /// Scores and settles with a reader of the feed and a 1 % decision log, with the same work without them. It also
     /// prints the reader's lag.
     Feed,
@@ -82,7 +86,7 @@ impl With {
     }
 
     fn must_be_named(self) -> bool {
-        matches!(self, Self::Crowded | Self::SmallOwner | Self::Active | Self::Noisy | Self::Overload)
+        matches!(self, Self::Crowded | Self::SmallOwner | Self::Active | Self::Budgets | Self::Noisy | Self::Overload)
     }
 }
 
@@ -111,6 +115,9 @@ struct Args {
     /// The part of one core that a node gets in `overload`.
     #[arg(long, default_value_t = 0.1)]
     core_share: f64,
+    /// The requests a second that each cluster of `budgets` gets.
+    #[arg(long, default_value_t = 250, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
     /// Serve the reply in this file, instead.
     #[arg(long, hide = true, requires = "addr")]
     reply: Option<PathBuf>,
@@ -165,6 +172,7 @@ fn main() -> anyhow::Result<()> {
             With::Crowded => one_thread.block_on(growth::crowded(&args))?,
             With::SmallOwner => one_thread.block_on(growth::small_owner(&args))?,
             With::Active => runtime.block_on(growth::active(&args))?,
+            With::Budgets => one_thread.block_on(budgets::compare(&args)).map(|()| Vec::new())?,
             With::Feed => feed::compare(&args, &runtime, &one_thread)?,
             With::Noisy => {
                 summaries.extend(runtime.block_on(noisy::compare(&args))?);

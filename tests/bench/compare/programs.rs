@@ -4,7 +4,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use andante_api::v1::{ClaimRequest, ClaimResponse, Offer, ScoreRequest, ScoreResponse};
+use andante_api::v1::{ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse};
 use andante_tools::{bench::Mix, load::Flow};
 use anyhow::ensure;
 use futures::future::try_join_all;
@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::{
     Args,
     cluster::Cluster,
-    encoded::{CLAIM, SCORE, call},
+    encoded::{CLAIM, SCORE, call, quotes},
     feed::Reader,
     figures::{Figure, Row},
     scores::{Scored, mix},
@@ -176,23 +176,15 @@ struct Caller {
     claims: usize,
 }
 
-/// The offers of a `ScoreResponse`, which stay encoded.
-#[derive(prost::Message)]
-struct EncodedOffers {
-    #[prost(bytes = "bytes", repeated, tag = "4")]
-    offers: Vec<Bytes>,
-}
-
 impl Caller {
     /// Sends one request and claims its first offers. Returns both replies. The second one is empty without a claim.
     async fn request(&self, number: u64) -> anyhow::Result<[Bytes; 2]> {
         let scored = call(&self.channel, SCORE, self.requests[(number % REQUESTS) as usize].clone()).await?;
-        let offers = if self.claims > 0 { EncodedOffers::decode(scored.clone())?.offers } else { Vec::new() };
-        if offers.is_empty() {
+        let quotes = if self.claims > 0 { quotes(scored.clone(), self.claims)? } else { Vec::new() };
+        if quotes.is_empty() {
             return Ok([scored, Bytes::new()]);
         }
-        let quotes = offers.into_iter().take(self.claims).map(|offer| Offer::decode(offer).map(|offer| offer.quote));
-        let claim = ClaimRequest { quotes: quotes.collect::<Result<_, _>>()?, ..ClaimRequest::default() };
+        let claim = ClaimRequest { quotes, ..ClaimRequest::default() };
         Ok([scored, call(&self.channel, CLAIM, claim.encode_to_vec().into()).await?])
     }
 }

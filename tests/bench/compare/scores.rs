@@ -9,7 +9,7 @@ use std::{
 };
 
 use andante_api::v1::{
-    ImportCampaignsRequest, ScoreRequest, ScoreResponse, campaign_service_client::CampaignServiceClient,
+    CampaignSpec, ImportCampaignsRequest, ScoreRequest, ScoreResponse, campaign_service_client::CampaignServiceClient,
     score_service_client::ScoreServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
@@ -65,13 +65,16 @@ impl Scored {
         Ok(Self { channels: connect(addresses)?, pids })
     }
 
-    /// Imports the campaigns into a cluster.
+    /// Imports the campaigns of the usual mix into a cluster.
     pub(crate) async fn with_campaigns(cluster: &Cluster) -> anyhow::Result<Self> {
+        Self::with_specs(cluster, mix(Flow::Slots).specs(SystemClock::default().now_ms() + HOUR_MS)).await
+    }
+
+    /// Imports these campaigns into a cluster.
+    pub(crate) async fn with_specs(cluster: &Cluster, specs: Vec<CampaignSpec>) -> anyhow::Result<Self> {
         let pids = cluster.members.iter().filter_map(|member| member.pid()).collect();
         let scored = Self::new(&cluster.addresses(), pids)?;
-        let end_ms = SystemClock::default().now_ms() + HOUR_MS;
-        let campaigns = mix(Flow::Slots).specs(end_ms).into_iter();
-        let campaigns = campaigns.map(|spec| ImportCampaignsRequest { spec: Some(spec), ..Default::default() });
+        let campaigns = specs.into_iter().map(|spec| ImportCampaignsRequest { spec: Some(spec), ..Default::default() });
         let mut client = CampaignServiceClient::new(scored.channels[0].clone());
         let imported = client.import_campaigns(tokio_stream::iter(Vec::from_iter(campaigns))).await?.into_inner();
         ensure!(imported.failed == 0, "{:?}", imported.failures.first());
