@@ -330,6 +330,7 @@ fn step() -> impl Strategy<Value = StepInput> {
         previews: r.2,
         offered: r.0,
         claimed: r.3,
+        throttled: r.3,
         now_ms: START_MS + c.0 * 100,
         opportunities: c.1,
         value_sum: c.2,
