@@ -44,6 +44,8 @@ const REQUESTS: u64 = 8_192;
 /// The lengths of the warm-up and of a round at the steady rate, as multiples of `--seconds`.
 const WARM_UP: u32 = 9;
 const STEADY_ROUND: u32 = 3;
+/// A round in which more requests fail is no measurement.
+const FAILURES_MAX: u64 = 20;
 
 /// The budgets of the campaigns, in plays.
 #[derive(Clone, Copy)]
@@ -96,11 +98,14 @@ async fn start(args: &Args, pair: [(usize, Budgets); 2]) -> anyhow::Result<Vec<S
 
 /// Returns the rounds, each with the cost of every side.
 async fn at_steady_rate(args: &Args, sides: &[Side]) -> anyhow::Result<Vec<Vec<Cost>>> {
-    let round = |multiple: u32| try_join_all(sides.iter().map(move |side| side.steady(args, multiple * args.seconds)));
-    round(WARM_UP).await?;
+    let round = |multiple: u32, failures_max| {
+        try_join_all(sides.iter().map(move |side| side.steady(args, multiple * args.seconds, failures_max)))
+    };
+    // All campaigns start at once, so some of the first claims may miss their deadline.
+    round(WARM_UP, u64::MAX).await?;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
-        rounds.push(round(STEADY_ROUND).await?);
+        rounds.push(round(STEADY_ROUND, FAILURES_MAX).await?);
     }
     for side in sides {
         ensure!(side.caller.placements.load(Ordering::Relaxed) > 0, "{} placed nothing: {}", side.program, side.name);
@@ -172,14 +177,16 @@ impl Side {
         Ok(Self { program: program.display().to_string(), name, cluster, pids, caller })
     }
 
-    async fn steady(&self, args: &Args, seconds: u32) -> anyhow::Result<Cost> {
+    async fn steady(&self, args: &Args, seconds: u32, failures_max: u64) -> anyhow::Result<Cost> {
         let (before, meter) = (self.counts()?, Meter::start(&self.pids));
         let (caller, began, gap) = (self.caller.clone(), Instant::now(), Duration::from_secs(1) / args.rate);
+        let failures = Arc::new(AtomicU64::new(0));
         let send = move |_, number: u64| {
-            let caller = caller.clone();
+            let (caller, failures) = (caller.clone(), failures.clone());
             async move {
                 sleep_until(began + gap * number as u32).await;
-                caller.request().await
+                let may_fail = || failures.fetch_add(1, Ordering::Relaxed) < failures_max;
+                caller.request().await.or_else(|error| if may_fail() { Ok(()) } else { Err(error) })
             }
         };
         let count = u64::from(seconds) * u64::from(args.rate);
