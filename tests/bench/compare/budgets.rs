@@ -25,7 +25,7 @@ use anyhow::{Context as _, ensure};
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
 use futures::future::try_join_all;
 use prost::{Message as _, bytes::Bytes};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::Channel;
 
 use super::{
@@ -33,7 +33,7 @@ use super::{
     cluster::Cluster,
     encoded::{CLAIM, REPORT, SCORE, call, quotes},
     figures::{Figure, Meter, median, ratios},
-    scores::{Scored, load, mix},
+    scores::{DEADLINE, Scored, load, mix},
     turns,
 };
 
@@ -190,7 +190,9 @@ impl Side {
             }
         };
         let count = u64::from(seconds) * u64::from(args.rate);
-        closed_loop(args.clients, count, CancellationToken::new(), send).await?;
+        let sending = closed_loop(args.clients, count, CancellationToken::new(), send);
+        let too_slow = || format!("{} cannot answer {} requests a second; lower --rate", self.program, args.rate);
+        timeout(Duration::from_secs(seconds.into()) * 2 + DEADLINE, sending).await.with_context(too_slow)??;
         self.cost(before, meter.stop(count as usize))
     }
 

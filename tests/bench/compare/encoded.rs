@@ -35,10 +35,11 @@ struct EncodedOffers {
     offers: Vec<Bytes>,
 }
 
-/// The quotes of at most `count` offers in an encoded `ScoreResponse`.
+/// At most `count` quotes of an encoded `ScoreResponse`. An offer that only protects a track has none.
 pub(crate) fn quotes(scored: Bytes, count: usize) -> anyhow::Result<Vec<Vec<u8>>> {
-    let offers = EncodedOffers::decode(scored)?.offers.into_iter().take(count);
-    offers.map(|offer| Ok(Offer::decode(offer)?.quote)).collect()
+    let offers = EncodedOffers::decode(scored)?.offers.into_iter();
+    let quotes = offers.map(|offer| Offer::decode(offer).map(|offer| offer.quote));
+    Ok(quotes.filter(|quote| !quote.as_ref().is_ok_and(Vec::is_empty)).take(count).collect::<Result<_, _>>()?)
 }
 
 pub(crate) struct Unchanged;
