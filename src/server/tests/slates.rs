@@ -150,7 +150,7 @@ async fn an_explanation_that_would_not_fit_into_a_message_is_cut_evenly_and_keep
     let served = Served::start().await;
     let track_ids: Vec<String> = (0..500).map(|track| format!("{track:064}")).collect();
     for campaign in 0..CAMPAIGNS {
-        let name = format!("c{campaign:062}");
+        let name = format!("c{campaign:050}");
         served.create(v1::CampaignSpec { track_ids: track_ids.clone(), budget_micros: 1 << 40, ..spec(&name) }).await;
     }
     let candidate = |track: &String| v1::Candidate { track_id: track.clone(), relevance: 1.0 };

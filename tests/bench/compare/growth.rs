@@ -2,26 +2,24 @@
 //! large one, which take turns.
 
 use std::{
-    path::Path,
-    time::{Duration, Instant},
+    path::{Path, PathBuf},
+    process::Command,
+    time::Instant,
 };
 
 use andante_api::v1::{
     CampaignSpec, GetReportRequest, ImportCampaignsRequest, ScoreRequest,
     campaign_service_client::CampaignServiceClient,
 };
-use andante_client::ClientConfig;
 use andante_cluster::env::{Clock as _, SystemClock};
-use andante_tools::{
-    bench::{Load, Mix, Options},
-    load::Flow,
-};
-use anyhow::ensure;
+use andante_tools::{bench::Mix, load::Flow};
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
 
 use super::{
     Args,
     cluster::Cluster,
-    figures::{Figure, Meter, Row},
+    figures::{Figure, Meter, Row, median},
     scores::{Scored, mix},
     turns,
 };
@@ -33,13 +31,13 @@ const CROWDED_TRACKS: usize = 10;
 /// The campaigns of the small and of the large node, and those of the small owner beside them.
 const SIZES: [usize; 2] = [2_000, 200_000];
 const SMALL_OWNER: usize = 20;
-/// The rate at which latency is measured, and the load that first makes the campaigns active.
-const RATE_PER_S: f64 = 2_000.0;
-const WAKING: Duration = Duration::from_secs(45);
+/// The rate at which latency is measured. In its warm-up, most campaigns of each size become active.
+const RATE_PER_S: u32 = 2_000;
+const WARM_UPS_S: [u32; 2] = [5, 40];
 
 struct Node {
     scored: Scored,
-    cluster: Cluster,
+    _cluster: Cluster,
 }
 
 impl Node {
@@ -50,7 +48,7 @@ impl Node {
         let mut client = CampaignServiceClient::new(scored.channels[0].clone());
         let imported = client.import_campaigns(tokio_stream::iter(rows)).await?.into_inner();
         ensure!(imported.failed == 0, "{:?}", imported.failures.first());
-        Ok(Self { scored, cluster })
+        Ok(Self { scored, _cluster: cluster })
     }
 }
 
@@ -135,40 +133,37 @@ pub(crate) async fn small_owner(args: &Args) -> anyhow::Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Prints the latency of the recommended flow at a fixed rate, with a hundred times as many active campaigns. Only one
-/// node runs at a time, because the steps of the other one's campaigns would take a processor.
-pub(crate) async fn active(args: &Args) -> anyhow::Result<Vec<Row>> {
-    for program in &args.programs {
-        let mut medians = Vec::new();
-        for campaigns in SIZES {
-            let node = Node::start(program, Vec::new()).await?;
-            let options = Options {
-                client: ClientConfig::new(node.cluster.addresses()),
-                connections: 4,
-                mix: Mix { campaigns, ..mix(Flow::Offers) },
-                rate_per_s: RATE_PER_S,
-                p99_max: None,
-                length: Duration::from_secs(args.seconds.into()),
-                warm_up: Duration::ZERO,
-            };
-            let (load, mix) = (Load::prepare(&options).await?, options.mix.clone());
-            let waking = WAKING.mul_f64((campaigns as f64 / SIZES[1] as f64).sqrt());
-            node.scored.measure_with(move |number| mix.request(number), args.clients, waking).await?;
-            let mut p99s_micros = Vec::new();
-            for round in 1..=args.rounds {
-                let trial = load.measure(RATE_PER_S, &|_| {}).await?;
-                let active = node.cluster.members[0].metric("andante_running_actors").unwrap_or(f64::NAN);
-                let (latency, failed) = (trial.latency, trial.failed + trial.shed);
+/// The latency of the recommended flow at a fixed rate, with a hundred times as many active campaigns. Only one node runs
+/// at a time, because the steps of another one's campaigns would take a processor. The last program sends the load.
+pub(crate) fn active(args: &Args) -> anyhow::Result<Vec<String>> {
+    let driver = args.programs.last().context("there is no program")?;
+    let mut p99s_micros = vec![[Vec::new(), Vec::new()]; args.programs.len()];
+    for round in 1..=args.rounds {
+        for (program, p99s_micros) in args.programs.iter().zip(&mut p99s_micros) {
+            for ((campaigns, warm_up_s), p99s_micros) in SIZES.into_iter().zip(WARM_UPS_S).zip(p99s_micros) {
+                let node = turns::node(program);
+                let (addr, seconds) = (&node.addresses()[0], args.seconds);
+                let line = format!("bench --json --addr {addr} --rate {RATE_PER_S} --campaigns {campaigns}");
+                let line = format!("{line} --warm-up {warm_up_s} --seconds {seconds}");
+                let output = Command::new(driver).args(line.split(' ')).output()?;
+                let printed: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+                let [latency, failed, cpu] =
+                    ["latency", "failed", "cpu_micros_per_request"].map(|key| &printed["result"][key]);
                 println!(
-                    "round {round}: {active} of {campaigns} campaigns are active: p50 {} us, p99 {} us, {failed} failed",
-                    latency.p50_micros, latency.p99_micros
+                    "round {round}: {}: {campaigns} campaigns: {latency}, {failed} failed, {cpu} us of CPU",
+                    program.display()
                 );
-                p99s_micros.push(latency.p99_micros);
+                p99s_micros.push(latency["p99_micros"].as_f64().context("the result has no latency")?);
             }
-            p99s_micros.sort_unstable();
-            medians.push(p99s_micros[p99s_micros.len() / 2] as f64);
         }
-        println!("{}: median p99 {medians:?} us, ratio {:.2}", program.display(), medians[1] / medians[0]);
     }
-    Ok(Vec::new())
+    let summary = |(program, p99s_micros): (&PathBuf, [Vec<f64>; 2])| {
+        let [few, many] = p99s_micros.map(|rounds| median(rounds.into_iter()));
+        let ratio = many / few;
+        format!(
+            "{}: p99 is {many:.0} us with 200,000 campaigns and {few:.0} us with 2,000: {ratio:.2} x",
+            program.display()
+        )
+    };
+    Ok(args.programs.iter().zip(p99s_micros).map(summary).collect())
 }

@@ -171,7 +171,10 @@ fn main() -> anyhow::Result<()> {
             With::Settles => runtime.block_on(settles::compare(&args))?,
             With::Crowded => one_thread.block_on(growth::crowded(&args))?,
             With::SmallOwner => one_thread.block_on(growth::small_owner(&args))?,
-            With::Active => runtime.block_on(growth::active(&args))?,
+            With::Active => {
+                summaries.extend(growth::active(&args)?);
+                continue;
+            }
             With::Budgets => one_thread.block_on(budgets::compare(&args)).map(|()| Vec::new())?,
             With::Feed => feed::compare(&args, &runtime, &one_thread)?,
             With::Noisy => {
