@@ -222,13 +222,15 @@ impl Run {
         self.world.enter(Stage::Quiet);
         let plan = self.world.plan.clone();
         let settings = &plan.settings;
+        // A quiet follower reports its last traffic late, and the leader then keeps a standby allowance for as long again.
+        let unreported_ms = 2 * andante_campaign::controller::schedule::quiet_ms(u64::MAX, 1, u64::MAX);
         let returned_ms = settings.allowance_life_max_ms
             + plan.load.hold_ms
             + settings.skew_margin_ms
             + settings.close_grace_ms
             + SLACK_MS;
         if self.until(returned_ms, "all operations had ended", no_operations)
-            && self.until(returned_ms, "all money that was set aside had returned", nothing_open)
+            && self.until(returned_ms + unreported_ms, "all money that was set aside had returned", nothing_open)
             && self.finish_clients()
             && self.until(RECOVERED_MS, "all readers had read the whole feed", is_feed_read)
             && self.until(PROPAGATED_MS, "all replicas of a shard had applied the same index", are_in_sync)
