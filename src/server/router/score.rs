@@ -227,7 +227,9 @@ impl Router {
         let promoted = lists.iter().flatten().count();
         if self.topology.catalog.campaigns() > CACHED_CAMPAIGNS {
             let mut cells = Vec::with_capacity(promoted);
-            cells.extend(lists.iter().flatten().flat_map(|list| list.as_ref()).map(|entry| &*entry.cell));
+            // More cells would push the first ones out of the caches again.
+            let entries = lists.iter().flatten().flat_map(|list| list.as_ref()).take(CACHED_CAMPAIGNS);
+            cells.extend(entries.map(|entry| &*entry.cell));
             Cell::preload(&cells);
         }
         let mut offers = Vec::with_capacity(promoted);
