@@ -31,9 +31,9 @@ const CROWDED_TRACKS: usize = 10;
 /// The campaigns of the small and of the large node, and those of the small owner beside them.
 const SIZES: [usize; 2] = [2_000, 200_000];
 const SMALL_OWNER: usize = 20;
-/// The rate at which latency is measured. In its warm-up, most campaigns of each size become active.
+/// The rate at which latency is measured. In its warm-up, most campaigns become active.
 const RATE_PER_S: u32 = 2_000;
-const WARM_UPS_S: [u32; 2] = [5, 40];
+const WARM_UP_S: u32 = 40;
 
 struct Node {
     scored: Scored,
@@ -140,11 +140,11 @@ pub(crate) fn active(args: &Args) -> anyhow::Result<Vec<String>> {
     let mut p99s_micros = vec![[Vec::new(), Vec::new()]; args.programs.len()];
     for round in 1..=args.rounds {
         for (program, p99s_micros) in args.programs.iter().zip(&mut p99s_micros) {
-            for ((campaigns, warm_up_s), p99s_micros) in SIZES.into_iter().zip(WARM_UPS_S).zip(p99s_micros) {
+            for (campaigns, p99s_micros) in SIZES.into_iter().zip(p99s_micros) {
                 let node = turns::node(program);
                 let (addr, seconds) = (&node.addresses()[0], args.seconds);
                 let line = format!("bench --json --addr {addr} --rate {RATE_PER_S} --campaigns {campaigns}");
-                let line = format!("{line} --warm-up {warm_up_s} --seconds {seconds}");
+                let line = format!("{line} --warm-up {WARM_UP_S} --seconds {seconds}");
                 let output = Command::new(driver).args(line.split(' ')).output()?;
                 let printed: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
                 let [latency, failed, cpu] =
