@@ -1,4 +1,4 @@
-//! The tracks that no campaign may promote, those that one owner's campaigns may not, and the suspended owners. The
+//! Three kinds of block: a track for all campaigns, a track for one owner's campaigns, and a suspended owner. The
 //! directory holds them, and every node keeps their hashes for the score path.
 //!
 //! Each setting `blocked_tracks/N` is an encoded `ListBlockedTracksResponse`. The three kinds of blocks have separate

@@ -83,7 +83,7 @@ pub enum Effect {
         /// The price of each token.
         price_micros: u64,
     },
-    /// The money that grants leave because of a cut has changed.
+    /// The money that a cut keeps back for late plays has changed.
     CutReserveChanged {
         /// The key of the campaign.
         key: u64,

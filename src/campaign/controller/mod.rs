@@ -136,14 +136,14 @@ pub struct Decision {
     pub traffic: StepInput,
 }
 
-/// What the leader's cell tells and allows the cells of other nodes. The default holds before the actor's first step.
+/// The leader's instructions for the campaign's cells on other nodes. The default applies before the actor's first step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Guidance {
-    /// How long they may be [`schedule::Quiet`].
+    /// How long those cells may put off their reports. See [`schedule::Quiet`].
     pub quiet_ms: u64,
     /// The nodes that get no allowance for now.
     pub refused: Vec<u64>,
-    /// Other nodes get the leader's tokens while this allows the number that it has issued since the step.
+    /// Other nodes get no more of the leader's tokens once the tokens issued since the step exceed this limit.
     pub token_throttle: Throttle,
 }
 

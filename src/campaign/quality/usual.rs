@@ -31,7 +31,7 @@ struct Surface {
     latest: VecDeque<(u64, Counts)>,
     all: Counts,
     tracks: BTreeMap<u64, Counts>,
-    /// The value of [`UsualSkips::observed`] at its last play.
+    /// When this surface was last played, as a count of the plays on all surfaces.
     last_play: u64,
 }
 

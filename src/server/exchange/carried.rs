@@ -39,7 +39,7 @@ impl Carried {
         }
     }
 
-    /// Answers the reports in another node's request. Call it after the takes, so that the answers show their effect.
+    /// Answers the reports in another node's request. Issue that request's tokens first, so that the answers count them.
     pub(crate) fn answer(topology: &Topology, request: &v1::TakeRequest) -> Vec<v1::CellAnswer> {
         let node = Holder { node_id: request.node_id, boot_id: request.boot_id, cell_epoch: 0 };
         request.reports.iter().map(|report| answer(topology, node, report.clone())).collect()

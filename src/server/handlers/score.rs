@@ -50,8 +50,8 @@ pub(super) struct ScoreService<S> {
     cloned: Option<Instant>,
 }
 
-/// A connection clones its service when it reads a request, and calls the clone once the request's task gets a
-/// processor. The time in between is the request's wait, which tonic offers no other way to learn.
+/// Measures how long a request waits for a processor, which tonic does not report. tonic clones the service when it reads
+/// the request, and calls the clone when the request's task first runs.
 impl<S: Clone> Clone for ScoreService<S> {
     fn clone(&self) -> Self {
         Self { api: Arc::clone(&self.api), others: self.others.clone(), cloned: Some(Instant::now()) }

@@ -19,7 +19,7 @@ const MAX_CAMPAIGNS: u64 = 500;
 enum Rule {
     /// The terms limit it. If the value does not fit, the function says what it must be.
     Terms(fn(&OwnerTerms, &CampaignSpec) -> Option<String>),
-    /// It cannot be changed, because the campaign would leave its terms and its credit behind.
+    /// The token cannot change it, because the campaign would then escape its owner's terms and credit limit.
     Kept,
     /// The credit limit covers it.
     Credit,

@@ -20,7 +20,7 @@ use tokio::{
 
 use super::Tenant;
 
-/// A piece that has the turn ends at its first checkpoint after this time.
+/// While scores arrive, bulk work runs for this long, and then yields at its next checkpoint.
 pub(super) const PIECE: Duration = Duration::from_micros(200);
 /// A timer can be late by this time, which the following pieces make up for.
 const TIMER_SLACK: Duration = Duration::from_millis(1);
