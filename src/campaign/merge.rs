@@ -1,6 +1,6 @@
 //! Merges what campaigns offer for the candidates of one request and picks the winners. Pure and deterministic.
 
-use std::{cmp::Ordering, ops::Range};
+use std::{cmp::Ordering, iter::successors};
 
 /// A campaign's offer for a candidate.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,42 +52,51 @@ pub fn best_per_candidate(candidates: usize, offers: &[Offer]) -> Vec<Option<Off
 /// Picks winners round by round: the caller takes tokens for a round's winners, reports refused takes, and gets the
 /// next round, until there are no more winners.
 ///
-/// A track can have thousands of campaigns, so a candidate's offers are sorted only after its best one was refused.
+/// A track can have thousands of campaigns, so the offers stay in their order. Those of a candidate are sorted only after
+/// its best one was refused.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// The offers of each candidate lie together.
+    /// An offer that has won gets a score of 0 here.
     offers: Vec<Offer>,
+    /// For each offer, the position of the previous one for the same candidate.
+    previous: Vec<Option<u32>>,
     /// The candidates with offers, by their highest score.
     queues: Vec<Queue>,
-    /// An offer with less than this share of its candidate's highest score comes last.
-    weak_share: f64,
     /// What the winner of each candidate pays, micros; `None`: it has no winner.
     winners: Vec<Option<u64>>,
     free: usize,
 }
 
-/// The offers for one candidate.
+/// The offers for one candidate, as positions among all offers.
 #[derive(Clone, Debug)]
 struct Queue {
     candidate: u32,
     highest_score: f64,
-    /// The position of its first offer, and those of the offers that have not won yet.
-    first: usize,
-    waiting: Range<usize>,
+    /// An offer with a lower score comes last.
+    weak_below: f64,
+    /// Its last offer, from which [`Selection::previous`] leads to the others.
+    last: u32,
+    /// The offer that wins first, until it has won.
+    best: Option<u32>,
+    /// The other offers once they are needed, with the next winner at the end.
+    others: Option<Vec<u32>>,
 }
 
 impl Queue {
+    fn order(&self, a: &Offer, b: &Offer) -> Ordering {
+        (a.score < self.weak_below).cmp(&(b.score < self.weak_below)).then_with(|| a.prevails(b))
+    }
+
     /// Removes the offer that gets the candidate next.
-    fn pop(&mut self, offers: &mut [Offer], weak_share: f64) -> Option<Offer> {
-        let is_weak = |offer: &Offer| offer.score < weak_share * self.highest_score;
-        let order = |a: &Offer, b: &Offer| is_weak(a).cmp(&is_weak(b)).then_with(|| a.prevails(b));
-        let waiting = &mut offers[self.waiting.clone()];
-        match self.waiting.start - self.first {
-            0 => waiting.swap(0, (0..waiting.len()).min_by(|a, b| order(&waiting[*a], &waiting[*b]))?),
-            1 => waiting.sort_unstable_by(order),
-            _ => {}
+    fn pop(&mut self, offers: &mut [Offer], previous: &[Option<u32>]) -> Option<Offer> {
+        if self.best.is_none() && self.others.is_none() {
+            let all = successors(Some(self.last), |at| previous[*at as usize]);
+            let mut others: Vec<u32> = all.filter(|at| offers[*at as usize].score > 0.0).collect();
+            others.sort_unstable_by(|a, b| self.order(&offers[*b as usize], &offers[*a as usize]));
+            self.others = Some(others);
         }
-        self.waiting.next().map(|position| offers[position])
+        let next = &mut offers[self.best.take().or_else(|| self.others.as_mut()?.pop())? as usize];
+        Some(std::mem::replace(next, Offer { score: 0.0, ..*next }))
     }
 }
 
@@ -106,21 +115,34 @@ impl Selection {
 
     fn ranked(candidates: usize, mut offers: Vec<Offer>, max_placements: usize, weak_share: f64) -> Self {
         offers.retain(|o| o.score > 0.0 && (o.candidate as usize) < candidates);
-        // This takes linear time, because the offers nearly always come in this order.
-        offers.sort_by_key(|offer| offer.candidate);
-        let (mut queues, mut first) = (Vec::with_capacity(offers.len().min(candidates)), 0);
-        for rivals in offers.chunk_by(|a, b| a.candidate == b.candidate) {
-            let highest_score = rivals.iter().map(|offer| offer.score).fold(0.0, f64::max);
-            queues.push(Queue {
-                candidate: rivals[0].candidate,
-                highest_score,
-                first,
-                waiting: first..first + rivals.len(),
-            });
-            first += rivals.len();
+        let mut queues: Vec<Queue> = Vec::with_capacity(offers.len().min(candidates));
+        let (mut queue_of, mut previous) = (vec![None; candidates], Vec::with_capacity(offers.len()));
+        for (at, &Offer { candidate, score, .. }) in (0..).zip(&offers) {
+            let place: u32 = *queue_of[candidate as usize].get_or_insert(queues.len() as u32);
+            if let Some(queue) = queues.get_mut(place as usize) {
+                queue.highest_score = queue.highest_score.max(score);
+                previous.push(Some(std::mem::replace(&mut queue.last, at)));
+            } else {
+                queues.push(Queue {
+                    candidate,
+                    highest_score: score,
+                    weak_below: 0.0,
+                    last: at,
+                    best: None,
+                    others: None,
+                });
+                previous.push(None);
+            }
+        }
+        queues.iter_mut().for_each(|queue| queue.weak_below = weak_share * queue.highest_score);
+        for (at, offer) in (0..).zip(&offers) {
+            let queue = &mut queues[queue_of[offer.candidate as usize].expect("it has this offer") as usize];
+            if queue.best.is_none_or(|best| queue.order(offer, &offers[best as usize]).is_lt()) {
+                queue.best = Some(at);
+            }
         }
         queues.sort_unstable_by(|a, b| b.highest_score.total_cmp(&a.highest_score).then(a.candidate.cmp(&b.candidate)));
-        Selection { offers, queues, weak_share, winners: vec![None; candidates], free: max_placements.min(candidates) }
+        Selection { offers, previous, queues, winners: vec![None; candidates], free: max_placements.min(candidates) }
     }
 
     /// The best offers for the free slots, highest first, at most one per candidate. Each counts as a winner unless
@@ -133,7 +155,7 @@ impl Selection {
             }
             let winner = &mut self.winners[queue.candidate as usize];
             if winner.is_none()
-                && let Some(offer) = queue.pop(&mut self.offers, self.weak_share)
+                && let Some(offer) = queue.pop(&mut self.offers, &self.previous)
             {
                 *winner = Some(offer.price_micros);
                 self.free -= 1;
@@ -160,9 +182,10 @@ impl Selection {
         self.winners[loser.candidate as usize].is_some()
     }
 
-    /// Offers that are not winners and were not refused: they lost to others or found no slot.
+    /// Offers that are not winners and were not refused: they lost to others or found no slot. They come in the order
+    /// in which they were given.
     pub fn losers(&self) -> impl Iterator<Item = &Offer> {
-        self.queues.iter().flat_map(|queue| &self.offers[queue.waiting.clone()])
+        self.offers.iter().filter(|offer| offer.score > 0.0)
     }
 }
 

@@ -26,6 +26,7 @@ mod outcome;
 mod place;
 mod reply;
 mod reverse;
+mod runs;
 mod sampling;
 mod score;
 mod settle;

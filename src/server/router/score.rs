@@ -13,11 +13,12 @@ use super::{
     candidates::Candidates,
     coverage::ShardCoverage,
     place::Placing,
+    runs::{CACHED_CAMPAIGNS, Run, Runs},
     slate::{self, Auction},
 };
 use crate::{
     blocked::OwnerBlocks,
-    cell::{Bid, Cell, ScoreQuery, track_key},
+    cell::{Bid, ScoreQuery, track_key},
     topology::{Entry, Route, TrackEntries},
 };
 use andante_api::v1::{self, DecisionReason, MissingReason};
@@ -28,9 +29,6 @@ use andante_campaign::{
     slate::Organic,
     token::listener_hash,
 };
-
-/// The cells of so many campaigns stay in the caches of a processor.
-const CACHED_CAMPAIGNS: usize = 500;
 
 /// The result of scoring on this node.
 pub(super) enum LocalScore<'a> {
@@ -75,6 +73,8 @@ pub(super) struct Scoring<'a, L> {
     pub(super) listener_room: usize,
     /// The campaigns of each candidate. A repeat or a blocked track has none.
     lists: Vec<Option<L>>,
+    /// Whether the node has more cells than stay in the processor's caches.
+    needs_preload: bool,
     /// With `explains`, the position and the campaigns of each blocked candidate.
     pub(super) blocked: Vec<(usize, TrackEntries)>,
     /// The blocks of single owners, if there are any.
@@ -102,13 +102,15 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
     ) {
         let (query, is_dry_run) = (&self.query, self.request.dry_run);
-        for (i, list) in self.lists.iter().enumerate() {
-            let Some(list) = list else { continue };
+        let runs = Runs::of(&self.lists, self.needs_preload);
+        offers.reserve(runs.bids());
+        self.auction.iter_mut().for_each(|auction| auction.bids.reserve(runs.bids()));
+        for Run { candidate: i, first_place, entries } in runs {
             let (track, relevance) = (self.candidates.tracks[i], self.candidates.relevances[i]);
             let excluded = self.why_excluded(i);
             let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
             for (place, entry) in
-                (0..).zip(list.as_ref()).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
+                (first_place..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
             {
                 let bid = match (excluded, &mut self.auction) {
                     _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
@@ -164,6 +166,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             promoted_share,
             listener_room,
             lists,
+            needs_preload,
             blocked,
             owner_blocks,
             coverage,
@@ -182,6 +185,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             promoted_share,
             listener_room,
             lists,
+            needs_preload,
             blocked,
             owner_blocks,
             coverage,
@@ -224,19 +228,9 @@ impl Router {
                 blocked.extend(entries.map(|entries| (position, entries.clone())));
             }
         }
-        let promoted = lists.iter().flatten().count();
-        if self.topology.catalog.campaigns() > CACHED_CAMPAIGNS {
-            let mut cells = Vec::with_capacity(promoted);
-            // More cells would push the first ones out of the caches again.
-            let entries = lists.iter().flatten().flat_map(|list| list.as_ref()).take(CACHED_CAMPAIGNS);
-            cells.extend(entries.map(|entry| &*entry.cell));
-            Cell::preload(&cells);
-        }
-        let mut offers = Vec::with_capacity(promoted);
         let organic = slate::organic(request, &candidates.relevances);
-        let mut auction =
+        let auction =
             organic.has_slate().then(|| Auction::new(self, settings, (surface.hash, &request.surface), &organic));
-        auction.iter_mut().for_each(|auction| auction.bids.reserve(promoted));
         let mut skipped: Vec<u64> = request.skipped_track_ids.iter().map(track_key).collect();
         skipped.sort_unstable();
         let mut scoring = Scoring {
@@ -251,11 +245,13 @@ impl Router {
             promoted_share: settings.promoted_share,
             listener_room: listener_room(settings.listener_cap, request.promoted_recently),
             lists,
+            needs_preload: self.topology.catalog.campaigns() > CACHED_CAMPAIGNS,
             blocked,
             owner_blocks: self.topology.blocked.of_owners().clone(),
             coverage,
             refusals: Vec::new(),
         };
+        let mut offers = Vec::new();
         scoring.collect_bids(&mut offers, |coverage, shard| {
             let route =
                 || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
