@@ -93,7 +93,7 @@ impl Node {
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
         let campaigns = Campaigns::new(topology.clone(), settings.clone(), cluster_settings.clone(), workload.clone());
-        let router = Router::start(topology.clone(), keys, cluster_settings.clone());
+        let router = Router::start(topology.clone(), keys, cluster_settings.clone(), &workload);
         let exchange = Exchange::new(topology.clone(), settings.tick_ms);
         // From now on the node answers other nodes.
         peer_parts.get_or_init(|| Parts {

@@ -5,7 +5,7 @@
 //! - `call` decodes a score request.
 //! - `score` collects the bids of this node's cells for the `candidates`, and `place` picks the winners. `reply` makes
 //!   the response, with its `coverage` and its `decisions`.
-//! - `slate` holds the auction of a request that says where its slate ends.
+//! - `runs` orders the cells that a request reads, and `slate` holds the auction of a request that says where its slate ends.
 //! - `claim` exchanges quotes for tokens, and `mint` signs each token.
 //! - `fanout` asks other nodes for what is not here, and `for_peers` answers their calls.
 //! - `outcome` checks the tokens of outcomes, and `settle` sends them to the leader of their shard.
@@ -50,7 +50,13 @@ use self::{
     sources::Sources,
     surfaces::Surfaces,
 };
-use crate::{feature, settings::SettingsInForce, shard::Proposer, topology::Topology};
+use crate::{
+    feature,
+    settings::SettingsInForce,
+    shard::{Proposer, Spacing},
+    topology::Topology,
+    work::Workload,
+};
 use andante_api::v1;
 use andante_campaign::{
     score::Intent,
@@ -74,9 +80,17 @@ pub struct Router {
 
 impl Router {
     /// Starts the proposers of all shards. `keys` are the keys of delivery tokens.
-    pub(crate) fn start(topology: Arc<Topology>, keys: TokenKeys, settings: SettingsInForce) -> Arc<Self> {
+    pub(crate) fn start(
+        topology: Arc<Topology>,
+        keys: TokenKeys,
+        settings: SettingsInForce,
+        workload: &Arc<Workload>,
+    ) -> Arc<Self> {
         let Topology { host, shards, clock, metrics, .. } = &*topology;
-        let start = |shard| Proposer::start(host.clone(), shard, clock.clone(), metrics.clone());
+        let now = Instant::now();
+        let start = |shard| {
+            Proposer::start(host.clone(), shard, clock.clone(), metrics.clone(), workload.clone(), Spacing::new(now))
+        };
         let proposers = shards.iter().cloned().map(start).collect();
         let router = Arc::new(Self {
             cluster_id: host.identity().cluster_id,

@@ -7,6 +7,7 @@ mod digests;
 mod machine;
 mod proposer;
 mod role;
+mod spacing;
 mod stranded;
 mod upcoming;
 
@@ -25,6 +26,7 @@ use tokio::sync::watch;
 pub(crate) use self::{
     digests::Digests,
     proposer::{Proposer, SettleResult, Settled},
+    spacing::Spacing,
     upcoming::Upcoming,
 };
 pub use self::{

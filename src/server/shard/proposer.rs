@@ -1,7 +1,9 @@
 //! Batches a shard's outcomes into log entries.
 //!
 //! While one entry is being applied, the next one collects new outcomes: under load an entry carries hundreds of them,
-//! without load an outcome does not wait. Batches are made on the node that leads the shard (the router forwards
+//! without load an outcome does not wait. Beside scores, [`Spacing`] makes the entries larger still.
+//!
+//! Batches are made on the node that leads the shard (the router forwards
 //! outcomes to it). If the leader changes, the batch goes to the new one. Settling is idempotent, so a batch whose
 //! result is unknown is proposed again until the deadlines of its jobs.
 
@@ -20,8 +22,8 @@ use tokio::{
     time::{Duration, Instant, sleep_until},
 };
 
-use super::Shard;
-use crate::{clock::NodeClock, feature, metrics::Metrics, surface_list::CachedNames};
+use super::{Shard, spacing::Spacing};
+use crate::{clock::NodeClock, feature, metrics::Metrics, surface_list::CachedNames, work::Workload};
 use andante_campaign::proto::{self, OutcomeStatus};
 
 /// Jobs waiting per shard; more are refused at once.
@@ -117,10 +119,12 @@ impl Proposer {
         shard: Arc<Shard>,
         clock: Arc<NodeClock>,
         metrics: Arc<Metrics>,
+        workload: Arc<Workload>,
+        spacing: Spacing,
     ) -> (Self, tokio::task::JoinHandle<()>) {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
-        let task = tokio::spawn(run(Target { host, shard, clock, metrics, surfaces: CachedNames::default() }, jobs));
-        (Self { queue }, task)
+        let target = Target { host, shard, clock, metrics, surfaces: CachedNames::default() };
+        (Self { queue }, tokio::spawn(run(target, workload, spacing, jobs)))
     }
 
     /// Queues outcomes whose result nobody waits for. They are dropped if the queue is full.
@@ -180,9 +184,9 @@ impl Gathering {
     }
 }
 
-async fn run(target: Target, mut queue: mpsc::Receiver<Job>) {
+async fn run(target: Target, workload: Arc<Workload>, mut spacing: Spacing, mut queue: mpsc::Receiver<Job>) {
     let mut in_flight = FuturesUnordered::new();
-    let mut jobs = Vec::new();
+    let mut jobs: Vec<Job> = Vec::new();
     let mut open = true;
     // When the entries in flight count as stuck.
     let mut stuck_at = Instant::now();
@@ -190,8 +194,11 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Job>) {
     let mut gathering = Gathering { jobs: 1, until: Instant::now() };
     while open || !in_flight.is_empty() || !jobs.is_empty() {
         let has_room = in_flight.len() < in_flight_max;
-        if has_room && !jobs.is_empty() && (gathering.is_over(jobs.len()) || !open) {
-            stuck_at = Instant::now() + STUCK_AFTER;
+        let (now, is_gathered) = (Instant::now(), gathering.is_over(jobs.len()));
+        let due = if is_gathered { spacing.until() } else { spacing.until().max(gathering.until) };
+        if has_room && !jobs.is_empty() && (now >= due || !open) {
+            stuck_at = now + STUCK_AFTER;
+            spacing.proposed(now, workload.scores_arrive());
             for batch in batches(&mut jobs) {
                 in_flight.push(propose(&target, batch));
             }
@@ -201,6 +208,8 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Job>) {
         tokio::select! {
             count = queue.recv_many(&mut jobs, free), if open && free > 0 => {
                 open = count > 0;
+                let now = Instant::now();
+                jobs[jobs.len() - count..].iter().for_each(|job| spacing.arrived(now, job.outcomes.len(), job.deadline));
             }
             Some((answered, took)) = in_flight.next(), if !in_flight.is_empty() => {
                 gathering = Gathering::after(answered, jobs.len(), took);
@@ -208,7 +217,7 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Job>) {
                     in_flight_max = ENTRIES_IN_FLIGHT;
                 }
             }
-            () = sleep_until(gathering.until), if has_room && !jobs.is_empty() => {}
+            () = sleep_until(due), if has_room && !jobs.is_empty() => {}
             () = sleep_until(stuck_at), if open && !has_room && in_flight_max < STUCK_ENTRIES => {
                 in_flight_max = in_flight.len() + 1;
             }

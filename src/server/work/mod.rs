@@ -159,6 +159,11 @@ impl Workload {
         self.load.note_score();
     }
 
+    /// Whether the node has scored within the last second.
+    pub(crate) fn scores_arrive(&self) -> bool {
+        self.load.scores_arrive()
+    }
+
     /// A flag that is set while the node refuses the scores that have waited too long.
     pub(crate) fn overload_flag(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.load.is_overloaded)
