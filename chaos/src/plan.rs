@@ -7,6 +7,11 @@ use andante_server::settings::Settings;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
+use crate::{dice::Dice, faults::ZONE_OUTAGE};
+
+/// The number of zones in a run that has any.
+pub const ZONES: u32 = 3;
+
 /// One run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -114,6 +119,17 @@ pub struct Injection {
 }
 
 impl Plan {
+    /// The zone of the node at a position. Nodes have one in half of the plans, and in all with a zone outage.
+    pub fn zone(&self, position: usize) -> String {
+        let has_zones = Dice::new(self.seed, "zones").one_in(2) || self.has_zone_outage();
+        if has_zones { format!("zone-{}", position as u32 % ZONES) } else { String::new() }
+    }
+
+    /// Whether one of the faults takes a whole zone away.
+    pub fn has_zone_outage(&self) -> bool {
+        self.schedule.iter().any(|injection| injection.fault == ZONE_OUTAGE)
+    }
+
     /// Reads a plan from a file.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! One run: the cluster forms, faults come and end, and then the cluster must recover.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::Path,
     sync::{Arc, atomic::Ordering},
 };
@@ -17,7 +17,7 @@ use andante_server::{
 use crate::{
     faults::{self, End},
     oracles,
-    plan::Plan,
+    plan::{Plan, ZONES},
     report::Report,
     workloads::{campaigns, feed},
     world::{World, client::Stage, clock::EPOCH_MS},
@@ -36,6 +36,8 @@ const WORK_MS: u64 = 8_000;
 const CLIENTS_FINISHED_MS: u64 = 300_000;
 /// Time until the effects of the last answer have reached all replicas.
 const PROPAGATED_MS: u64 = 10_000;
+/// With a longer healing delay, a run ends before the cluster heals.
+const HEALS_WITHIN_RUN_MS: u64 = 10_000;
 /// Time for ticks, elections and syncs, added to the longest lifetime of an allowance.
 const SLACK_MS: u64 = 20_000;
 
@@ -230,6 +232,7 @@ impl Run {
             + settings.close_grace_ms
             + SLACK_MS;
         if self.until(returned_ms, "all operations had ended", no_operations)
+            && self.until(returned_ms, "the replicas were spread over the zones again", is_spread_again)
             && self.until(returned_ms + unreported_ms, "all money that was set aside had returned", nothing_open)
             && self.finish_clients()
             && self.until(RECOVERED_MS, "all readers had read the whole feed", is_feed_read)
@@ -356,6 +359,21 @@ fn no_operations(world: &World) -> bool {
         directory.open_operations().next().is_none() && shards.all(|here| here.settled() && here.nodes.len() >= most)
     };
     world.sabotage.leaving.lock().is_empty() && world.running().all(is_over)
+}
+
+/// Whether healing has spread each shard over all zones, if it can do so within a run.
+fn is_spread_again(world: &World) -> bool {
+    let Some((_, node)) = world.running().next() else { return false };
+    let directory = node.host().directory().borrow().clone();
+    let zones: BTreeSet<_> = directory.nodes.values().map(|node| &node.zone).collect();
+    let can_heal = (1..=HEALS_WITHIN_RUN_MS).contains(&world.plan.settings.heal_after_ms)
+        && zones.len() == ZONES as usize
+        && directory.nodes.iter().all(|(id, info)| info.cordon.is_none() && node.host().away(*id).is_none());
+    let is_spread = world.is_spread_over_zones();
+    if can_heal && is_spread && world.plan.has_zone_outage() {
+        world.witness.markers.hit("zones-spread-again");
+    }
+    is_spread || !can_heal
 }
 
 /// Whether no money is set aside on any replica. Allowances granted by a clock that was ahead do not count: a node

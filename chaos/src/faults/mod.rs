@@ -26,6 +26,7 @@ mod shrinking;
 mod slow_disk;
 mod snapshot_crash;
 mod sync_error;
+mod zone_outage;
 
 use turmoil::Sim;
 
@@ -34,6 +35,9 @@ use crate::{
     plan::{Injection, Plan},
     world::{Link, World},
 };
+
+/// The name of the fault that gives a plan's nodes zones.
+pub const ZONE_OUTAGE: &str = "zone-outage";
 
 /// Ends a fault that has begun. Returns whether it had a visible effect: a fault without one does not count as
 /// injected.
@@ -91,7 +95,7 @@ pub const ALL: &[&dyn Fault] = &[
 pub const OF_OPERATIONS: &[&dyn Fault] = &[&executor_crash::ExecutorCrash];
 
 /// Faults that come only once or twice in a run, in addition to the others.
-pub const OCCASIONAL: &[&dyn Fault] = &[&new_addresses::NewAddresses, &link_cut::LinkCut];
+pub const OCCASIONAL: &[&dyn Fault] = &[&new_addresses::NewAddresses, &link_cut::LinkCut, &zone_outage::ZoneOutage];
 
 /// Mistakes of operators, and how they are mended. A plan has one at most, and no other fault comes with it or after
 /// it: what must become of it is certain then.

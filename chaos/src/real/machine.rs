@@ -91,7 +91,7 @@ impl Machine {
     /// The kinds of faults that this machine cannot inject, each with what it lacks.
     pub(super) fn impossible(&self) -> Vec<(Kind, &'static str)> {
         let lacks = |kind| match kind {
-            Kind::Kill | Kind::Freeze => None,
+            Kind::Kill | Kind::Freeze | Kind::Zone => None,
             Kind::Clock => self.faketime.is_none().then_some("libfaketime"),
             _ if !self.isolated => Some("root and network namespaces"),
             Kind::Disk => (!self.has_disks).then_some("mkfs.ext4 and loop devices"),

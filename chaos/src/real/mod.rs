@@ -143,6 +143,11 @@ impl Course<'_> {
             nodes.inject(&episode.faults).await?;
             // The time includes one deadline, so that a request that hangs has failed before the faults end.
             sleep(self.setup.settle + episode.judged + self.setup.deadline).await;
+            if episode.faults.iter().any(|fault| fault.kind == Kind::Zone)
+                && let Err(error) = self.operator.write_to_directory().await
+            {
+                self.broken.push(format!("availability: the directory took no change without one zone: {error}"));
+            }
             let filtered = episode.faults.iter().any(|fault| fault.kind.drops_packets());
             let dropped_packets = if filtered { Some(self.machine.dropped_packets().await?) } else { None };
             self.end_period(&episode.faults, dropped_packets);

@@ -11,7 +11,7 @@ use tokio::process::Child;
 use super::{
     SHARDS, Setup,
     machine::{Machine, signal},
-    schedule::{Fault, Kind},
+    schedule::{Fault, Kind, zone_of},
 };
 
 /// The exit code of a node whose disk has failed or is completely full.
@@ -52,6 +52,7 @@ impl<'a> Nodes<'a> {
         for (flag, port) in [("--grpc", 7400), ("--http", 7401), ("--peer", 7402)] {
             command.args([flag, &format!("{}:{port}", machine.ip(node))]);
         }
+        command.args(["--zone", &format!("zone-{}", zone_of(node) + 1)]);
         command.args(["--set", "settings.min_free_bytes=33554432"]);
         command.args(["--set", &format!("settings.score_deadline_ms={}", deadline.as_millis())]);
         if node > 0 {
@@ -74,6 +75,11 @@ impl<'a> Nodes<'a> {
         for &Fault { kind, node, amount, .. } in faults {
             match kind {
                 Kind::Kill => self.kill(node).await?,
+                Kind::Zone => {
+                    for member in (0..self.processes.len()).filter(|member| zone_of(*member) == zone_of(node)) {
+                        self.kill(member).await?;
+                    }
+                }
                 Kind::Freeze => self.signal(node, "STOP").await?,
                 Kind::Clock => self.machine.shift_clock(node, amount)?,
                 Kind::Disk => self.machine.fill_disk(node, amount).await?,

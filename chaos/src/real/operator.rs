@@ -79,15 +79,22 @@ impl Operator {
         Ok(operator)
     }
 
-    /// Waits until every node answers and every shard has a leader and all its replicas.
+    /// Waits until every node answers, every shard has a leader and all its replicas, and any zone may be lost.
     pub(super) async fn until_healthy(&self) -> anyhow::Result<()> {
         until(async || {
             let status = self.client.cluster_status().await?;
             let troubles: Vec<&str> = status.troubles.iter().map(|trouble| trouble.text.as_str()).collect();
             anyhow::ensure!(status.health() == ClusterHealth::Healthy, "{} {troubles:?}", status.verdict);
+            anyhow::ensure!(status.zones.iter().all(|zone| zone.survives_loss), "{:?}", status.zones);
             Ok(())
         })
         .await
+    }
+
+    /// Makes a change that only the directory stores.
+    pub(super) async fn write_to_directory(&self) -> anyhow::Result<()> {
+        self.client.create_join_token(v1::CreateJoinTokenRequest::default()).await?;
+        Ok(())
     }
 
     /// Moves shards and transfers leaderships, one after the other and regardless of faults.
@@ -131,7 +138,7 @@ impl Operator {
     }
 }
 
-/// Draws a move, or a transfer. If all nodes have all shards, only transfers are possible.
+/// Draws a transfer, or a move within a zone. If all nodes have all shards, only transfers are possible.
 fn draw(dice: &Dice, status: &v1::GetClusterStatusResponse) -> Option<v1::OperationSpec> {
     let one = |nodes: Vec<u64>| dice.several(&nodes, 1).pop();
     let shard = dice.several(&status.shards, 1).pop()?;
@@ -139,7 +146,8 @@ fn draw(dice: &Dice, status: &v1::GetClusterStatusResponse) -> Option<v1::Operat
     let spec = v1::OperationSpec { shard: shard.shard, step_timeout_ms: STEP_TIMEOUT_MS, ..Default::default() };
     Some(match outsider {
         Some(to_node_id) if !dice.one_in(3) => {
-            let from_node_id = one(shard.target.clone())?;
+            let zone = |id: u64| status.nodes.iter().find(|node| node.node_id == id).map(|node| &node.zone);
+            let from_node_id = one(shard.target.iter().copied().filter(|id| zone(*id) == zone(to_node_id)).collect())?;
             v1::OperationSpec { kind: OperationKind::Move.into(), from_node_id, to_node_id, ..spec }
         }
         _ => {

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::dice::Dice;
+use crate::{dice::Dice, plan::ZONES};
 
 /// The shifts of a clock, in seconds. The smallest ones stay within the default skew margin.
 const CLOCK_SHIFTS_S: [i64; 6] = [-600, -60, -2, 2, 60, 600];
@@ -24,6 +24,11 @@ impl Layout {
         let (nodes, replicas) = [(5, 5), (3, 3), (5, 3)][(seed % 3) as usize];
         Self { nodes, replicas }
     }
+}
+
+/// The zone of a node, from 0.
+pub fn zone_of(node: usize) -> usize {
+    node % ZONES as usize
 }
 
 /// A kind of fault.
@@ -48,6 +53,8 @@ pub enum Kind {
     Clock,
     /// A node's disk is full, or nearly so.
     Disk,
+    /// All processes of one zone are killed, and started again later.
+    Zone,
 }
 
 impl Kind {
@@ -82,6 +89,7 @@ impl Fault {
     pub fn takes_out(&self, node: usize) -> bool {
         let is_fatal = matches!(self.kind, Kind::Kill | Kind::Freeze | Kind::Partition | Kind::OneWay);
         self.node == node && (is_fatal || (self.kind, self.amount) == (Kind::Disk, 0))
+            || self.kind == Kind::Zone && zone_of(self.node) == zone_of(node)
     }
 }
 
@@ -98,6 +106,7 @@ impl fmt::Display for Fault {
             Kind::Mtu => write!(f, "the link between nodes {node} and {other} drops large packets"),
             Kind::Clock => write!(f, "the clock of node {node} is shifted by {amount:+} s"),
             Kind::Disk => write!(f, "the disk of node {node} has {amount} MiB left"),
+            Kind::Zone => write!(f, "all nodes in the zone of node {node} are killed"),
         }
     }
 }
@@ -131,7 +140,12 @@ pub fn episodes(seed: u64, kinds: Vec<Kind>) -> impl Iterator<Item = Episode> {
             };
             Some(Fault { kind, node, other, amount })
         };
-        let faults = (0..layout.replicas / 2).filter_map(&mut draw).collect();
+        let mut faults: Vec<Fault> = (0..layout.replicas / 2).filter_map(&mut draw).collect();
+        // A zone may have two of five replicas, so a fault that was drawn with its outage waits for the next episode.
+        if let Some(at) = faults.iter().position(|fault| fault.kind == Kind::Zone) {
+            let outage = faults.swap_remove(at);
+            deck.extend(std::mem::replace(&mut faults, vec![outage]).iter().map(|fault| fault.kind));
+        }
         let seconds = |range| Duration::from_secs(dice.within(range));
         Episode { faults, judged: seconds(3..=6), pause: seconds(1..=4) }
     })
@@ -148,12 +162,13 @@ mod tests {
     #[test]
     fn a_schedule_repeats_uses_every_kind_and_leaves_each_shard_its_majority() {
         for seed in 0..30 {
-            let draw = || episodes(seed, Kind::value_variants().to_vec()).take(9).collect::<Vec<_>>();
+            let draw = || episodes(seed, Kind::value_variants().to_vec()).take(10).collect::<Vec<_>>();
             assert_eq!(draw(), draw());
             let kinds: BTreeSet<Kind> = draw().iter().flat_map(|episode| &episode.faults).map(|f| f.kind).collect();
-            assert_eq!(kinds.len(), 9);
+            assert_eq!(kinds.len(), 10);
             for Episode { faults, .. } in draw() {
-                assert_eq!(faults.len(), if Layout::of(seed).replicas == 5 { 2 } else { 1 });
+                let has_zone = faults.iter().any(|fault| fault.kind == Kind::Zone);
+                assert_eq!(faults.len(), if Layout::of(seed).replicas == 5 && !has_zone { 2 } else { 1 });
                 let nodes: BTreeSet<usize> = faults.iter().flat_map(|fault| [fault.node, fault.other]).collect();
                 assert_eq!(nodes.len(), 2 * faults.len());
             }

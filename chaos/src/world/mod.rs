@@ -12,7 +12,7 @@ pub mod traffic;
 pub mod trap;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -32,7 +32,15 @@ use self::{
     traffic::Traffic,
     trap::ExecutorTrap,
 };
-use crate::{dice::Dice, faults::End, oracles::NodeEvent, plan::Plan, report::FaultCount, witness::Witness, workloads};
+use crate::{
+    dice::Dice,
+    faults::End,
+    oracles::NodeEvent,
+    plan::{Plan, ZONES},
+    report::FaultCount,
+    witness::Witness,
+    workloads,
+};
 
 /// A run ends long before.
 const SIMULATED_MAX: Duration = Duration::from_secs(3_600);
@@ -344,6 +352,17 @@ impl World {
             directory.replicas.values().all(|here| here.nodes.len().min(here.target.len()) >= replicas)
         };
         directories.peek().is_some() && directories.all(is_spread)
+    }
+
+    /// Whether each shard has settled on nodes in all zones, as far as every running node knows.
+    pub fn is_spread_over_zones(&self) -> bool {
+        self.running().all(|(_, node)| {
+            let directory = node.host().directory().borrow().clone();
+            directory.replicas.values().all(|here| {
+                let zones: BTreeSet<_> = here.nodes.iter().map(|node| &directory.nodes[node].zone).collect();
+                here.settled() && zones.len() == ZONES as usize
+            })
+        })
     }
 
     /// Whether every shard survives that a disk is lost: none was before, and each shard has grown to three replicas.

@@ -87,7 +87,7 @@ pub struct NodeSlot {
     pub settings: Settings,
     /// Shards of the cluster.
     pub shards: u32,
-    /// Its failure domain: in half of the runs every third node shares it.
+    /// Its failure domain, if it has one.
     pub zone: String,
     /// Its source of randomness.
     pub dice: Arc<Dice>,
@@ -138,11 +138,7 @@ impl NodeSlot {
             addresses,
             settings: plan.settings.clone(),
             shards: plan.shards,
-            zone: if Dice::new(plan.seed, "zones").one_in(2) {
-                format!("zone-{}", position % 3)
-            } else {
-                String::new()
-            },
+            zone: plan.zone(position),
             traffic,
             witness,
             lost_disks: AtomicU32::new(0),
