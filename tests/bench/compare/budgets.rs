@@ -44,6 +44,10 @@ const REQUESTS: u64 = 8_192;
 /// The lengths of the warm-up and of a round at the steady rate, as multiples of `--seconds`.
 const WARM_UP: u32 = 9;
 const STEADY_ROUND: u32 = 3;
+/// A new campaign places several plays at once, which a flight of a month takes hours to reach. Requests at the highest
+/// rate use these up, for at most this many rounds or until the placements of a request have fallen to this number.
+const START_ROUNDS_MAX: usize = 6;
+const STARTED_PLACEMENTS: f64 = 0.03;
 /// A round in which more requests fail is no measurement.
 const FAILURES_MAX: u64 = 20;
 
@@ -101,7 +105,14 @@ async fn at_steady_rate(args: &Args, sides: &[Side]) -> anyhow::Result<Vec<Vec<C
     let round = |multiple: u32, failures_max| {
         try_join_all(sides.iter().map(move |side| side.steady(args, multiple * args.seconds, failures_max)))
     };
-    // All campaigns start at once, so some of the first claims may miss their deadline.
+    for side in sides {
+        for _ in 0..START_ROUNDS_MAX {
+            if side.highest(args).await?.placements < STARTED_PLACEMENTS {
+                break;
+            }
+        }
+    }
+    // Meanwhile the campaigns of most sides have had no traffic, so some of the first claims may miss their deadline.
     round(WARM_UP, u64::MAX).await?;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
@@ -211,7 +222,7 @@ impl Side {
         let after = self.counts()?;
         let each = |of: fn(Counts) -> f64| (of(after) - of(before)) / (after.requests - before.requests);
         let (placements, peer_bytes) = (each(|counts| counts.placements), each(|counts| counts.peer_bytes));
-        println!("{}, {}: {figure}, {peer_bytes:.0} peer bytes", self.program, self.name);
+        println!("{}, {}: {figure}, {peer_bytes:.0} peer bytes, {placements:.3} placements", self.program, self.name);
         Ok(Cost { figure, placements, peer_bytes, takes: each(|counts| counts.takes) })
     }
 
