@@ -13,6 +13,7 @@ use object_store::{
 use crate::{
     StoreError,
     credentials::{CredentialsFile, DEFAULT_PROFILE},
+    listing::OrdinaryKeys,
 };
 
 /// A request fails if no answer arrives for this long. It is enough to upload one part at 64 KiB per second.
@@ -134,6 +135,7 @@ pub(crate) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, Sto
     // request.
     let defaults = AmazonS3Builder::new()
         .with_client_options(client_options())
+        .with_http_connector(OrdinaryKeys)
         .with_retry(retries())
         .with_checksum_algorithm(Checksum::SHA256)
         .with_disable_bulk_delete(true);
@@ -160,6 +162,7 @@ pub(crate) fn s3(bucket: &str, options: &BucketOptions) -> Result<Connected, Sto
 pub(crate) fn google(bucket: &str, options: &BucketOptions) -> Result<Connected, StoreError> {
     let endpoint = options.endpoint(&["GOOGLE_BASE_URL"])?;
     let defaults = GoogleCloudStorageBuilder::new().with_client_options(client_options()).with_retry(retries());
+    let defaults = defaults.with_http_connector(OrdinaryKeys);
     let settings = options.settings("GOOGLE_");
     let mut builder =
         settings.fold(defaults, |builder, (key, value)| builder.with_config(key, value)).with_bucket_name(bucket);

@@ -8,6 +8,8 @@ mod api_reference;
 mod backup;
 #[cfg(target_os = "linux")]
 mod backup_schedule;
+#[cfg(target_os = "linux")]
+mod bucket;
 mod cli;
 #[cfg(target_os = "linux")]
 mod clients;

@@ -3,14 +3,14 @@
 use std::{collections::BTreeMap, path::Path};
 
 use andante_store::{Bucket, StoreError, failed};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{StreamExt as _, TryStreamExt as _, future::ready};
 use object_store::{MultipartUpload, ObjectStoreExt as _, path::Path as Key};
 use tokio::{
     fs::{self, File},
     io::{AsyncReadExt as _, AsyncWriteExt as _},
 };
 
-use super::listing::backups;
+use super::listing::{backups, is_backup_name};
 use crate::{BackupError, MANIFEST, Manifest, StoredBackup, TargetError, files};
 
 /// Larger files are uploaded in parts of at least this size, and one part is in memory at a time. S3 requires parts of
@@ -20,7 +20,7 @@ const PART_BYTES: u64 = 8 << 20;
 const PARTS_MAX: u64 = 10_000;
 /// The largest manifest that is read into memory.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
-/// The maximum number of objects that a listing may return. It is enough for 1,000 backups of 256 shards each.
+/// The maximum number of files of backups that a listing may return. It is enough for 1,000 backups of 256 shards each.
 const OBJECTS_MAX: usize = 1_000_000;
 
 /// The backups in a bucket.
@@ -31,9 +31,8 @@ impl InBucket<'_> {
     pub(super) async fn list(&self) -> Result<Vec<StoredBackup>, TargetError> {
         let mut folders = BTreeMap::new();
         for key in self.objects(&self.0.prefix).await?.into_keys() {
-            let parts: Vec<_> = key.prefix_match(&self.0.prefix).into_iter().flatten().collect();
-            if let [folder, file] = &parts[..] {
-                *folders.entry(folder.as_ref().to_owned()).or_default() |= file.as_ref() == MANIFEST;
+            if let Some(folder) = self.backup_of(&key) {
+                *folders.entry(folder).or_default() |= key.filename() == Some(MANIFEST);
             }
         }
         Ok(backups(folders))
@@ -88,7 +87,7 @@ impl InBucket<'_> {
         Ok(files::write(path.clone(), &text).map_err(BackupError::io(&path))?)
     }
 
-    /// Removes a backup, its manifest first.
+    /// Removes a backup, its manifest first. Other objects in its folder stay.
     pub(super) async fn remove(&self, name: &str) -> Result<(), TargetError> {
         let mut keys: Vec<Key> = self.objects(&self.folder(name)).await?.into_keys().collect();
         keys.sort_by_key(|key| key.filename() != Some(MANIFEST));
@@ -105,12 +104,23 @@ impl InBucket<'_> {
         self.0.prefix.clone().join(name)
     }
 
-    /// Returns the key and size of each object below a prefix.
+    /// The name of the backup to which an object belongs, or `None` if somebody else has put the object there.
+    fn backup_of(&self, key: &Key) -> Option<String> {
+        let parts: Vec<_> = key.prefix_match(&self.0.prefix)?.collect();
+        let [folder, file] = &parts[..] else { return None };
+        let is_ours =
+            is_backup_name(folder.as_ref()) && (file.as_ref() == MANIFEST || files::is_leftover(file.as_ref()));
+        is_ours.then(|| folder.as_ref().to_owned())
+    }
+
+    /// Returns the key and size of each file of a backup below a prefix.
     async fn objects(&self, prefix: &Key) -> Result<BTreeMap<Key, u64>, TargetError> {
-        let listed = self.0.store.list(Some(prefix)).take(OBJECTS_MAX).map_ok(|object| (object.location, object.size));
+        let listed =
+            self.0.store.list(Some(prefix)).try_filter(|object| ready(self.backup_of(&object.location).is_some()));
+        let listed = listed.take(OBJECTS_MAX).map_ok(|object| (object.location, object.size));
         let listed: Vec<(Key, u64)> = listed.try_collect().await.map_err(failed("listing", &self.0.url))?;
         if listed.len() == OBJECTS_MAX {
-            let why = "there are too many objects. Use a prefix that holds only backups".to_owned();
+            let why = "there are too many backups. Move some of them to another prefix".to_owned();
             return Err(StoreError::Refused { what: format!("listing {}", self.0.url), why }.into());
         }
         Ok(listed.into_iter().collect())

@@ -40,7 +40,8 @@ impl StoredBackup {
         let (time, cluster) = folder.split_once('-')?;
         let begun = DateTime::strptime(TIME, time).and_then(|time| Offset::UTC.to_timestamp(time)).ok()?;
         let begun_ms = u64::try_from(begun.as_millisecond()).ok()?;
-        let is_ours = name(begun_ms, id_prefix(cluster)) == folder;
+        let is_id = cluster.len() == CLUSTER_DIGITS && cluster.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let is_ours = is_id && name(begun_ms, cluster) == folder;
         is_ours.then(|| Self { name: folder.to_owned(), begun_ms, cluster: cluster.to_owned(), complete })
     }
 
@@ -138,7 +139,9 @@ mod tests {
             assert!(ms == 0 || of(ms - 1) < of(ms));
         }
         let [no_cluster, no_millis] = ["20270115T080000.123Z", "20270115T080000Z-5f3a90c1"];
-        for folder in ["", "making", no_cluster, no_millis, "20270115T080000.123Z-5f3a90c1d2"] {
+        for folder in
+            ["", "making", no_cluster, no_millis, "20270115T080000.123Z-5f3a90c1d2", "20270115T080000.123Z-copy"]
+        {
             assert_eq!(StoredBackup::read(folder, true), None, "{folder}");
         }
     }

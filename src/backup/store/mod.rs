@@ -56,7 +56,9 @@ pub async fn list(target: &Target) -> Result<Vec<StoredBackup>, TargetError> {
     let mut folders = BTreeMap::new();
     let mut entries = fs::read_dir(root).await.map_err(BackupError::io(root))?;
     while let Some(entry) = entries.next_entry().await.map_err(BackupError::io(root))? {
-        folders.insert(entry.file_name().to_string_lossy().into_owned(), entry.path().join(MANIFEST).is_file());
+        if entry.path().is_dir() {
+            folders.insert(entry.file_name().to_string_lossy().into_owned(), entry.path().join(MANIFEST).is_file());
+        }
     }
     Ok(backups(folders))
 }
