@@ -45,6 +45,13 @@ final class Load {
     public static void main(String[] args) throws Exception {
         List<String> addresses = List.of(System.getenv("ANDANTE_ADDR").split(","));
         byte[] caPem = Files.readAllBytes(Path.of(System.getenv("ANDANTE_CA")));
+        // The first two tokens are refused: one for the call that warms the client up, and one for the score.
+        var tokens = List.of("first", "second", System.getenv("ANDANTE_TOKEN")).iterator();
+        try (Client client = Client.connectWithTokens(addresses, caPem, tokens::next)) {
+            ScoreRequest.Builder preview = ScoreRequest.newBuilder().setListenerId("anna").setSurface("radio");
+            preview.setMarket("SE").addCandidates(Candidate.newBuilder().setTrackId("none").setRelevance(1));
+            client.score(preview.build(), Duration.ofMinutes(1));
+        }
         try (Client client = Client.connect(addresses, caPem, System.getenv("ANDANTE_TOKEN"))) {
             // The stubs of other services work on the same channel.
             CampaignServiceGrpc.newBlockingStub(client.channel())

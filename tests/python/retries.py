@@ -4,13 +4,14 @@ import pickle
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import grpc
 from mocks import DEADLINE_S, DRAINING, LOST, Asyncio, Blocking, Prepared, Refusal, results, until_cancelled
 
 import andante
-from andante import status_name
-from andante.v1 import outcome_pb2, score_pb2
+from andante import channels, status_name
+from andante.v1 import campaign_pb2, feed_pb2, outcome_pb2, score_pb2
 from andante.v1.score_pb2_grpc import ScoreServiceStub
 
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE"}
@@ -215,6 +216,39 @@ class Retries(Blocking):
             nodes = self.client(addresses, token="secret\n", ca_pem=b"x")._nodes
             self.assertEqual(nodes.metadata, (("authorization", "Bearer secret"),))
             self.assertEqual(len(nodes.channels), 2)
+
+    def client_with_tokens(self, tokens, *answers):
+        """Returns a client that reads these tokens in turn, and the requests of its node. The mock has no TLS."""
+        address, prepared = self.node(Prepared(answers))
+        plain = channels._open
+        with mock.patch.object(channels, "_open", lambda api, address, *_: plain(api, address, None, None)):
+            return self.client([address], token=iter(tokens).__next__, ca_pem=b"x"), prepared.requests
+
+    def test_a_refused_call_is_repeated_only_if_the_token_has_a_successor(self):
+        def only_new(request, context):
+            if dict(context.invocation_metadata())["authorization"] != "Bearer new":
+                context.abort(grpc.StatusCode.UNAUTHENTICATED, "revoked")
+            return LIFTED
+
+        client, requests = self.client_with_tokens(["old", "old", "", "two words", "new\n"], only_new)
+        for _ in range(3):
+            with self.assertRaises(andante.AccessDeniedError):
+                client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S)
+        self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
+        self.assertEqual([request.slots for request in requests], [2] * 5)
+
+    def test_a_stream_goes_on_with_the_successor_of_its_token(self):
+        revoked = grpc.StatusCode.UNAUTHENTICATED
+        for message, read in [
+            (campaign_pb2.WatchPacingResponse(), lambda client: client.watch_pacing("a", deadline_s=DEADLINE_S)),
+            (feed_pb2.ReadFeedResponse(rows=[{}]), lambda client: client.read_feed("a", deadline_s=DEADLINE_S)),
+        ]:
+            with self.subTest(message=type(message).__name__):
+                client, _ = self.client_with_tokens(["old", "new"], [message, revoked], revoked, [message])
+                self.assertEqual(len(list(read(client))), 2)
+                client, _ = self.client_with_tokens(["old", "old"], [message, revoked], revoked)
+                with self.assertRaises(andante.AccessDeniedError):
+                    list(read(client))
 
 
 class AsyncRetries(Asyncio, Retries):

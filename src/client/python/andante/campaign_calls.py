@@ -20,7 +20,7 @@ from andante.campaign import (
     state_to_message,
     to_spec,
 )
-from andante.errors import NotFoundError, TransientError
+from andante.errors import AccessDeniedError, NotFoundError, TransientError
 from andante.nodes import Nodes
 from andante.retry import FIRST_PAUSE_S, Effect, repeat
 from andante.units import duration_to_ms
@@ -248,7 +248,8 @@ class CampaignCalls:
                 async with aclosing(replies):
                     async for reply in replies:
                         yield pacing_from_message(reply)
-            except TransientError:
+            except (TransientError, AccessDeniedError):
+                # The access token may have been replaced. If not, the next attempt to open the stream is refused.
                 await self._nodes.sleep(FIRST_PAUSE_S)
             else:
                 return

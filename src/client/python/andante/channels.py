@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 
 from andante.errors import UnknownFateError, classify
-from andante.nodes import Headers, Metadata, Nodes
+from andante.nodes import Headers, Metadata, Nodes, Token
 from andante.waiting import LoopMonitor, ThreadMonitor, finish
 
 # How long `close` waits for gRPC to stop watching the channels.
@@ -45,7 +45,7 @@ OPTIONS: list[tuple[str, str | int]] = [
 class BlockingNodes(Nodes):
     """Nodes whose coroutines block the calling thread and never suspend."""
 
-    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: str | None, tls_name: str | None) -> None:
+    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
         super().__init__(ThreadMonitor(), addresses, ca_pem, token, tls_name)
         self._watches = [(channel, partial(self._set_state, channel)) for channel in self.channels]
         for channel, changed in self._watches:
@@ -101,7 +101,7 @@ class BlockingNodes(Nodes):
 class AsyncNodes(Nodes):
     """Nodes that belong to the running event loop."""
 
-    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: str | None, tls_name: str | None) -> None:
+    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
         super().__init__(LoopMonitor(), addresses, ca_pem, token, tls_name)
         self._tasks = [asyncio.create_task(self._watch(channel)) for channel in self.channels]
 

@@ -62,7 +62,7 @@ class Client:
         addresses: Sequence[str],
         *,
         ca_pem: bytes | None = None,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
         tls_name: str | None = "andante",
     ) -> None:
         """Starts connecting to the nodes.
@@ -70,7 +70,8 @@ class Client:
         Args:
             addresses: The nodes as `host:port`, either in a list or in one string separated by commas.
             ca_pem: The certificate of the cluster's authority. Passing it turns on TLS.
-            token: The access token. It requires TLS.
+            token: The access token, which requires TLS. To replace it while the client runs, pass a function such as
+                `Path("token").read_text`. The client calls it again when a node refuses the token.
             tls_name: The name that every node's certificate must contain. Pass None to check each node's own host name
                 instead, for example if another authority issued the certificates.
 
@@ -175,7 +176,7 @@ class AsyncClient(_Calls):
         addresses: Sequence[str],
         *,
         ca_pem: bytes | None = None,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
         tls_name: str | None = "andante",
     ) -> None:
         """Starts connecting to the nodes. The arguments are those of `Client`."""

@@ -9,7 +9,7 @@ from copy import copy
 from typing import Any, cast
 
 from andante.campaign_calls import DEADLINE_S
-from andante.errors import TransientError
+from andante.errors import AccessDeniedError, TransientError
 from andante.nodes import Nodes
 from andante.retry import Deadline, Effect, final, repeat
 from andante.v1 import feed_pb2 as messages
@@ -94,6 +94,10 @@ class FeedCalls:
                     deadline = Deadline(self._nodes, deadline_s)
                 if not await deadline.pause(error.retry_after_s):
                     raise final(error, maybe_applied=False) from None
+            except AccessDeniedError:
+                # The access token may have been replaced. If not, the next attempt to open the stream is refused.
+                deadline = Deadline(self._nodes, deadline_s)
+                await deadline.pause()
             else:
                 return
 

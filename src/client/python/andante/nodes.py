@@ -6,18 +6,21 @@ import re
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
 from itertools import cycle, islice
 from typing import Any
 
 import grpc
 
-from andante.errors import classify
+from andante.errors import AccessDeniedError, classify
 from andante.home import CLUSTER, Home
 from andante.waiting import Monitor
 
 # Picks a method from a channel, for example `lambda node: ScoreServiceStub(node).Score`.
 Method = Callable[[Any], Any]
 Metadata = tuple[tuple[str, str], ...]
+# An access token, or a function that returns the current one.
+Token = str | Callable[[], str] | None
 Headers = Iterable[tuple[str, str | bytes]] | None
 
 # No retry starts in this last share of the deadline. If no node is ready by then, the client calls one anyway, so
@@ -33,10 +36,12 @@ class Nodes(ABC):
     """
 
     def __init__(
-        self, monitor: Monitor, addresses: Sequence[str], ca_pem: bytes | None, token: str | None, tls_name: str | None
+        self, monitor: Monitor, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None
     ) -> None:
         addresses = _checked_addresses(addresses)
-        self.metadata = _authorization(token, ca_pem)
+        self.metadata = _authorization(token() if callable(token) else token, ca_pem)
+        self._ca_pem = ca_pem
+        self._read_token = token if callable(token) else None
         self.home = Home()
         self.channels = [self._open(address, ca_pem, tls_name) for address in addresses]
         self._monitor = monitor
@@ -57,13 +62,16 @@ class Nodes(ABC):
         while True:
             node = await self._next((1 - LAST_SHARE) * (until - time.monotonic()))
             meant = self.home.cluster
-            metadata = (*self.metadata, (CLUSTER, meant)) if meant else self.metadata
+            sent = self.metadata
+            metadata = (*sent, (CLUSTER, meant)) if meant else sent
             try:
                 answer, headers = await self._send(method(node), request, until - time.monotonic(), metadata)
             except grpc.RpcError as failure:
                 error = classify(failure)
                 # An error reply has no separate headers, so the cluster's id is in the trailers.
                 named = self.home.learn(node, error.trailing_metadata())
+                if isinstance(error, AccessDeniedError) and self._reread_token() != sent and time.monotonic() < until:
+                    continue
                 # A node of another cluster refuses the call without doing anything, so try the next node at once.
                 with self._monitor.lock:
                     if not meant or named in (None, meant) or not self._usable():
@@ -87,6 +95,13 @@ class Nodes(ABC):
     @abstractmethod
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         """Sends a request and returns the answer with its headers."""
+
+    def _reread_token(self) -> Metadata:
+        """Returns the header for the current access token. The client keeps its token while it cannot read another."""
+        if self._read_token:
+            with suppress(OSError, ValueError):
+                self.metadata = _authorization(self._read_token(), self._ca_pem) or self.metadata
+        return self.metadata
 
     def _set_state(self, channel: Any, state: grpc.ChannelConnectivity) -> None:
         with self._monitor.lock:

@@ -21,12 +21,10 @@ import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
 import io.grpc.ManagedChannelBuilder;
-import io.grpc.Metadata;
 import io.grpc.NameResolverRegistry;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import io.grpc.TlsChannelCredentials;
-import io.grpc.stub.MetadataUtils;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -42,6 +40,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.stream.IntStream;
 
 /**
@@ -166,26 +165,33 @@ public final class Client implements AutoCloseable {
      * @param tlsName the name that every node's certificate must contain
      */
     public static Client connect(List<String> addresses, byte[] caPem, String token, String tlsName) {
-        // A token that was read from a file usually ends with a newline. An invalid token is rejected here, because
-        // gRPC would drop the header and write the token to the log.
-        String sent = token == null ? "" : token.strip();
-        if (!sent.matches("[!-~]*")) {
-            throw new IllegalArgumentException(
-                "the access token is invalid: it must be printable ASCII without spaces");
-        }
+        return connectWithTokens(addresses, caPem, () -> token, tlsName);
+    }
+
+    /** Calls {@link #connectWithTokens(List, byte[], Supplier, String)} with the name that all nodes share. */
+    public static Client connectWithTokens(List<String> addresses, byte[] caPem, Supplier<String> token) {
+        return connectWithTokens(addresses, caPem, token, TLS_NAME);
+    }
+
+    /**
+     * Like {@link #connect(List, byte[], String, String)}, with an access token that can be replaced.
+     *
+     * @param token returns the current access token, for example from its file. The client calls it again when a node
+     *     refuses the token, and repeats the call with the new one. A call on {@link #channel()} then fails with
+     *     UNAVAILABLE, and you can repeat it.
+     */
+    public static Client connectWithTokens(
+            List<String> addresses, byte[] caPem, Supplier<String> token, String tlsName) {
+        Tokens tokens = new Tokens(token);
         ChannelCredentials trusted;
         try {
             trusted = TlsChannelCredentials.newBuilder().trustManager(new ByteArrayInputStream(caPem)).build();
         } catch (IOException e) {
             throw new UncheckedIOException(e);
         }
-        Metadata headers = new Metadata();
-        if (!sent.isEmpty()) {
-            headers.put(Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER), "Bearer " + sent);
-        }
         return new Client(addresses, target -> Grpc.newChannelBuilder(target, trusted)
             .overrideAuthority(tlsName)
-            .intercept(MetadataUtils.newAttachHeadersInterceptor(headers)));
+            .intercept(tokens));
     }
 
     /** Creates a client without TLS or an access token, for nodes on this machine. */

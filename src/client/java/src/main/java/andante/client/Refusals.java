@@ -28,7 +28,9 @@ final class Refusals {
 
     /** Returns whether the call is certain to have had no effect, and another attempt may succeed. */
     static boolean wasNotStarted(StatusRuntimeException error) {
-        return error.getCause() instanceof Home.OtherCluster || reasons(error).anyMatch(NOT_STARTED::contains);
+        return error.getCause() instanceof Home.OtherCluster
+            || error.getCause() instanceof Tokens.Replaced
+            || reasons(error).anyMatch(NOT_STARTED::contains);
     }
 
     /** Refuses the preview that an older node sends in place of offers, because nobody would pay for its lifts. */
