@@ -127,7 +127,8 @@ impl Node {
             leaving: AtomicBool::new(false),
         };
         node.start_tasks(config, env.blocking);
-        if node.host.directory().borrow().nodes.len() <= 1 {
+        // A node that was killed just after it joined may have an old directory that lists only the first node.
+        if node.host.directory().borrow().nodes.keys().all(|member| *member == node.info.node_id) {
             node.host.unless_fatal(node.wait_until_leading(deadline)).await.map_err(StartError::Fatal)??;
         }
         Ok(node)
