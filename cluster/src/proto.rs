@@ -23,6 +23,7 @@ formatted_without_secrets! {
     Entry { term, node_id, index }
     InstallSnapshotRequest { head }
     JoinRequest { address, feature_level, nonce }
+    JoinResponse { node_id, incarnation, shard_count, peers }
     NodeCertificateRecord {}
     ProposeRequest { group }
     PutSetting { name, expected_revision }

@@ -40,7 +40,11 @@ tests:
       - { series: 'andante_snapshot_failed_snapshots_total{job="andante",instance="node-1:7401"}', values: '0x30 1x30' }
       - { series: 'andante_grpc_failed_handshakes_total{job="andante",instance="node-1:7401"}', values: '0+1x60' }
       - { series: 'andante_grpc_open_connections{job="andante",instance="node-1:7401"}', values: '600x60' }
+      - { series: 'andante_authority_expiry_seconds{job="andante",instance="node-1:7401"}', values: '8640000x60' }
+      - { series: 'andante_peer_certificate_expiry_seconds{job="andante",instance="node-1:7401"}', values: '864000x60' }
       # The second node has no certificate.
+      - { series: 'andante_authority_expiry_seconds{job="andante",instance="node-2:7401"}', values: '0x60' }
+      - { series: 'andante_peer_certificate_expiry_seconds{job="andante",instance="node-2:7401"}', values: '0x60' }
       - { series: 'andante_certificate_expiry_seconds{job="andante",instance="node-1:7401"}', values: '864000x60' }
       - { series: 'andante_certificate_expiry_seconds{job="andante",instance="node-2:7401"}', values: '0x60' }
       - { series: 'andante_clock_trusted_bool{job="andante",instance="node-1:7401"}', values: '1x60' }
@@ -100,6 +104,7 @@ tests:
       - { alertname: AndanteOverloaded, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteConnectionsRunOut, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteCertificateExpires, eval_time: 45m, exp_alerts: [] }
+      - { alertname: AndanteAuthorityExpires, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteHandshakesFail, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteClockUntrusted, eval_time: 45m, exp_alerts: [] }
       - { alertname: AndanteCampaignsQuarantined, eval_time: 45m, exp_alerts: [] }
@@ -421,6 +426,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'andante_certificate_expiry_seconds{job="andante",instance="node-1:7401"}', values: '174000x30' }
+      - { series: 'andante_peer_certificate_expiry_seconds{job="andante",instance="node-2:7401"}', values: '87600x30' }
     alert_rule_test:
       - alertname: AndanteCertificateExpires
         eval_time: 20m
@@ -429,6 +435,24 @@ tests:
             exp_annotations:
               summary: "The certificate of node-1:7401 expires in 2d 0h 0m 0s"
               runbook: deploy/alerts.md#andantecertificateexpires
+          - exp_labels: { instance: "node-2:7401", job: andante, severity: warning }
+            exp_annotations:
+              summary: "The certificate of node-2:7401 expires in 1d 0h 0m 0s"
+              runbook: deploy/alerts.md#andantecertificateexpires
+
+  - name: an authority that two nodes report 80 days before its end
+    interval: 1m
+    input_series:
+      - { series: 'andante_authority_expiry_seconds{job="andante",instance="node-1:7401"}', values: '6913200x30' }
+      - { series: 'andante_authority_expiry_seconds{job="andante",instance="node-2:7401"}', values: '6913200x30' }
+    alert_rule_test:
+      - alertname: AndanteAuthorityExpires
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: andante, severity: warning }
+            exp_annotations:
+              summary: "The cluster's certificate authority expires in 80d 0h 0m 0s"
+              runbook: deploy/alerts.md#andanteauthorityexpires
 
   - name: a client with the wrong authority tries once a second
     interval: 1m

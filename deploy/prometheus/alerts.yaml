@@ -267,12 +267,22 @@ groups:
 
       - alert: AndanteCertificateExpires
         # The cluster renews its own certificates ten days before they expire. The value 0 means that TLS is off.
-        expr: (andante_certificate_expiry_seconds > 0) - time() < 3 * 86400
+        expr: >-
+          (andante_certificate_expiry_seconds > 0) - time() < 3 * 86400
+          or (andante_peer_certificate_expiry_seconds > 0) - time() < 3 * 86400
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           runbook: deploy/alerts.md#andantecertificateexpires
+
+      - alert: AndanteAuthorityExpires
+        expr: min by (job) (andante_authority_expiry_seconds > 0) - time() < 90 * 86400
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster's certificate authority expires in {{ $value | humanizeDuration }}"
+          runbook: deploy/alerts.md#andanteauthorityexpires
 
       - alert: AndanteHandshakesFail
         expr: rate(andante_grpc_failed_handshakes_total[10m]) > 0.1

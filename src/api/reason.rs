@@ -64,8 +64,8 @@ reasons! {
     /// The node has reached its limit of campaigns, or its disk is nearly full. Delete campaigns that you no longer
     /// need, or ask an operator to add capacity.
     NODE_FULL: FailedPrecondition;
-    /// The cluster does not support this command or this compression. If the metadata has `feature_level`, upgrade
-    /// every node. For compression, use gzip or none.
+    /// The cluster does not support this command or this compression. If the metadata has `feature_level`, finish
+    /// the upgrade. For compression, use gzip or none.
     UNSUPPORTED: FailedPrecondition | Unimplemented;
     /// The time in the request is too far from the node's time. Correct the clock that is wrong and try again.
     CLOCK_DIFFERS: FailedPrecondition;

@@ -18,7 +18,7 @@ use crate::{
     files::{self, ShardWriter},
     manifest::FORMAT,
 };
-use andante_api::{json::token_to_text, v1};
+use andante_api::v1;
 use andante_client::Client;
 use andante_cluster::host::offline::COPIES;
 use andante_server::feature::{LABEL_ACCESS, RESTORED_LEDGERS};
@@ -51,10 +51,10 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
     });
     let shards: Vec<ShardEntry> = shards.buffered(CONCURRENT_SHARDS).try_collect().await?;
     // The feature level is read after the campaigns, so that it is high enough for all of them.
-    let v1::DescribeClusterResponse { cluster_id, incarnation, feature_level, settings, owners, .. } =
+    let v1::DescribeClusterResponse { cluster_id, incarnation, feature_level, settings, .. } =
         client.describe_cluster().await?;
     let blocked = match feature_level {
-        LABEL_ACCESS.. => client.list_blocked_tracks(v1::ListBlockedTracksRequest { with_owners: true }).await?.tracks,
+        LABEL_ACCESS.. => client.list_blocked_tracks(v1::ListBlockedTracksRequest::default()).await?.tracks,
         _ => Vec::new(),
     };
     let manifest = Manifest {
@@ -65,7 +65,6 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
         begun_ms: begun.now_ms,
         settings: BackupSettings::new(settings.unwrap_or_default(), feature_level),
         blocked_tracks: blocked.into_iter().map(Into::into).collect(),
-        owners: owners.iter().map(|owner| token_to_text(owner)).collect(),
         campaigns: 0,
         digest: String::new(),
         shards,

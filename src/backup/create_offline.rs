@@ -11,13 +11,14 @@ use crate::{
     manifest::{FORMAT, cluster_id_text},
     stopped_book::StoppedBook,
 };
-use andante_api::json::token_to_text;
 use andante_cluster::{
     ShardId,
     env::Env,
     host::offline::{OfflineError, ReplayLimit, Survivors},
 };
-use andante_server::{blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, node::cluster_settings_of, owners};
+use andante_server::{
+    backup_records, blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, node::cluster_settings_of,
+};
 
 /// Describes how much of a shard could be read from a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -61,6 +62,8 @@ pub fn create_offline(
         .clone()
         .ok_or_else(|| failed("the node has not received the cluster's metadata yet".into()))?;
     let settings = cluster_settings_of(directory).map_err(|error| failed(format!("{error:#}")))?;
+    let mut records = backup_records::entries_of(directory, settings.clone());
+    let blocked = blocked_tracks_of(directory).into_iter().filter(|block| block.owner.is_empty());
     let mut manifest = Manifest {
         format: FORMAT,
         cluster_id: cluster_id_text(cluster.id),
@@ -68,8 +71,7 @@ pub fn create_offline(
         feature_level: cluster.feature_level,
         begun_ms: env.clock.now_ms(),
         settings: BackupSettings::new(settings.into(), cluster.feature_level),
-        blocked_tracks: blocked_tracks_of(directory).into_iter().map(Into::into).collect(),
-        owners: owners::backup_of(directory).iter().map(|owner| token_to_text(owner)).collect(),
+        blocked_tracks: blocked.map(Into::into).collect(),
         campaigns: 0,
         digest: String::new(),
         shards: Vec::new(),
@@ -80,13 +82,18 @@ pub fn create_offline(
         let mut machine = StoppedBook::default();
         let summary = survivors.restore(shard, &mut machine)?;
         if summary.best.is_some() {
-            let entry = write(dir, shard, summary.applied.unwrap_or(0), machine, cluster.feature_level)?;
+            let (applied, records) = (summary.applied.unwrap_or(0), std::mem::take(&mut records));
+            let entry = write(dir, shard, applied, machine, records, cluster.feature_level)?;
             progress(entry.campaigns);
             manifest.shards.push(entry);
         }
         let more_on = summary.may_have_more();
         let (applied_index, left_out) = (summary.applied, summary.left_out());
         read.push(ReadShard { shard: shard.0, applied_index, left_out, more_on });
+    }
+    // A node without any shard still has the directory's records.
+    if !records.is_empty() {
+        manifest.shards.push(write(dir, ShardId(0), 0, StoppedBook::default(), records, cluster.feature_level)?);
     }
     // This removes the temporary copy of the node's data from the backup directory.
     drop(survivors);
@@ -98,6 +105,7 @@ fn write(
     shard: ShardId,
     applied: u64,
     machine: StoppedBook,
+    mut entries: Vec<Vec<u8>>,
     level: u32,
 ) -> Result<ShardEntry, BackupError> {
     let StoppedBook { book, .. } = machine;
@@ -114,7 +122,7 @@ fn write(
     }
     let content = writer.content();
     writer.publish().map_err(io())?;
-    let ledgers = backup.removed().filter(|_| level >= RESTORED_LEDGERS).map(|ledger| ledger.encode_to_vec());
-    ShardEntry::new(shard.0, content, applied, backup.next_incarnation)
-        .with_final_ledgers(dir, &ledgers.collect::<Vec<_>>())
+    let ledgers = backup.removed().filter(|_| level >= RESTORED_LEDGERS);
+    entries.extend(ledgers.map(|ledger| backup_records::entry_of(&ledger)));
+    ShardEntry::new(shard.0, content, applied, backup.next_incarnation).with_final_ledgers(dir, &entries)
 }

@@ -33,6 +33,12 @@ pub enum BackupError {
     /// The backup is incomplete or damaged. The list has one entry for each problem.
     #[error("the backup is incomplete or damaged:{}", Lines(.0))]
     Damaged(Vec<String>),
+    /// The backup has this feature level, which is too new for this program to change its campaigns.
+    #[error(
+        "the backup has feature level {0}, so this older program cannot pause its campaigns or hold back their money. \
+         Run the command with the program that the nodes run"
+    )]
+    Newer(u32),
     /// A file can't be read or written.
     #[error("{}: {source}", path.display())]
     Io {

@@ -11,13 +11,15 @@ use crate::{
 };
 use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;
+use andante_server::backup_records::holds_records;
 
 /// Name of the manifest's file.
 pub const MANIFEST: &str = "manifest.json";
 /// The current format.
 pub(crate) const FORMAT: u32 = 1;
 
-/// Describes a backup and lists its files.
+/// Describes a backup and lists its files. Its fields are those of feature level 4, so that every later program can
+/// read it. Newer data is in the [records](andante_server::backup_records) among the final ledgers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
@@ -36,9 +38,6 @@ pub struct Manifest {
     /// The tracks that no campaign may promote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_tracks: Vec<BackupBlock>,
-    /// The terms and the credit of owners, each as the base64 of what `DescribeCluster` returned.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub owners: Vec<String>,
     /// Number of campaigns.
     pub campaigns: u64,
     /// The digest of the ledgers of all campaigns. It does not depend on the number of shards.
@@ -57,19 +56,17 @@ pub struct BackupBlock {
     reason: String,
     author: String,
     blocked_ms: u64,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    owner: String,
 }
 
 impl From<v1::BlockedTrack> for BackupBlock {
-    fn from(v1::BlockedTrack { track_id, reason, author, blocked_ms, owner }: v1::BlockedTrack) -> Self {
-        Self { track_id, reason, author, blocked_ms, owner }
+    fn from(v1::BlockedTrack { track_id, reason, author, blocked_ms, .. }: v1::BlockedTrack) -> Self {
+        Self { track_id, reason, author, blocked_ms }
     }
 }
 
 impl From<BackupBlock> for v1::BlockedTrack {
-    fn from(BackupBlock { track_id, reason, author, blocked_ms, owner }: BackupBlock) -> Self {
-        Self { track_id, reason, author, blocked_ms, owner }
+    fn from(BackupBlock { track_id, reason, author, blocked_ms }: BackupBlock) -> Self {
+        Self { track_id, reason, author, blocked_ms, ..Self::default() }
     }
 }
 
@@ -81,7 +78,7 @@ pub struct LedgersEntry {
     pub bytes: u64,
     /// BLAKE3 hash of the file.
     pub checksum: String,
-    /// Number of ledgers.
+    /// Number of ledgers, without the entries that hold other records.
     pub ledgers: u64,
 }
 
@@ -135,8 +132,9 @@ impl ShardEntry {
             let content = writer.content();
             writer.publish().map(|()| content)
         });
-        let Content { bytes, checksum, campaigns, .. } = written.map_err(BackupError::io(&path))?;
-        Ok(Self { final_ledgers: Some(LedgersEntry { bytes, checksum, ledgers: campaigns }), ..self })
+        let Content { bytes, checksum, .. } = written.map_err(BackupError::io(&path))?;
+        let ledgers = ledgers.iter().filter(|entry| !holds_records(entry)).count() as u64;
+        Ok(Self { final_ledgers: Some(LedgersEntry { bytes, checksum, ledgers }), ..self })
     }
 
     /// The shard's files. Their names follow from its number, so a manifest cannot name a path of its own choice.
@@ -288,6 +286,14 @@ mod tests {
             let error = Manifest::parse(text.replace("close_grace_ms", "grace_ms").as_bytes()).expect_err("is unknown");
             assert!(error.to_string().contains("unknown field `grace_ms`"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_manifest_of_any_later_level_has_the_settings_of_level_4() {
+        let settings = andante_server::settings::ClusterSettings { listener_cap: 3, ..Default::default() };
+        let written = |level| serde_json::to_string(&BackupSettings::new(settings.clone().into(), level));
+        assert_eq!(written(u32::MAX).expect("it is JSON"), written(4).expect("it is JSON"));
+        assert!(!written(5).expect("it is JSON").contains("listener_cap"));
     }
 
     #[test]

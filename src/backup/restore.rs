@@ -12,17 +12,14 @@ use crate::{
     files::{self, ShardReader},
     verify,
 };
-use andante_api::{
-    json::token_from_text,
-    v1::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreCampaignsRequest},
-};
+use andante_api::v1::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreCampaignsRequest};
 use andante_campaign::{
     backup::{self, LedgersDigest},
     book::hold_back_backups,
     proto::{CampaignBackup, State},
 };
 use andante_client::Client;
-use andante_server::feature::OWNER_TERMS;
+use andante_server::feature::{FEATURE_LEVEL, OWNER_TERMS};
 
 /// The maximum size of a batch. Only a batch with a single campaign may be larger.
 const BATCH_BYTES: usize = 1 << 20;
@@ -76,12 +73,14 @@ pub async fn restore(
 ) -> Result<Restored, BackupError> {
     let (source, verify_progress) = (dir.to_owned(), progress.clone());
     let manifest = spawn_blocking(move || verify(&source, verify_progress)).await.expect("the task does not panic")?;
+    // These choices decode each campaign and encode it again, which would drop the fields of a newer level.
+    if later_spend != LaterSpend::Ignored && manifest.feature_level > FEATURE_LEVEL {
+        return Err(BackupError::Newer(manifest.feature_level));
+    }
     // Each choice writes different campaigns, so the cluster must see it as a different backup.
     let mut backup_id = manifest.id().to_vec();
     backup_id[0] ^= later_spend as u8;
-    let owners: Result<_, _> = manifest.owners.iter().map(|owner| token_from_text(owner)).collect();
     let begin = BeginRestoreRequest {
-        owners: owners.map_err(|_| BackupError::Damaged(vec!["an owner in the manifest is not base64".to_owned()]))?,
         backup_id: backup_id.clone(),
         incarnation: manifest.incarnation,
         feature_level: manifest.feature_level,

@@ -7,13 +7,14 @@ use serde_json::from_value;
 
 use andante_api::v1;
 use andante_server::{
+    backup_records::MANIFEST_LEVEL,
     feature::CLUSTER_SETTINGS,
     settings::{ClusterSettings, Kind, Value},
 };
 
 /// The cluster's settings in a manifest. The checksum covers them as they are written, and all programs of a feature
 /// level must compute the same checksum. A setting of a later level is therefore left out below that level if it is
-/// optional in the API, and otherwise while it is 0 or empty.
+/// optional in the API, and otherwise while it is 0 or empty. The settings of levels above 4 are never in a manifest.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(try_from = "BTreeMap<String, serde_json::Value>")]
 pub struct BackupSettings(v1::ClusterSettings);
@@ -21,7 +22,7 @@ pub struct BackupSettings(v1::ClusterSettings);
 impl BackupSettings {
     pub(crate) fn new(settings: v1::ClusterSettings, feature_level: u32) -> Self {
         let mut kept = v1::ClusterSettings::default();
-        for setting in ClusterSettings::TABLE {
+        for setting in ClusterSettings::TABLE.iter().filter(|setting| setting.level <= MANIFEST_LEVEL) {
             let is_optional = setting.in_api(&kept) == Ok(None);
             if let Ok(Some(value)) = setting.in_api(&settings)
                 && (feature_level >= setting.level || !is_optional)

@@ -14,9 +14,11 @@ use andante_campaign::{
     book::is_final_ledger,
     proto::Campaign,
 };
+use andante_server::feature::FEATURE_LEVEL;
 
 /// Checks the files, their checksums, each campaign and the digests, as a restore does. Calls `progress` for each
-/// campaign. The call blocks.
+/// campaign. Only the cluster can judge the campaigns of a newer feature level, so of those it checks the bytes alone.
+/// The call blocks.
 ///
 /// # Errors
 /// [`BackupError::Damaged`] lists all problems.
@@ -33,7 +35,8 @@ pub fn verify(dir: &Path, progress: impl Fn(u64)) -> Result<Manifest, BackupErro
         }
         // The content is read only if the checksums match, because a damaged length field would mislead the reader.
         if problems.len() == before {
-            let problem = check_content(dir, entry, &progress).map_err(BackupError::io(&dir.join(&entry.file)))?;
+            let problem = check_content(dir, entry, manifest.feature_level <= FEATURE_LEVEL, &progress)
+                .map_err(BackupError::io(&dir.join(&entry.file)))?;
             problems.extend(problem.map(|why| format!("{}: {why}", entry.file)));
         }
     }
@@ -59,13 +62,13 @@ fn check_file(path: &Path, file: &ListedFile<'_>) -> io::Result<Option<String>> 
 }
 
 /// Returns the first problem in a shard's campaigns and final ledgers, if there is one.
-fn check_content(dir: &Path, entry: &ShardEntry, progress: impl Fn(u64)) -> io::Result<Option<String>> {
+fn check_content(dir: &Path, entry: &ShardEntry, is_known: bool, progress: impl Fn(u64)) -> io::Result<Option<String>> {
     if entry.file != files::shard_file(entry.shard) {
         return Ok(Some(format!("this is not the correct file name for shard {}", entry.shard)));
     }
     let mut reader = ShardReader::open(&dir.join(&entry.file))?;
     while let Some(campaign) = reader.next()? {
-        if let Err(why) = backup::decode(&campaign) {
+        if is_known && let Err(why) = backup::decode(&campaign) {
             return Ok(Some(format!("campaign number {} is invalid: {why}", reader.content().campaigns)));
         }
         progress(1);
@@ -74,7 +77,7 @@ fn check_content(dir: &Path, entry: &ShardEntry, progress: impl Fn(u64)) -> io::
     if campaigns != entry.campaigns || digest.to_string() != entry.digest {
         return Ok(Some(format!("its {campaigns} campaigns with the digest {digest} do not match the manifest")));
     }
-    if entry.final_ledgers.is_some() {
+    if is_known && entry.final_ledgers.is_some() {
         let mut reader = ShardReader::open(&dir.join(files::ledgers_file(entry.shard)))?;
         while let Some(ledger) = reader.next()? {
             if !Campaign::decode(&ledger[..]).is_ok_and(|ledger| is_final_ledger(&ledger)) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use andante_env::Backoff;
 use tokio::time::{Instant, sleep, timeout_at};
-use tonic::{ConnectError, Request, Response, Status, TimeoutExpired};
+use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired};
 
 use super::{
     Client,
@@ -45,6 +45,8 @@ pub(super) struct Attempts<'a> {
     retired: Vec<String>,
     /// The last error that a server sent: it says more than a broken connection.
     server_status: Option<Status>,
+    /// How often the access token had changed before the latest attempt.
+    token_changes: u64,
 }
 
 impl Client {
@@ -85,6 +87,7 @@ impl<'a> Attempts<'a> {
             unreached: Unreached::default(),
             retired: Vec::new(),
             server_status: None,
+            token_changes: 0,
         }
     }
 
@@ -140,6 +143,7 @@ impl<'a> Attempts<'a> {
         let limit = limit.min(self.time_left());
         let endpoint = self.client.shared.pool.pick(&mut self.tried);
         self.count += 1;
+        self.token_changes = self.client.shared.head.token.changes();
         let mut request = Request::new(request);
         request.set_timeout(limit);
         let call = endpoint.begin();
@@ -199,6 +203,11 @@ impl<'a> Attempts<'a> {
     /// A retry is not allowed, or there is no time for it.
     pub(super) async fn wait_to_retry(&mut self, failure: Failure, status: Status) -> Result<(), CallError> {
         let shared = &self.client.shared;
+        if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+            && shared.head.token.has_successor(self.token_changes)
+        {
+            return if self.wait(Duration::ZERO).await { Ok(()) } else { Err(self.error(status)) };
+        }
         if failure == Failure::Final || (failure == Failure::Full && !shared.pool.has_another(self.tried)) {
             return Err(CallError::Refused(status));
         }

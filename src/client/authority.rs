@@ -41,6 +41,15 @@ impl Authority {
         CertificateDer::from_pem_slice(pem).map(Self).map_err(|e| ConfigError::Ca(e.to_string()))
     }
 
+    /// Reads all certificates of a PEM text. While a cluster's authority is being replaced, there are two.
+    ///
+    /// # Errors
+    /// One of them is malformed.
+    pub fn all_from_pem(pem: &[u8]) -> Result<Vec<Self>, ConfigError> {
+        let all = CertificateDer::pem_slice_iter(pem).map(|certificate| certificate.map(Self));
+        all.collect::<Result<_, _>>().map_err(|e| ConfigError::Ca(e.to_string()))
+    }
+
     /// The authority that the node at an address presents. **Anybody can present any**: trust it only if its
     /// fingerprint is right. The node gets no call.
     ///

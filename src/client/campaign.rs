@@ -341,6 +341,8 @@ impl Client {
         create_join_token(Once, CreateJoinTokenRequest) -> CreateJoinTokenResponse;
         /// The authority that signs the nodes' certificates.
         get_authority(Read, GetAuthorityRequest) -> GetAuthorityResponse;
+        /// Takes the replacement of that authority one step further. Repeat the call until the answer says `done`.
+        replace_authority(Write, ReplaceAuthorityRequest) -> ReplaceAuthorityResponse;
     }
 
     /// Starts a rotation of the keys that sign placement tokens. With `drop_old`, it drops all earlier keys at once.

@@ -4,19 +4,18 @@ use std::{io, sync::Arc, time::Duration};
 
 use andante_env::{Io, Network};
 use hyper_util::rt::TokioIo;
-use parking_lot::RwLock;
 use rustls::{CertificateError, Error, pki_types::ServerName};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tonic::{
     Request, Status,
-    metadata::{Ascii, MetadataValue},
     service::{Interceptor, interceptor::InterceptedService},
     transport::{Channel, Endpoint, Uri},
 };
 
 use super::{
     config::Address,
+    credentials::{Token, Trust},
     home::{CLUSTER, Home},
 };
 
@@ -37,14 +36,14 @@ pub(crate) type Service = InterceptedService<Channel, Head>;
 /// Adds to each call the access token, and the cluster that it is meant for.
 #[derive(Clone)]
 pub(crate) struct Head {
-    pub(super) authorization: Arc<RwLock<Option<MetadataValue<Ascii>>>>,
+    pub(super) token: Arc<Token>,
     pub(super) home: Arc<Home>,
 }
 
 impl Interceptor for Head {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(authorization) = &*self.authorization.read() {
-            request.metadata_mut().insert("authorization", authorization.clone());
+        if let Some(authorization) = self.token.header() {
+            request.metadata_mut().insert("authorization", authorization);
         }
         if let Some(cluster) = self.home.header() {
             request.metadata_mut().insert(CLUSTER, cluster);
@@ -57,14 +56,15 @@ impl Interceptor for Head {
 pub(super) fn open(
     network: &Arc<dyn Network>,
     address: &Address,
-    tls: Option<&Arc<rustls::ClientConfig>>,
+    tls: Option<&Arc<Trust>>,
 ) -> Result<Channel, &'static str> {
     let uri = |text: String| text.parse::<Uri>().map_err(|_| "the host or port is invalid");
     // The connector below adds TLS, so the endpoint is plain; the origin is what the server sees.
     let endpoint = Endpoint::from_shared(format!("http://{}", address.authority()))
         .map_err(|_| "the host or port is invalid")?
         .origin(uri(address.url())?)
-        .user_agent(andante_api::CLIENT_AGENT)
+        // Nodes recognise the programs of feature level 4 by the missing version.
+        .user_agent(format!("{}/{}", andante_api::CLIENT_AGENT, env!("CARGO_PKG_VERSION")))
         .map_err(|_| "the user agent is invalid")?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
@@ -73,10 +73,10 @@ pub(super) fn open(
         // Answers to calls that were given up count as errors of the server; after 1,024 the connection would break.
         .http2_max_local_error_reset_streams(None::<usize>);
     let tls = match (address.tls, tls) {
-        (true, Some(config)) => {
+        (true, Some(trust)) => {
             let name = ServerName::try_from(address.host.clone())
                 .map_err(|_| "the host is not a valid name in a certificate")?;
-            Some((TlsConnector::from(Arc::clone(config)), name))
+            Some((Arc::clone(trust), name))
         }
         _ => None,
     };
@@ -88,7 +88,9 @@ pub(super) fn open(
             let io: Box<dyn Io> = match tls {
                 None => io,
                 // Checks the certificate's chain and host name.
-                Some((connector, name)) => Box::new(connector.connect(name, io).await.map_err(explain)?),
+                Some((trust, name)) => {
+                    Box::new(TlsConnector::from(trust.current()).connect(name, io).await.map_err(explain)?)
+                }
             };
             io::Result::Ok(TokioIo::new(io))
         };

@@ -11,6 +11,10 @@ use tonic::metadata::{Ascii, MetadataValue};
 /// Most addresses of one client. Each costs a connection.
 pub const ADDRESSES_MAX: usize = 64;
 
+/// Returns the current text of a credential, for example from its file. The client calls it on its own tasks, so it
+/// must be quick. After `None` or an invalid text, the client keeps the credential that it has.
+pub type Reread = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
 /// The configuration of a [`Client`](super::Client).
 #[derive(Clone, Default)]
 pub struct ClientConfig {
@@ -22,6 +26,10 @@ pub struct ClientConfig {
     /// The authorities that sign the nodes' certificates, as PEM. Required for TLS. [`Authority`](super::Authority)
     /// fetches a cluster's.
     pub ca_pem: Option<Vec<u8>>,
+    /// Called when a node refuses `token`. If it returns another token, the client repeats the call with that one.
+    pub reread_token: Option<Reread>,
+    /// Called before each new connection, for the authorities that replace `ca_pem`.
+    pub reread_ca: Option<Reread>,
     /// Deadlines of the calls.
     pub deadlines: Deadlines,
     /// When a score is retried.
@@ -48,7 +56,7 @@ impl fmt::Debug for ClientConfig {
             .field("deadlines", &self.deadlines)
             .field("score_retries", &self.score_retries)
             .field("fail_fast", &self.fail_fast)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
@@ -262,7 +270,7 @@ pub(super) fn authorization(token: &str) -> Result<MetadataValue<Ascii>, ConfigE
     Ok(value)
 }
 
-fn tls(pem: &[u8]) -> Result<Arc<rustls::ClientConfig>, ConfigError> {
+pub(super) fn tls(pem: &[u8]) -> Result<Arc<rustls::ClientConfig>, ConfigError> {
     let invalid = |why: &dyn fmt::Display| ConfigError::Ca(why.to_string());
     let mut roots = rustls::RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem) {

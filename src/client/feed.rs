@@ -8,7 +8,7 @@ use std::{
 use andante_env::Backoff;
 use async_recursion::async_recursion as boxed;
 use tokio::time::{Instant, sleep_until};
-use tonic::{Request, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
 use super::{
     Client,
@@ -282,6 +282,8 @@ impl<M> Connection<M> {
         let deadline = client.deadlines.campaigns;
         let outage = self.fail(client);
         match Failure::of(&status) {
+            // The access token may have been replaced. If not, the next attempt to open the stream is refused.
+            Failure::Final if status.code() == Code::Unauthenticated && outage < deadline => Ok(()),
             Failure::Final => Err(CallError::Refused(status)),
             _ if outage >= deadline => Err(CallError::NotDone { deadline, status }),
             _ => Ok(()),

@@ -42,6 +42,8 @@
 //! [`Authority::presented`] asks a node for that authority's certificate, whose fingerprint has to be compared. If no
 //! address can be used because only one side uses TLS or the authority is another one, calls fail at once and say so.
 //!
+//! A client can follow credentials that change, with [`ClientConfig::reread_token`] and [`ClientConfig::reread_ca`].
+//!
 //! # Retries
 //! The client retries only what is safe, and only until the deadline:
 //! - **Score** if no server received the request, or if a server rejected it before any work. Also if the reply lacks
@@ -69,6 +71,7 @@ mod candidates;
 mod channel;
 mod claim;
 mod config;
+mod credentials;
 mod error;
 pub mod event;
 mod feed;
@@ -98,7 +101,7 @@ pub use andante_api::v1;
 pub use authority::Authority;
 pub use batch::{BatcherConfig, Closed, OutcomeBatcher, Receipt, TrySendError};
 pub use claim::ClaimOptions;
-pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, ScoreRetries};
+pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, Reread, ScoreRetries};
 pub use error::{CallError, Unreached};
 pub use feed::{DecisionStream, FeedStream};
 pub use history::ListenerHistory;
@@ -111,6 +114,7 @@ pub use slate::Slate;
 
 use self::{
     channel::{Head, Service},
+    credentials::{Token, Trust},
     home::Home,
     outage::Outage,
     pool::{Endpoint, Pool},
@@ -160,14 +164,16 @@ impl Client {
     fn new(env: CallerEnv, config: ClientConfig) -> Result<Self, ConfigError> {
         let checked = config::check(&config)?;
         let home = Arc::new(Home::new(checked.addresses.len()));
-        let head = Head { authorization: Arc::new(checked.authorization.into()), home: Arc::clone(&home) };
+        let token = Arc::new(Token::new(checked.authorization, config.reread_token));
+        let head = Head { token, home: Arc::clone(&home) };
+        let trust = checked.tls.map(|tls| Arc::new(Trust::new(tls, config.reread_ca)));
         let endpoints = checked
             .addresses
             .iter()
             .enumerate()
             .map(|(place, address)| {
                 let url = address.url();
-                let channel = channel::open(&env.network, address, checked.tls.as_ref())
+                let channel = channel::open(&env.network, address, trust.as_ref())
                     .map_err(|why| ConfigError::Address { address: url.clone(), why })?;
                 let service = Service::new(channel, head.clone());
                 let (home, clock, rng) = (Arc::clone(&home), Arc::clone(&env.clock), Arc::clone(&env.rng));
@@ -222,10 +228,7 @@ impl Client {
     /// # Errors
     /// The token is malformed, or the client was created without one.
     pub fn set_token(&self, token: &str) -> Result<(), ConfigError> {
-        let header = config::authorization(token)?;
-        // Only a client that was created with a token is known to keep it off unencrypted networks.
-        *self.shared.head.authorization.write().as_mut().ok_or(ConfigError::Token)? = header;
-        Ok(())
+        self.shared.head.token.set(token)
     }
 
     /// A request id for a write without one: all attempts share it.

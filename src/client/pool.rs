@@ -358,7 +358,7 @@ mod tests {
         let channel = channel::open(&network, &address, None).unwrap();
         let home = Arc::new(Home::new(count));
         let endpoint = |i| {
-            let service = Service::new(channel.clone(), Head { authorization: Arc::default(), home: home.clone() });
+            let service = Service::new(channel.clone(), Head { token: Arc::default(), home: home.clone() });
             let named = (i, format!("node-{i}"));
             Arc::new(Endpoint::new(named, service, home.clone(), clock.clone(), rng.clone()))
         };

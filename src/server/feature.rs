@@ -60,7 +60,8 @@
 //!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
 //!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
-//!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]).
+//!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]). The
+//!   certificate authority can be replaced ([`NEW_AUTHORITY`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -182,6 +183,13 @@ pub const PAGED_PLAYS: u32 = 5;
 
 /// From this level on unused surfaces give way to new ones, and every node reads all settings with access tokens.
 pub const ROOM: u32 = 5;
+
+/// From this level on every node trusts a second certificate authority, so that the first one can be replaced.
+pub const NEW_AUTHORITY: u32 = 5;
+
+/// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
+pub const FINISH_UPGRADE: &str =
+    "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";
 
 /// The cluster's level, as far as this node knows: no command of a higher one may be proposed.
 pub fn level(directory: &Directory) -> u32 {

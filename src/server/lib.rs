@@ -10,6 +10,7 @@
 //! | [`access`], [`rpc`], [`metrics`], [`telemetry`] | Access tokens, the table of RPCs, counters, logs and traces. |
 //! | [`weeks`], [`clock`], [`calendar`] | The learned weekly traffic of each market, the node's time, and days. |
 //! | [`owners`], [`blocked`], `surface_list` | The directory's lists of owners, blocked tracks and surfaces. |
+//! | [`backup_records`] | The data that a backup carries beside the campaigns. |
 //! | [`work`] | Admission: classes of work, fair shares, and the yielding of bulk work to scores. |
 //! | [`cell`] | What the score path reads about one campaign. |
 //! | [`shard`] | The book and the cells of one shard, and the state machine that updates them. |
@@ -24,6 +25,7 @@
 
 pub mod access;
 pub mod actor;
+pub mod backup_records;
 pub mod blocked;
 pub mod calendar;
 pub mod campaigns;

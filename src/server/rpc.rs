@@ -239,6 +239,7 @@ rpcs! {
         RevokeToken: Some(Role::Operator), WRITES, Calls;
         CreateJoinToken: Some(Role::Operator), WRITES, Calls;
         GetAuthority: Some(Role::Operator), READS, Calls;
+        ReplaceAuthority: Some(Role::Operator), WRITES, Calls;
         RotateTokenKeys: Some(Role::Operator), WRITES, Calls;
     }
     BackupService {

@@ -3,6 +3,7 @@
 //! - [`judge`]: the tables and the verdict.
 //! - `troubles`: what is wrong in sentences, each with the command that comes next. `ailment`: what may be wrong with a
 //!   node that answers.
+//! - `certificates`: certificates that have expired or will soon.
 //! - [`differences`]: replicas whose books differ.
 //! - `listener_cost`: what promotion costs the listeners of each surface.
 //! - `network`: links between nodes that do not work.
@@ -11,6 +12,7 @@
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
 
 mod ailment;
+pub(crate) mod certificates;
 mod digests;
 mod listener_cost;
 pub(crate) mod network;
@@ -27,7 +29,7 @@ use andante_cluster::{
     report::{GroupReport, LeaderReport, LinkReport, NodeReport},
 };
 
-use self::{ailment::Ailment, troubles::Shown};
+use self::{ailment::Ailment, certificates::Expiry, troubles::Shown};
 pub use self::{
     digests::{Difference, differences},
     progress::stuck,
@@ -134,7 +136,9 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let survives = shards.iter().chain([&root]).map(survives).min().unwrap_or(0);
     let (health, verdict) = verdict(seen, &nodes, &shards, &root, survives);
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
-    let (troubles, mut notes) = (shown.troubles(), shown.notes());
+    let (mut troubles, mut notes) = (shown.troubles(), shown.notes());
+    troubles.extend(certificates::remarks(seen, Expiry::Past));
+    notes.extend(certificates::remarks(seen, Expiry::Soon).into_iter().chain(certificates::replacement(seen)));
     let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
     notes.extend(listener_cost::advice(&listener_costs));
     let zones = zones::of(directory, &shards, &root);
@@ -361,6 +365,10 @@ fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &S
     flaws.extend(Ailment::ALL.into_iter().filter_map(ailing));
     if seen.conditions.values().any(|condition| !condition.refused_copies.is_empty()) {
         flaws.push("a node that was started from copied data was refused".to_owned());
+    }
+    match certificates::remarks(seen, Expiry::Past).len() {
+        0 => {}
+        expired => flaws.push(count_of(expired, "certificate has expired", "certificates have expired")),
     }
     if seen.is_restoring() {
         flaws.push("the campaigns are being restored".to_owned());

@@ -21,6 +21,8 @@ mod console;
 #[cfg(target_os = "linux")]
 mod copies;
 #[cfg(target_os = "linux")]
+mod credentials;
+#[cfg(target_os = "linux")]
 mod failover;
 #[cfg(target_os = "linux")]
 mod feed;

@@ -107,6 +107,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "calendar",
             "documented",
             "settings",
+            "backup_records",
             "access",
             "rpc",
             "metrics",

@@ -36,7 +36,7 @@ use tokio::{runtime::Runtime, time::Instant};
 use tonic::Code;
 
 use crate::{
-    common::{Mode, Workload, repository, succeed, workload},
+    common::{Mode, Workload, desk::Desk, repository, succeed, workload},
     failover::restart_gracefully,
 };
 
@@ -468,4 +468,39 @@ fn this_program_edits_an_export_of_a_cluster_of_level_3_and_says_what_that_clust
     for line in ["lift c", "access rotate-keys --drop-old --yes", "campaign update c --late-window 7d"] {
         assert_eq!(run(line).0, Some(REFUSED), "{line}");
     }
+}
+
+#[test]
+fn a_backup_by_a_released_program_is_complete_or_fails() {
+    let test = "a_backup_by_a_released_program_is_complete_or_fails";
+    let desk = Desk::new();
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
+    let programs = [unpack(LEVEL_3.1, dirs[0].path()), unpack(LEVEL_4.1, dirs[1].path())];
+    let [Some(level_3), Some(level_4)] = programs.map(|program| or_skip(test, program)) else { return };
+    for line in [
+        "campaign create spring --owner northlight --track nl-01 --end +1h --budget 1.00 --price 0.01",
+        "cluster settings --set promoted_share=0.2 --set listener_cap=3",
+        "track block nl-02 --reason dispute",
+        "track block nl-03 --owner northlight --reason rights",
+        "owner set-terms --default",
+    ] {
+        desk.run(line);
+    }
+    let back_up = |program: &Path, target: &str| {
+        let mut command = Command::new(program);
+        succeed(command.args(["backup", "run", target, "--once", "--addr", &desk.0.addresses()[0]]))
+    };
+    let refused = back_up(&level_3, &desk.path("level-3")).expect_err("it would save too little");
+    assert!(refused.contains("only a part of its data"), "{refused}");
+
+    let target = desk.path("level-4");
+    back_up(&level_4, &target).unwrap_or_else(|why| panic!("{why}"));
+    let name = desk.json(&format!("backup list {target}"))[0]["name"].as_str().expect("a name").to_owned();
+    let restored = Desk::new();
+    restored.run(&format!("backup restore {target}/{name}"));
+    for line in ["track blocked --with-owners", "owner list"] {
+        assert_eq!(restored.json(line), desk.json(line), "{line}");
+    }
+    let settings = restored.json("cluster settings");
+    assert_eq!((settings["promoted_share"].as_f64(), settings["listener_cap"].as_u64()), (Some(0.2), Some(3)));
 }

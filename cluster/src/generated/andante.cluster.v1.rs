@@ -1094,6 +1094,7 @@ pub struct JoinRequest {
 }
 /// The node is admitted.
 #[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
 pub struct JoinResponse {
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
@@ -1113,6 +1114,12 @@ pub struct JoinResponse {
     /// Certificate of the cluster's authority (DER).
     #[prost(bytes = "bytes", tag = "7")]
     pub authority: ::prost::bytes::Bytes,
+    /// The current AuthorityRecord. Older programs do not send it.
+    #[prost(bytes = "bytes", tag = "13")]
+    pub authorities: ::prost::bytes::Bytes,
+    /// The revision of that record in the directory.
+    #[prost(uint64, tag = "14")]
+    pub authorities_revision: u64,
 }
 /// The address of a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2075,7 +2082,7 @@ pub mod peer_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// The value of the setting "cluster_authority".
+/// The value of the setting "cluster_authority". The first three fields describe the authority that signs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct AuthorityRecord {
@@ -2088,6 +2095,15 @@ pub struct AuthorityRecord {
     /// PKCS #8, DER.
     #[prost(bytes = "bytes", tag = "3")]
     pub key: ::prost::bytes::Bytes,
+    /// The certificate (DER) of a second authority, which nodes trust during a replacement. Empty before level 5.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub other_certificate: ::prost::bytes::Bytes,
+    /// The key of the second authority (PKCS #8, DER).
+    #[prost(bytes = "bytes", tag = "5")]
+    pub other_key: ::prost::bytes::Bytes,
+    /// How far the replacement has come.
+    #[prost(enumeration = "ReplacementStage", tag = "6")]
+    pub stage: i32,
 }
 /// The content of a node's certificate file.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2102,6 +2118,12 @@ pub struct NodeCertificateRecord {
     /// Certificate of the authority that signed it (DER).
     #[prost(bytes = "bytes", tag = "3")]
     pub authority: ::prost::bytes::Bytes,
+    /// The AuthorityRecord from which the certificate was issued. Empty if an older program wrote the file.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub authorities: ::prost::bytes::Bytes,
+    /// The revision of that record in the directory.
+    #[prost(uint64, tag = "5")]
+    pub authorities_revision: u64,
 }
 /// A secret that allows a node to join the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2113,10 +2135,51 @@ pub struct JoinSecretRecord {
     pub created_ms: u64,
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
+    /// The SHA-256 hash of the authority that the token pins. Empty if an older program wrote the record.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub authority_sha256: ::prost::bytes::Bytes,
 }
 /// The value of the setting "join_secrets".
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinSecretsRecord {
     #[prost(message, repeated, tag = "1")]
     pub secrets: ::prost::alloc::vec::Vec<JoinSecretRecord>,
+}
+/// How far the replacement of the authority has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ReplacementStage {
+    /// There is no replacement, and no second authority.
+    /// buf:lint:ignore ENUM_ZERO_VALUE_SUFFIX
+    None = 0,
+    /// The old authority signs. The new one has never signed.
+    Prepared = 1,
+    /// The new authority signs.
+    Switched = 2,
+    /// The old authority signs again, but some nodes may still have a certificate of the new one.
+    SwitchedBack = 3,
+}
+impl ReplacementStage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::None => "REPLACEMENT_STAGE_NONE",
+            Self::Prepared => "REPLACEMENT_STAGE_PREPARED",
+            Self::Switched => "REPLACEMENT_STAGE_SWITCHED",
+            Self::SwitchedBack => "REPLACEMENT_STAGE_SWITCHED_BACK",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REPLACEMENT_STAGE_NONE" => Some(Self::None),
+            "REPLACEMENT_STAGE_PREPARED" => Some(Self::Prepared),
+            "REPLACEMENT_STAGE_SWITCHED" => Some(Self::Switched),
+            "REPLACEMENT_STAGE_SWITCHED_BACK" => Some(Self::SwitchedBack),
+            _ => None,
+        }
+    }
 }

@@ -195,13 +195,17 @@ impl Shared {
             // Also for an unknown outcome: the node retries with the same nonce, which is safe.
             Err(e) => return Err(Status::unavailable(e.to_string())),
         };
-        let (mut certificate, mut authority) = Default::default();
+        let (mut certificate, mut authority, mut authorities, mut authorities_revision) = Default::default();
         if self.is_secure {
-            let issuer = Authority::of(&directory).map_err(|e| Status::internal(e.to_string()))?;
-            let issuer = issuer.ok_or_else(|| Status::unavailable("the cluster has no authority yet"))?;
+            // A replacement of the authority waits for the new node only from now on, so older authorities will not do.
+            self.read_index(GroupId::DIRECTORY, deadline).await.map_err(|e| Status::unavailable(e.to_string()))?;
+            let setting = self.directory.borrow().settings.get(Authority::SETTING).cloned();
+            let setting = setting.ok_or_else(|| Status::unavailable("the cluster has no authority yet"))?;
+            let issuer = Authority::decode(&setting.value).map_err(|e| Status::internal(e.to_string()))?;
             let signed = issuer.sign(&request.signing_request, node_id, self.env.clock.now_ms());
             certificate = signed.map_err(|e| Status::invalid_argument(format!("signing_request: {e}")))?;
             authority = issuer.certificate_der().to_vec();
+            (authorities, authorities_revision) = (setting.value, setting.revision);
         }
         Ok(JoinResponse {
             node_id,
@@ -211,6 +215,8 @@ impl Shared {
             peers: self.peer_addresses(),
             certificate: certificate.into(),
             authority: authority.into(),
+            authorities,
+            authorities_revision,
         })
     }
 

@@ -63,6 +63,7 @@ pub use crate::{
     fatal::{Fatal, FatalReason, Superseded},
     peer::Join,
     proto::{BeginOperation, ChangeOperation},
+    security::{MutualTls, PeerSecurity},
 };
 pub use answerer::Answerer;
 pub use begin::{Begin, Plan};
@@ -389,6 +390,14 @@ impl Host {
     /// Statistics of the log since the start.
     pub fn log_stats(&self) -> LogStats {
         self.log.stats()
+    }
+
+    /// The node's certificate for other nodes, unless they connect without TLS.
+    pub fn mutual_tls(&self) -> Option<Arc<MutualTls>> {
+        match self.shared.peers.security() {
+            PeerSecurity::Mutual(mutual) => Some(mutual.clone()),
+            PeerSecurity::Plaintext => None,
+        }
     }
 
     /// Counters of the transport to the other nodes.

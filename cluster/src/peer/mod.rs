@@ -256,6 +256,11 @@ pub struct Peers {
 }
 
 impl Peers {
+    /// How its connections are protected.
+    pub fn security(&self) -> &PeerSecurity {
+        &self.inner.connector.security
+    }
+
     /// No peer can be reached before [`start`](Self::start).
     pub fn new(env: &Env, cluster_id: [u8; 16], node_id: NodeId, security: PeerSecurity) -> Arc<Self> {
         let stats = Arc::<PeerStats>::default();

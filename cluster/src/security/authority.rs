@@ -3,7 +3,6 @@
 use std::{fmt, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use bytes::Bytes;
 use prost::Message;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
@@ -22,8 +21,8 @@ use crate::{NodeId, directory::Directory, proto::AuthorityRecord};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Validity of the authority. It is never renewed, so it must outlast every cluster. Nodes ignore it (a trust anchor is
-/// only its key), but the TLS libraries of clients check it.
+/// Validity of the authority. Only an operator replaces it, because clients must learn the new one. Nodes ignore the
+/// validity (a trust anchor is only its key), but the TLS libraries of clients check it.
 const AUTHORITY_LIFE: Duration = DAY.saturating_mul(20 * 365);
 /// Validity of the certificates it signs: long enough for a node that was off for weeks, short enough that a stolen
 /// disk is soon useless.
@@ -49,9 +48,18 @@ impl Authority {
 
     /// Creates the authority of a new cluster (ECDSA, P-256). The key comes from the operating system's generator.
     pub fn generate(cluster_id: [u8; 16], now_ms: u64) -> Result<Self, SecurityError> {
+        Self::named(&format!("andante cluster {}", hex(cluster_id)), cluster_id, now_ms)
+    }
+
+    /// Creates an authority to replace this one. It has another name, because TLS libraries find an issuer by its name.
+    pub(super) fn successor(&self, now_ms: u64) -> Result<Self, SecurityError> {
+        Self::named(&format!("andante cluster {} {now_ms}", hex(self.cluster_id)), self.cluster_id, now_ms)
+    }
+
+    fn named(name: &str, cluster_id: [u8; 16], now_ms: u64) -> Result<Self, SecurityError> {
         let failed = |e: rcgen::Error| SecurityError::unusable("new authority", e);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-        let mut params = params(&format!("andante cluster {}", hex(cluster_id)), now_ms, AUTHORITY_LIFE)?;
+        let mut params = params(name, now_ms, AUTHORITY_LIFE)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key).map_err(failed)?.der().clone();
@@ -60,21 +68,29 @@ impl Authority {
 
     /// Encodes it as the value of a directory setting. Contains the key: never log it.
     pub fn encode(&self) -> Vec<u8> {
-        let record = AuthorityRecord {
+        self.record().encode_to_vec()
+    }
+
+    pub(super) fn record(&self) -> AuthorityRecord {
+        AuthorityRecord {
             cluster_id: self.cluster_id.to_vec().into(),
             certificate: self.certificate.to_vec().into(),
             key: self.issuer.key().serialize_der().into(),
-        };
-        record.encode_to_vec()
+            ..AuthorityRecord::default()
+        }
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Reads the authority that signs from the value of the directory setting.
     pub fn decode(value: &[u8]) -> Result<Self, SecurityError> {
+        let record = AuthorityRecord::decode(value).map_err(|e| SecurityError::unusable("cluster authority", e))?;
+        Self::from_parts(&record.cluster_id, &record.certificate, &record.key)
+    }
+
+    pub(super) fn from_parts(cluster_id: &[u8], certificate: &[u8], key: &[u8]) -> Result<Self, SecurityError> {
         let unusable = |why: &dyn ToString| SecurityError::unusable("cluster authority", why.to_string());
-        let record = AuthorityRecord::decode(value).map_err(|e| unusable(&e))?;
-        let cluster_id = record.cluster_id.as_ref().try_into().map_err(|_| unusable(&"no cluster id"))?;
-        let certificate = CertificateDer::from(record.certificate.to_vec());
-        let key = KeyPair::try_from(record.key.as_ref()).map_err(|e| unusable(&e))?;
+        let cluster_id = cluster_id.try_into().map_err(|_| unusable(&"no cluster id"))?;
+        let certificate = CertificateDer::from(certificate.to_vec());
+        let key = KeyPair::try_from(key).map_err(|e| unusable(&e))?;
         if Contents::read(&certificate)?.public_key != key.subject_public_key_info() {
             return Err(unusable(&"certificate and key do not match"));
         }
@@ -85,12 +101,6 @@ impl Authority {
     /// The authority of the cluster; `None`: it has none (a cluster without TLS).
     pub fn of(directory: &Directory) -> Result<Option<Self>, SecurityError> {
         directory.settings.get(Self::SETTING).map(|setting| Self::decode(&setting.value)).transpose()
-    }
-
-    /// The certificate (DER) of the cluster's authority, without decoding its key.
-    pub(super) fn certificate_of(directory: &Directory) -> Option<Bytes> {
-        let setting = directory.settings.get(Self::SETTING)?;
-        Some(AuthorityRecord::decode(setting.value.clone()).ok()?.certificate)
     }
 
     /// Its cluster.
@@ -198,6 +208,7 @@ fn params(common_name: &str, now_ms: u64, life: Duration) -> Result<CertificateP
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use x509_parser::parse_x509_certificate;
 
     use super::*;

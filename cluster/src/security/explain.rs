@@ -5,6 +5,9 @@ use std::{fmt, io};
 use rustls::{AlertDescription, CertificateError, Error, pki_types::UnixTime};
 use time::OffsetDateTime;
 
+/// The other reason for an unknown authority.
+const MISSED: &str = "This also happens to a removed node or an old copy after the authority has been replaced";
+
 /// The other end has the wrong identity.
 pub(super) fn refusal(why: impl fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why.to_string())
@@ -37,9 +40,9 @@ pub(super) fn explain(error: io::Error, whose: &str) -> io::Error {
             date(not_before),
             date(time)
         )),
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            refusal(format_args!("{whose} belongs to another cluster: another authority signed its certificate"))
-        }
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => refusal(
+            format_args!("{whose} belongs to another cluster: another authority signed its certificate. {MISSED}"),
+        ),
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { presented, .. }) => refusal(format_args!(
             "another node answers at the address of {whose}: the certificate there is for {}",
             presented.join(", ")
@@ -48,7 +51,7 @@ pub(super) fn explain(error: io::Error, whose: &str) -> io::Error {
             "{whose} considers this node's certificate expired or not yet valid. Compare the clocks"
         )),
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => refusal(format_args!(
-            "{whose} belongs to another cluster: it does not trust this node's certificate authority"
+            "{whose} belongs to another cluster: it does not trust this node's certificate authority. {MISSED}"
         )),
         Error::InvalidMessage(_) => io::Error::new(
             io::ErrorKind::InvalidData,

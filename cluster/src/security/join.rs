@@ -30,7 +30,7 @@ pub(super) const ANY_NODE: &str = "any-node.andante";
 /// Connects to any node of the cluster whose authority the token pins, and verifies it. Has no timeout.
 pub async fn connect_for_join(io: Box<dyn Io>, token: &JoinToken, clock: &Arc<dyn Clock>) -> io::Result<Box<dyn Io>> {
     let (provider, time) = (provider(), Arc::new(ClockTime(clock.clone())));
-    let pinned = Pinned { authority_fingerprint: token.authority_fingerprint, provider: provider.clone() };
+    let pinned = Pinned { fingerprints: vec![token.authority_fingerprint], provider: provider.clone() };
     let builder = ClientConfig::builder_with_details(provider, time).with_protocol_versions(&[&TLS13]);
     let builder = builder.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(Arc::new(pinned));
     let mut config = builder.with_no_client_auth();
@@ -39,9 +39,10 @@ pub async fn connect_for_join(io: Box<dyn Io>, token: &JoinToken, clock: &Arc<dy
     let name = ServerName::try_from(ANY_NODE).map_err(io::Error::other)?;
     match TlsConnector::from(Arc::new(config)).connect(name, io).await {
         Ok(stream) => Ok(Box::new(stream)),
-        Err(e) if is_unknown_issuer(&e) => {
-            Err(refusal("the node at this address belongs to another cluster than the join token"))
-        }
+        Err(e) if is_unknown_issuer(&e) => Err(refusal(
+            "the node at this address belongs to another cluster than the join token, or the token is older than the \
+             cluster's certificate authority. Create a new join token",
+        )),
         Err(e) => Err(explain(e, "the node at this address")),
     }
 }
@@ -51,10 +52,11 @@ fn is_unknown_issuer(error: &io::Error) -> bool {
     matches!(cause, Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)))
 }
 
-/// Accepts any node of one authority, which it knows by its fingerprint. The server sends the authority's certificate.
+/// Accepts any node of some authorities, which it knows by their fingerprints. The server sends its authority's
+/// certificate.
 #[derive(Debug)]
 pub(super) struct Pinned {
-    pub(super) authority_fingerprint: [u8; 32],
+    pub(super) fingerprints: Vec<[u8; 32]>,
     pub(super) provider: Arc<CryptoProvider>,
 }
 
@@ -67,7 +69,7 @@ impl ServerCertVerifier for Pinned {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let authority = intermediates.iter().find(|sent| fingerprint(sent) == self.authority_fingerprint);
+        let authority = intermediates.iter().find(|sent| self.fingerprints.contains(&fingerprint(sent)));
         let authority = authority.ok_or(CertificateError::UnknownIssuer)?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;

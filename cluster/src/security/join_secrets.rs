@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use constant_time_eq::constant_time_eq_32;
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -30,6 +31,8 @@ struct Secret {
     sha256: [u8; 32],
     created_ms: u64,
     expires_ms: u64,
+    /// The fingerprint of the authority that its token pins. It is empty if an older program wrote the secret.
+    authority_sha256: Bytes,
 }
 
 /// Why a secret is refused.
@@ -63,6 +66,7 @@ impl JoinSecrets {
             sha256: secret.sha256.to_vec().into(),
             created_ms: secret.created_ms,
             expires_ms: secret.expires_ms,
+            authority_sha256: secret.authority_sha256.clone(),
         });
         JoinSecretsRecord { secrets: secrets.collect() }.encode_to_vec()
     }
@@ -72,7 +76,8 @@ impl JoinSecrets {
         let record = JoinSecretsRecord::decode(value).map_err(|e| unusable(&e))?;
         let secrets = record.secrets.into_iter().map(|secret| {
             let sha256 = secret.sha256.as_ref().try_into().map_err(|_| unusable(&"a hash does not have 32 bytes"))?;
-            Ok(Secret { sha256, created_ms: secret.created_ms, expires_ms: secret.expires_ms })
+            let JoinSecretRecord { created_ms, expires_ms, authority_sha256, .. } = secret;
+            Ok(Secret { sha256, created_ms, expires_ms, authority_sha256 })
         });
         Ok(Self { secrets: secrets.collect::<Result<_, _>>()? })
     }
@@ -101,8 +106,15 @@ impl JoinSecrets {
         let mut secret = [0; 32];
         rng.fill(&mut secret);
         let (sha256, expires_ms) = (Sha256::digest(secret).into(), now_ms.saturating_add(life.as_millis() as u64));
-        self.secrets.push(Secret { sha256, created_ms: now_ms, expires_ms });
+        let authority_sha256 = authority.fingerprint().to_vec().into();
+        self.secrets.push(Secret { sha256, created_ms: now_ms, expires_ms, authority_sha256 });
         Ok(JoinToken { authority_fingerprint: authority.fingerprint(), secret })
+    }
+
+    /// Removes the secrets of tokens that pin another authority. Whoever has that authority's key could get such a
+    /// secret from a joining node.
+    pub fn keep_only(&mut self, authority: &Authority) {
+        self.secrets.retain(|secret| secret.authority_sha256 == authority.fingerprint()[..]);
     }
 
     /// Checks a secret. A token can be used repeatedly until it expires.
@@ -151,6 +163,18 @@ mod tests {
         }
         let sha256: [u8; 32] = Sha256::digest(token.secret).into();
         assert_eq!(secrets.check(&sha256, NOW_MS), Err(JoinRefused::Unknown), "the hash is not the secret");
+    }
+
+    #[test]
+    fn the_secrets_of_a_retired_authority_are_withdrawn() {
+        let old = Authority::generate([5; 16], NOW_MS).expect("authority");
+        let new = old.successor(NOW_MS).expect("authority");
+        let mut secrets = JoinSecrets::default();
+        let tokens = [&old, &new].map(|authority| secrets.issue(authority, &SystemRng, NOW_MS, JoinSecrets::LIFE));
+        let mut secrets = reread(&secrets);
+        secrets.keep_only(&new);
+        let answers = tokens.map(|token| secrets.check(&token.expect("token").secret, NOW_MS));
+        assert_eq!(answers, [Err(JoinRefused::Unknown), Ok(())]);
     }
 
     #[test]

@@ -8,10 +8,10 @@ use std::{
 
 use tokio::{sync::watch, time::timeout};
 
-use super::{Authority, MutualTls, NodeCertificate, SecurityError};
+use super::{Authorities, Authority, MutualTls, NodeCertificate, SecurityError};
 use crate::{
     NodeId,
-    directory::Directory,
+    directory::{Directory, Setting},
     env::{Blocking, Clock},
 };
 
@@ -21,7 +21,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(60 * 60);
 /// Wait after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Issues a certificate when there is none, when the current one is due, and when the directory has another authority.
+/// Issues a certificate when there is none, when the current one is due, and when the directory has newer authorities.
 /// Checks every hour and whenever the directory changes. Ends with the directory's sender; dropping the future is
 /// always safe.
 pub async fn keep_fresh(
@@ -34,14 +34,14 @@ pub async fn keep_fresh(
 ) {
     loop {
         let current = directory.borrow_and_update().clone();
-        let renewed = match is_due(&mutual, &current, clock.now_ms()) {
-            true => renew(&mutual, &data_dir, &current, node_id, clock.now_ms(), &*blocking).await,
-            false => Ok(()),
+        let renewed = match due(&mutual, &current, clock.now_ms()) {
+            Some(authorities) => renew(&mutual, &data_dir, authorities, node_id, clock.now_ms(), &*blocking).await,
+            None => Ok(()),
         };
         let wait = match renewed {
             Ok(()) => CHECK_EVERY,
             Err(e) => {
-                tracing::warn!(error = %e, "the node's certificate could not be renewed; retrying in a minute");
+                tracing::warn!(error = %e, "the node's certificate could not be renewed or saved; retrying soon");
                 RETRY_AFTER
             }
         };
@@ -51,25 +51,24 @@ pub async fn keep_fresh(
     }
 }
 
-fn is_due(mutual: &MutualTls, directory: &Directory, now_ms: u64) -> bool {
-    let Some(authority) = Authority::certificate_of(directory) else {
-        return false;
-    };
-    mutual.certificate().is_none_or(|ours| ours.needs_renewal(now_ms) || ours.authority_der() != authority)
+/// The authorities from which to issue a certificate, if one is due.
+fn due(mutual: &MutualTls, directory: &Directory, now_ms: u64) -> Option<Setting> {
+    let ours = mutual.certificate();
+    let newest = Authorities::newest(directory, ours.as_deref())?;
+    let is_fresh = |ours: &NodeCertificate| !ours.needs_renewal(now_ms) && ours.authorities() == Some(newest);
+    (!ours.as_deref().is_some_and(is_fresh) || mutual.saved_revision() != newest.revision).then(|| newest.clone())
 }
 
 async fn renew(
     mutual: &MutualTls,
     data_dir: &Path,
-    directory: &Directory,
+    authorities: Setting,
     node_id: NodeId,
     now_ms: u64,
     blocking: &dyn Blocking,
 ) -> Result<(), SecurityError> {
-    let Some(authority) = Authority::of(directory)? else {
-        return Ok(());
-    };
-    let certificate = NodeCertificate::issue(&authority, node_id, now_ms)?;
+    let authority = Authority::decode(&authorities.value)?;
+    let certificate = NodeCertificate::issue(&authority, node_id, now_ms)?.with_authorities(authorities)?;
     let not_after_ms = certificate.not_after_ms();
     let data_dir = data_dir.to_owned();
     // Used even if it can't be saved: a node with a full disk still needs a valid certificate, and gets another one
@@ -77,12 +76,11 @@ async fn renew(
     let saved = blocking.call(move || (certificate.save(&data_dir), certificate)).await;
     let (saved, certificate) =
         saved.ok_or_else(|| SecurityError::unusable("certificate file", "the task that saves the file panicked"))?;
-    mutual.install(certificate)?;
-    match saved {
-        Ok(()) => tracing::info!(node_id, not_after_ms, "the node has a new certificate"),
-        Err(e) => {
-            tracing::warn!(node_id, not_after_ms, error = %e, "the node has a new certificate but could not save it")
-        }
+    if let Err(e) = saved {
+        mutual.install(certificate)?;
+        return Err(e);
     }
+    mutual.install_saved(certificate)?;
+    tracing::info!(node_id, not_after_ms, "the node has a new certificate");
     Ok(())
 }

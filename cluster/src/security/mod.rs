@@ -3,6 +3,7 @@
 //! ```text
 //! Authority             created with the cluster; replicated in the directory, hence on every node
 //!   .sign(request, id)  certificate of one node: its name contains cluster and node
+//! Authorities           the one that signs, and a second one while it is being replaced
 //! NodeCertificate       key and certificate of this node, in <data_dir>/tls/
 //! MutualTls             the certificate in use; can be replaced while connections are open
 //! PeerSecurity          .accept(io) / .connect(io, node) / .connect_any(io): a connection with a verified node
@@ -29,11 +30,13 @@ mod join_token;
 mod keep_fresh;
 mod name;
 mod node_certificate;
+mod replacement;
 #[cfg(test)]
 mod tests;
 mod time;
 mod tls;
 
+pub use crate::proto::ReplacementStage;
 pub use authority::Authority;
 pub use client_port::{ClientPortCertificate, client_port_certificate};
 pub use error::SecurityError;
@@ -41,5 +44,7 @@ pub use join::connect_for_join;
 pub use join_secrets::{JoinRefused, JoinSecrets};
 pub use join_token::{JoinToken, TokenError};
 pub use keep_fresh::keep_fresh;
+pub use name::Validity;
 pub use node_certificate::{NodeCertificate, NodeKey};
+pub use replacement::{Advance, Authorities, ReplacementStep};
 pub use tls::{MutualTls, PeerSecurity};

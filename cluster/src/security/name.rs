@@ -22,6 +22,23 @@ pub(super) fn hex(cluster_id: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(cluster_id))
 }
 
+/// The time in which a certificate is valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Validity {
+    /// Its start, in UTC milliseconds.
+    pub not_before_ms: u64,
+    /// Its end, in UTC milliseconds.
+    pub not_after_ms: u64,
+}
+
+impl Validity {
+    /// Reads it from a certificate (DER).
+    pub fn of(certificate: &[u8]) -> Result<Self, SecurityError> {
+        let Contents { not_before_ms, not_after_ms, .. } = Contents::read(certificate)?;
+        Ok(Self { not_before_ms, not_after_ms })
+    }
+}
+
 /// The contents of a certificate, not verified.
 pub(super) struct Contents {
     /// Its DNS names.

@@ -13,8 +13,8 @@ use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::parse_x509_certificate;
 
-use super::{Authority, SecurityError, name::Contents};
-use crate::{NodeId, proto::NodeCertificateRecord};
+use super::{Authorities, Authority, SecurityError, Validity, name::Contents};
+use crate::{NodeId, directory::Setting, proto::NodeCertificateRecord};
 
 /// Folder of the data directory that keeps it.
 const FOLDER: &str = "tls";
@@ -57,6 +57,10 @@ pub struct NodeCertificate {
     key: NodeKey,
     certificate: CertificateDer<'static>,
     authority: CertificateDer<'static>,
+    /// The certificates of all authorities that the node trusts.
+    trusted: Vec<CertificateDer<'static>>,
+    /// The directory's setting from which it was issued.
+    authorities: Option<Setting>,
     not_before_ms: u64,
     not_after_ms: u64,
 }
@@ -74,8 +78,23 @@ impl NodeCertificate {
         let (_, leaf) = parse_x509_certificate(&certificate).map_err(|e| unusable(&e))?;
         leaf.verify_signature(Some(root.public_key())).map_err(|_| unusable(&"another authority signed it"))?;
         let (not_before_ms, not_after_ms) = (contents.not_before_ms, contents.not_after_ms);
-        let (certificate, authority) = (certificate.into(), authority.into());
-        Ok(Self { node_id, cluster_id, key, certificate, authority, not_before_ms, not_after_ms })
+        let (certificate, authority) = (certificate.into(), CertificateDer::from(authority));
+        let (trusted, authorities) = (vec![authority.clone()], None);
+        Ok(Self { node_id, cluster_id, key, certificate, authority, trusted, authorities, not_before_ms, not_after_ms })
+    }
+
+    /// Trusts all authorities of the setting from which it was issued. An empty setting, which an older program has
+    /// left, changes nothing. `Unusable`: the setting has another signer.
+    pub fn with_authorities(self, setting: Setting) -> Result<Self, SecurityError> {
+        if setting.value.is_empty() {
+            return Ok(self);
+        }
+        let authorities = Authorities::decode(&setting.value)?;
+        if authorities.signer().certificate_der() != self.authority_der() {
+            return Err(SecurityError::unusable("node certificate", "another authority signed it"));
+        }
+        let trusted = authorities.trusted().map(|authority| authority.certificate_der().to_vec().into()).collect();
+        Ok(Self { trusted, authorities: Some(setting), ..self })
     }
 
     /// A new key and certificate, signed by a local authority.
@@ -101,7 +120,8 @@ impl NodeCertificate {
         }
         let record = NodeCertificateRecord::decode(record).map_err(|e| damaged(&e))?;
         let key = NodeKey(KeyPair::try_from(record.key.as_ref()).map_err(|e| damaged(&e))?);
-        Self::new(key, record.certificate.to_vec(), record.authority.to_vec()).map(Some)
+        let authorities = Setting { value: record.authorities, revision: record.authorities_revision };
+        Self::new(key, record.certificate.to_vec(), record.authority.to_vec())?.with_authorities(authorities).map(Some)
     }
 
     /// Writes it to `<data_dir>/tls/`, durably and atomically, readable by the owner only. Blocks.
@@ -110,6 +130,8 @@ impl NodeCertificate {
             key: self.key.0.serialize_der().into(),
             certificate: self.certificate.to_vec().into(),
             authority: self.authority.to_vec().into(),
+            authorities: self.authorities.as_ref().map(|setting| setting.value.clone()).unwrap_or_default(),
+            authorities_revision: self.authorities.as_ref().map_or(0, |setting| setting.revision),
         };
         let record = record.encode_to_vec();
         // As in the identity file: a CRC (4 bytes, little-endian), then the message.
@@ -130,6 +152,21 @@ impl NodeCertificate {
     /// The certificate (DER) of the authority that signed it.
     pub fn authority_der(&self) -> &[u8] {
         &self.authority
+    }
+
+    /// The certificates (DER) of all authorities that the node trusts.
+    pub fn trusted(&self) -> &[CertificateDer<'static>] {
+        &self.trusted
+    }
+
+    /// The directory's setting from which it was issued, unless an older program issued it.
+    pub fn authorities(&self) -> Option<&Setting> {
+        self.authorities.as_ref()
+    }
+
+    /// The time in which it is valid.
+    pub fn validity(&self) -> Validity {
+        Validity { not_before_ms: self.not_before_ms, not_after_ms: self.not_after_ms }
     }
 
     /// The end of its validity.

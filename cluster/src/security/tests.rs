@@ -379,6 +379,107 @@ async fn a_certificate_is_issued_renewed_and_follows_the_authority() {
     task.await.expect("ends with the directory");
 }
 
+/// The setting after each change of a replacement that takes these steps. The first one has the old authority alone.
+fn replacement(steps: &[ReplacementStep]) -> Vec<Setting> {
+    let mut settings = vec![Setting { value: authority(OURS).encode().into(), revision: 1 }];
+    for step in steps {
+        loop {
+            let last = settings.last().expect("a setting");
+            let mut authorities = Authorities::decode(&last.value).expect("decodes");
+            if authorities.advance(*step, true, NOW_MS + last.revision).expect("is allowed") == Advance::Reached {
+                break;
+            }
+            settings.push(Setting { value: authorities.encode().into(), revision: last.revision + 1 });
+        }
+    }
+    settings
+}
+
+fn certificate_from(setting: &Setting, node_id: NodeId) -> NodeCertificate {
+    let signer = Authority::decode(&setting.value).expect("decodes");
+    let certificate = NodeCertificate::issue(&signer, node_id, NOW_MS).expect("certificate");
+    certificate.with_authorities(setting.clone()).expect("fits")
+}
+
+/// Whether two nodes that know these settings can connect, both by name and as any node.
+async fn can_connect(client: &Setting, server: &Setting) -> bool {
+    let [client, server] = [(client, 1), (server, 2)].map(|(setting, node_id)| {
+        let mutual = MutualTls::new(OURS, at(NOW_MS));
+        mutual.install(certificate_from(setting, node_id)).expect("installed");
+        PeerSecurity::Mutual(mutual)
+    });
+    let (connected, accepted) = shake(&client, 2, &server).await;
+    let (here, there) = pipe();
+    let (any, accepted_any) = tokio::join!(client.connect_any(here), server.accept(there));
+    let by_name = connected.is_ok() && accepted.is_ok();
+    assert_eq!(by_name, any.is_ok() && accepted_any.is_ok());
+    by_name
+}
+
+#[tokio::test]
+async fn nodes_of_neighbouring_stages_connect_and_the_old_authority_is_refused_in_the_end() {
+    use ReplacementStep::{Cancel, Finish, Start, Switch};
+    for (steps, changes, is_replaced) in
+        [(&[Start, Switch, Finish][..], 3, true), (&[Start, Cancel], 2, false), (&[Start, Switch, Cancel], 4, false)]
+    {
+        let settings = replacement(steps);
+        assert_eq!(settings.len(), changes + 1);
+        for pair in settings.windows(2) {
+            assert!(can_connect(&pair[0], &pair[1]).await && can_connect(&pair[1], &pair[0]).await, "{steps:?}");
+        }
+        let (prepared, last) = (&settings[1], &settings[changes]);
+        assert_eq!(can_connect(prepared, last).await, !is_replaced, "{steps:?}");
+        assert_eq!(can_connect(last, prepared).await, !is_replaced, "{steps:?}");
+        assert_eq!(last.value == settings[0].value, !is_replaced);
+    }
+}
+
+#[test]
+fn a_step_that_could_lock_out_a_node_waits_for_all_nodes() {
+    use Advance::{Reached, Store, Wait};
+    use ReplacementStep::{Cancel, Finish, Start, Switch};
+    let settings = replacement(&[Start, Switch, Cancel]);
+    let expected = [
+        (ReplacementStage::None, [Some(Store), None, Some(Reached), Some(Reached)]),
+        (ReplacementStage::Prepared, [Some(Reached), Some(Wait), None, Some(Store)]),
+        (ReplacementStage::Switched, [Some(Reached), Some(Reached), Some(Wait), Some(Store)]),
+        (ReplacementStage::SwitchedBack, [Some(Reached), Some(Wait), None, Some(Wait)]),
+    ];
+    for (setting, (stage, advances)) in settings.iter().zip(expected) {
+        let decoded = || Authorities::decode(&setting.value).expect("decodes");
+        assert_eq!(decoded().stage(), stage);
+        let unconfirmed = [Start, Switch, Finish, Cancel].map(|step| decoded().advance(step, false, NOW_MS).ok());
+        assert_eq!(unconfirmed, advances, "{stage:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_with_an_old_directory_renews_its_certificate_from_the_authority_that_it_saved() {
+    let settings = replacement(&[ReplacementStep::Start, ReplacementStep::Switch, ReplacementStep::Finish]);
+    let dir = tempfile::tempdir().expect("dir");
+    certificate_from(&settings[3], 3).save(dir.path()).expect("saved");
+    let clock = at(NOW_MS + 40 * DAY_MS);
+    let mutual = MutualTls::new(OURS, clock.clone());
+    mutual.install_saved(NodeCertificate::load(dir.path()).expect("loads").expect("saved")).expect("installed");
+    let mut old = Directory::default();
+    old.settings.insert(Authority::SETTING.to_owned(), settings[0].clone());
+    // Without a sender, the task checks the certificate once.
+    let (_, directories) = watch::channel(Arc::new(old));
+    keep_fresh(mutual.clone(), dir.path().to_owned(), directories, 3, clock, Arc::new(OsThreads)).await;
+    let renewed = mutual.certificate().expect("certificate");
+    assert_eq!((renewed.not_after_ms(), renewed.authorities()), (NOW_MS + 70 * DAY_MS, Some(&settings[3])));
+    assert_eq!(mutual.saved_revision(), 4);
+}
+
+#[tokio::test]
+async fn a_node_confirms_no_authority_that_it_could_not_save() {
+    let file = tempfile::NamedTempFile::new().expect("file");
+    let mutual = MutualTls::new(OURS, at(NOW_MS));
+    let (_, directories) = watch::channel(directory(&authority(OURS)));
+    keep_fresh(mutual.clone(), file.path().to_owned(), directories, 3, at(NOW_MS), Arc::new(OsThreads)).await;
+    assert_eq!((mutual.certificate().is_some(), mutual.saved_revision()), (true, 0));
+}
+
 #[test]
 fn damaged_requests_and_certificates_are_refused_or_mean_the_same() {
     let authority = authority(OURS);

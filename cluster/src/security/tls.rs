@@ -1,6 +1,12 @@
 //! Mutual TLS 1.3 between nodes.
 
-use std::{fmt, io, sync::Arc};
+use std::{
+    fmt, io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use arc_swap::ArcSwapOption;
 use rustls::{
@@ -69,6 +75,7 @@ pub struct MutualTls {
     cluster_id: [u8; 16],
     time: Arc<ClockTime>,
     in_use: ArcSwapOption<InUse>,
+    saved_revision: AtomicU64,
 }
 
 struct InUse {
@@ -83,7 +90,7 @@ impl MutualTls {
     /// Without a certificate.
     pub fn new(cluster_id: [u8; 16], clock: Arc<dyn Clock>) -> Arc<Self> {
         let time = Arc::new(ClockTime(clock));
-        Arc::new(Self { cluster_id, time, in_use: ArcSwapOption::empty() })
+        Arc::new(Self { cluster_id, time, in_use: ArcSwapOption::empty(), saved_revision: AtomicU64::new(0) })
     }
 
     /// Uses this certificate for new connections; open ones continue. `Unusable`: it is for another cluster.
@@ -93,7 +100,9 @@ impl MutualTls {
         }
         let unusable = |why: &dyn ToString| SecurityError::unusable("node certificate", why.to_string());
         let mut roots = RootCertStore::empty();
-        roots.add(certificate.authority_der().to_vec().into()).map_err(|e| unusable(&e))?;
+        for authority in certificate.trusted() {
+            roots.add(authority.clone()).map_err(|e| unusable(&e))?;
+        }
         let (roots, provider) = (Arc::new(roots), provider());
         let (chain, key) = (certificate.chain(), || certificate.key().private_key());
 
@@ -119,12 +128,26 @@ impl MutualTls {
         client.enable_sni = false;
 
         let mut client_of_any = client.clone();
-        let pinned = Pinned { authority_fingerprint: fingerprint(certificate.authority_der()), provider };
+        let fingerprints = certificate.trusted().iter().map(|authority| fingerprint(authority)).collect();
+        let pinned = Pinned { fingerprints, provider };
         client_of_any.dangerous().set_certificate_verifier(Arc::new(pinned));
 
         let (server, client, client_of_any) = (Arc::new(server), Arc::new(client), Arc::new(client_of_any));
         self.in_use.store(Some(Arc::new(InUse { certificate: Arc::new(certificate), server, client, client_of_any })));
         Ok(())
+    }
+
+    /// Like [`Self::install`], for a certificate that is in the node's certificate file.
+    pub fn install_saved(&self, certificate: NodeCertificate) -> Result<(), SecurityError> {
+        let revision = certificate.authorities().map_or(0, |setting| setting.revision);
+        self.install(certificate)?;
+        self.saved_revision.store(revision, Ordering::Release);
+        Ok(())
+    }
+
+    /// The revision of the authorities that the node uses and would still use after a restart.
+    pub fn saved_revision(&self) -> u64 {
+        self.saved_revision.load(Ordering::Acquire)
     }
 
     /// The certificate in use.

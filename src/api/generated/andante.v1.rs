@@ -116,9 +116,54 @@ pub struct GetAuthorityRequest {}
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetAuthorityResponse {
-    /// The authority's certificate in PEM format.
+    /// The authority's certificate in PEM format. During a replacement, the certificate of the other authority follows.
     #[prost(string, tag = "1")]
     pub certificate_pem: ::prost::alloc::string::String,
+}
+/// One certificate authority of the cluster.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthorityInfo {
+    /// The SHA-256 hash of its certificate, as `andante access ca` shows it.
+    #[prost(string, tag = "1")]
+    pub fingerprint: ::prost::alloc::string::String,
+    /// When its certificate expires, in UTC milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub expires_ms: u64,
+    /// Its certificate in PEM format.
+    #[prost(string, tag = "3")]
+    pub certificate_pem: ::prost::alloc::string::String,
+}
+/// The request of ReplaceAuthority.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplaceAuthorityRequest {
+    /// The step to take.
+    #[prost(enumeration = "AuthorityStep", tag = "1")]
+    pub step: i32,
+}
+/// The response of ReplaceAuthority.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplaceAuthorityResponse {
+    /// The stage after the call.
+    #[prost(enumeration = "AuthorityStage", tag = "1")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<AuthorityStage, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<AuthorityStage, _>"
+        )
+    )]
+    pub stage: i32,
+    /// The authorities that the nodes trust. The first one signs their certificates.
+    #[prost(message, repeated, tag = "2")]
+    pub authorities: ::prost::alloc::vec::Vec<AuthorityInfo>,
+    /// The nodes that have not confirmed this stage yet, for example because they are down.
+    #[prost(uint64, repeated, tag = "3")]
+    pub waiting_node_ids: ::prost::alloc::vec::Vec<u64>,
+    /// True if the requested step is complete.
+    #[prost(bool, tag = "4")]
+    pub done: bool,
 }
 /// The request of RotateTokenKeys.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -207,6 +252,89 @@ impl Role {
             "ROLE_READER" => Some(Self::Reader),
             "ROLE_FEED" => Some(Self::Feed),
             "ROLE_REVERSAL" => Some(Self::Reversal),
+            _ => None,
+        }
+    }
+}
+/// A step in the replacement of the certificate authority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AuthorityStep {
+    /// The call only reports the progress.
+    Unspecified = 0,
+    /// Creates a new authority, which the nodes trust beside the old one.
+    Start = 1,
+    /// Lets the new authority sign all certificates. Clients must trust it by then.
+    Switch = 2,
+    /// Removes the old authority. This cannot be undone.
+    Finish = 3,
+    /// Goes back to the old authority, and removes the new one.
+    Cancel = 4,
+}
+impl AuthorityStep {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "AUTHORITY_STEP_UNSPECIFIED",
+            Self::Start => "AUTHORITY_STEP_START",
+            Self::Switch => "AUTHORITY_STEP_SWITCH",
+            Self::Finish => "AUTHORITY_STEP_FINISH",
+            Self::Cancel => "AUTHORITY_STEP_CANCEL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "AUTHORITY_STEP_UNSPECIFIED" => Some(Self::Unspecified),
+            "AUTHORITY_STEP_START" => Some(Self::Start),
+            "AUTHORITY_STEP_SWITCH" => Some(Self::Switch),
+            "AUTHORITY_STEP_FINISH" => Some(Self::Finish),
+            "AUTHORITY_STEP_CANCEL" => Some(Self::Cancel),
+            _ => None,
+        }
+    }
+}
+/// How far the replacement of the certificate authority has come.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "snake_case")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AuthorityStage {
+    /// Never sent.
+    Unspecified = 0,
+    /// The cluster has one authority.
+    Single = 1,
+    /// The nodes trust both authorities, and the old one signs.
+    Prepared = 2,
+    /// The nodes trust both authorities, and the new one signs.
+    Switched = 3,
+}
+impl AuthorityStage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "AUTHORITY_STAGE_UNSPECIFIED",
+            Self::Single => "AUTHORITY_STAGE_SINGLE",
+            Self::Prepared => "AUTHORITY_STAGE_PREPARED",
+            Self::Switched => "AUTHORITY_STAGE_SWITCHED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "AUTHORITY_STAGE_UNSPECIFIED" => Some(Self::Unspecified),
+            "AUTHORITY_STAGE_SINGLE" => Some(Self::Single),
+            "AUTHORITY_STAGE_PREPARED" => Some(Self::Prepared),
+            "AUTHORITY_STAGE_SWITCHED" => Some(Self::Switched),
             _ => None,
         }
     }
@@ -431,6 +559,34 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("andante.v1.AccessService", "GetAuthority"));
             self.inner.unary(req, path, codec).await
         }
+        /// Takes the replacement of the cluster's certificate authority one step further, or only reports its progress. The
+        /// call does not wait for the nodes. Repeat it until `done` is true. Steps need feature level 5.
+        ///
+        /// Safe to repeat.
+        pub async fn replace_authority(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReplaceAuthorityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceAuthorityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.AccessService/ReplaceAuthority",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.AccessService", "ReplaceAuthority"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Replaces the key that signs placement tokens, without waiting for the next scheduled rotation. Nodes receive the
         /// new key at once and start signing with it a little later. Tokens that were signed earlier stay valid until they
         /// expire, unless `drop_old` is set.
@@ -524,6 +680,17 @@ pub mod access_service_server {
             request: tonic::Request<super::GetAuthorityRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetAuthorityResponse>,
+            tonic::Status,
+        >;
+        /// Takes the replacement of the cluster's certificate authority one step further, or only reports its progress. The
+        /// call does not wait for the nodes. Repeat it until `done` is true. Steps need feature level 5.
+        ///
+        /// Safe to repeat.
+        async fn replace_authority(
+            &self,
+            request: tonic::Request<super::ReplaceAuthorityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReplaceAuthorityResponse>,
             tonic::Status,
         >;
         /// Replaces the key that signs placement tokens, without waiting for the next scheduled rotation. Nodes receive the
@@ -830,6 +997,52 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetAuthoritySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.AccessService/ReplaceAuthority" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReplaceAuthoritySvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::ReplaceAuthorityRequest>
+                    for ReplaceAuthoritySvc<T> {
+                        type Response = super::ReplaceAuthorityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReplaceAuthorityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::replace_authority(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReplaceAuthoritySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -6496,9 +6709,6 @@ pub struct DescribeClusterResponse {
     /// The time on the clock of the node that answered, in UTC milliseconds.
     #[prost(uint64, tag = "6")]
     pub now_ms: u64,
-    /// The terms and the credit of owners, each as opaque bytes.
-    #[prost(bytes = "vec", repeated, tag = "7")]
-    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The request of ReadShard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6516,7 +6726,8 @@ pub struct ReadShardResponse {
     /// Set only in the last message. A stream that ends without a summary is incomplete.
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<ShardSummary>,
-    /// A batch of final ledgers of deleted campaigns, each as opaque bytes. The summary does not count them.
+    /// A batch of final ledgers of deleted campaigns and of other records, such as the terms of owners, each as opaque
+    /// bytes. The summary does not count them.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub final_ledgers: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
@@ -6567,9 +6778,6 @@ pub struct BeginRestoreRequest {
     /// When the backup began, in UTC milliseconds. Statements say that they may lack what was billed after this time.
     #[prost(uint64, tag = "9")]
     pub backup_ms: u64,
-    /// The owners as DescribeCluster returned them.
-    #[prost(bytes = "vec", repeated, tag = "10")]
-    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// The response of BeginRestore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6660,7 +6868,8 @@ pub mod backup_service_client {
     ///
     /// To make a backup, call DescribeCluster and then ReadShard for each shard. To restore it, call BeginRestore, then
     /// RestoreCampaigns for each batch of campaigns, and finally FinishRestore. Campaigns are opaque bytes. Send them back
-    /// exactly as ReadShard returned them.
+    /// exactly as ReadShard returned them. The same holds for final ledgers, which also carry all data that feature level 5
+    /// and later levels add.
     #[derive(Debug, Clone)]
     pub struct BackupServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6730,7 +6939,8 @@ pub mod backup_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Returns the part of a backup that describes the whole cluster.
+        /// Returns the part of a backup that describes the whole cluster. Andante's programs of feature level 3 or lower would
+        /// save too little, so a cluster of a higher level refuses their user agent, which begins with `tonic/`.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn describe_cluster(
@@ -6916,7 +7126,8 @@ pub mod backup_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with BackupServiceServer.
     #[async_trait]
     pub trait BackupService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns the part of a backup that describes the whole cluster.
+        /// Returns the part of a backup that describes the whole cluster. Andante's programs of feature level 3 or lower would
+        /// save too little, so a cluster of a higher level refuses their user agent, which begins with `tonic/`.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn describe_cluster(
@@ -6993,7 +7204,8 @@ pub mod backup_service_server {
     ///
     /// To make a backup, call DescribeCluster and then ReadShard for each shard. To restore it, call BeginRestore, then
     /// RestoreCampaigns for each batch of campaigns, and finally FinishRestore. Campaigns are opaque bytes. Send them back
-    /// exactly as ReadShard returned them.
+    /// exactly as ReadShard returned them. The same holds for final ledgers, which also carry all data that feature level 5
+    /// and later levels add.
     #[derive(Debug)]
     pub struct BackupServiceServer<T> {
         inner: Arc<T>,

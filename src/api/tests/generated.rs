@@ -101,6 +101,7 @@ const MODULES: &[Module] = &[
                 "Entry.payload",
                 "InstallSnapshotRequest",
                 "JoinRequest",
+                "JoinResponse",
                 "NodeCertificateRecord",
                 "ProposeRequest",
                 "PutSetting",
@@ -175,10 +176,12 @@ const PRINTED: &[&str] = &[
     "ReversalResult",
     // Access.
     "AccessToken",
+    "AuthorityInfo",
     "CreateJoinTokenResponse",
     "CreateTokenResponse",
     "GetAuthorityResponse",
     "ListTokensResponse",
+    "ReplaceAuthorityResponse",
     "RevokeTokenResponse",
     "RotateTokenKeysResponse",
     // The cluster and its nodes.
@@ -211,6 +214,7 @@ const READ: &[(&str, &str)] = &[
 
 /// Enums with the case of their names in JSON.
 const ENUMS: &[(&str, &str, &str)] = &[
+    ("AuthorityStage", "serde::Serialize", "snake_case"),
     ("BillableKind", "serde::Serialize, serde::Deserialize", "SCREAMING_SNAKE_CASE"),
     ("CampaignPhase", "serde::Serialize", "SCREAMING_SNAKE_CASE"),
     ("CampaignState", "serde::Serialize", "SCREAMING_SNAKE_CASE"),
@@ -247,6 +251,7 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
     ("OperationStep.state", "StepState"),
     ("OutcomeEvent.kind", "OutcomeKind"),
     ("OwnerTerms.billable", "BillableKind"),
+    ("ReplaceAuthorityResponse.stage", "AuthorityStage"),
     ("ReportRow.kind", "ReportRowKind"),
     ("ReversalResult.status", "ReversalStatus"),
     ("WatchPacingResponse.phase", "CampaignPhase"),

@@ -1,6 +1,8 @@
 //! Backs up in-process clusters, verifies the backups and restores them. The tests with real processes are in the
 //! repository's `tests/program`.
 
+mod releases;
+
 use std::{
     fs,
     os::unix::fs::PermissionsExt as _,
@@ -135,7 +137,6 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
         campaigns: manifest.campaigns,
         dry_run: false,
         blocked_tracks: Vec::new(),
-        owners: Vec::new(),
     };
     client.begin_restore(&begin).await.expect("begins");
     let create = v1::CreateCampaignRequest { request_id: "early".into(), spec: Some(served::spec("early")) };

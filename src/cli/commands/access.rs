@@ -1,5 +1,7 @@
 //! `andante access`.
 
+mod replace_ca;
+
 use std::{
     ffi::OsStr,
     io::{self, IsTerminal as _},
@@ -49,10 +51,20 @@ enum Command {
     /// Print the certificate of the cluster's certificate authority, which clients pass as --ca.
     ///
     /// If you do not have the certificate yet, the command asks you to check its fingerprint. Each node logs the
-    /// correct fingerprint when it starts.
+    /// correct fingerprint when it starts. While the authority is being replaced, a node that you already trust gives
+    /// you the certificates of both.
     #[command(after_help = "Examples:
   andante access ca --addr node-1.example:7400")]
     Ca(Ca),
+    /// Replace the cluster's certificate authority while the cluster keeps serving.
+    ///
+    /// Run the step `start`, and give every client the certificates that `andante access ca` then prints. Afterwards
+    /// run `switch` and `finish`. Each step waits for all nodes, and is safe to repeat.
+    #[command(after_help = "Examples:
+  andante access replace-ca start
+  andante access replace-ca switch
+  andante access replace-ca finish")]
+    ReplaceCa(replace_ca::Args),
     /// Replace the key that signs delivery tokens. Tokens that were already issued stay valid, unless you add
     /// --drop-old.
     #[command(after_help = "Examples:
@@ -157,6 +169,7 @@ impl Args {
             Command::Token(Tokens { command: TokenCommand::Revoke(args) }) => &args.common,
             Command::JoinToken(args) => &args.common,
             Command::Ca(args) => &args.common,
+            Command::ReplaceCa(args) => &args.common,
             Command::RotateKeys(args) => &args.common,
         }
     }
@@ -215,10 +228,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             output.note(format_args!("the join token is valid until {}", time::show(made.expires_ms)));
         }
         Command::Ca(Ca { fingerprint, .. }) => {
-            let authority = authority(&common, fingerprint.as_deref(), output).await?;
-            let shown = ShownAuthority { certificate_pem: authority.pem(), fingerprint: authority.fingerprint() };
+            let shown = authority(&common, fingerprint.as_deref(), output).await?;
             output.result(&shown, |shown| shown.certificate_pem.trim_end().to_owned())?;
         }
+        Command::ReplaceCa(args) => replace_ca::run(args, output).await?,
         Command::RotateKeys(args) => rotate_keys(args, output).await?,
     }
     Ok(ExitCode::SUCCESS)
@@ -260,19 +273,21 @@ struct ShownAuthority {
 
 /// Fetches the cluster's certificate authority. It is accepted if it has the expected fingerprint, comes from a node
 /// that is already trusted, or the user confirms it.
-async fn authority(common: &Common, expected: Option<&str>, output: Output) -> anyhow::Result<Authority> {
+async fn authority(common: &Common, expected: Option<&str>, output: Output) -> anyhow::Result<ShownAuthority> {
     let presented = common.presented_authority().await?;
     let is_trusted = presented.is_none();
-    let authority = match presented {
-        Some(authority) => authority,
+    let (mut certificate_pem, authority) = match presented {
+        Some(authority) => (authority.pem(), authority),
         None => {
             let told = common.client()?.get_authority(v1::GetAuthorityRequest {}).await?;
-            Authority::from_pem(told.certificate_pem.as_bytes())?
+            let signer = Authority::from_pem(told.certificate_pem.as_bytes())?;
+            (told.certificate_pem, signer)
         }
     };
     let fingerprint = authority.fingerprint();
     match expected {
-        Some(expected) if authority.has_fingerprint(expected) => {}
+        // A fingerprint vouches for only one certificate.
+        Some(expected) if authority.has_fingerprint(expected) => certificate_pem = authority.pem(),
         Some(expected) => {
             let text = format!(
                 "--fingerprint is {expected}, but the certificate has the fingerprint {fingerprint}. Check that \
@@ -296,7 +311,7 @@ async fn authority(common: &Common, expected: Option<&str>, output: Output) -> a
             return Err(Failure::usage(format!("{text} {fingerprint}")).into());
         }
     }
-    Ok(authority)
+    Ok(ShownAuthority { certificate_pem, fingerprint })
 }
 
 fn table(listed: &v1::ListTokensResponse) -> String {

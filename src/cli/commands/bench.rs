@@ -155,7 +155,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         && let Some(level) = bench::level_without_offers(&options.client).await
     {
         let why = format!("offers need feature level {}, but the cluster uses level {level}", feature::OFFERS);
-        anyhow::ensure!(chosen.is_none(), "{why}; upgrade all its nodes or use --flow slots");
+        anyhow::ensure!(chosen.is_none(), "{why}. Finish the upgrade, or use --flow slots");
         output.note(format!("The benchmark uses slots, because {why}."));
         options = args.options(Flow::Slots)?;
     }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use andante_api::v1::{self, BlockedTrack};
 use andante_client::{CallError, Client};
-use andante_server::feature::OWNER_TERMS;
+use andante_server::feature::{FINISH_UPGRADE, OWNER_TERMS};
 use clap::Subcommand;
 
 use crate::shared::{
@@ -126,7 +126,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// The owner for a request. An older node would ignore it, and apply the request to all campaigns.
 async fn of_owner(client: &Client, owner: Option<String>) -> anyhow::Result<String> {
     if owner.is_some() && client.server_info().await?.feature_level < OWNER_TERMS {
-        let why = format!("--owner needs feature level {OWNER_TERMS}. Upgrade every node");
+        let why = format!("--owner needs feature level {OWNER_TERMS}. {FINISH_UPGRADE}");
         return Err(Failure::new(REFUSED, why).into());
     }
     Ok(owner.unwrap_or_default())

@@ -6,25 +6,23 @@ use std::{
     ffi::OsString,
     io,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
 use andante_cluster::env::{Rng as _, SystemRng};
 use andante_files::{FileError, text, value};
-use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     failure::{Failure, UNAVAILABLE},
     typed,
 };
-use andante_client::{ADDRESSES_MAX, Authority, Client, ClientConfig, ConfigError, Deadlines};
+use andante_client::{ADDRESSES_MAX, Authority, Client, ClientConfig, ConfigError, Deadlines, Reread};
 use andante_server::config::Secret;
 
 /// Largest file with a token or certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// How often a running command checks whether its token file has changed.
-const REREAD_EVERY: Duration = Duration::from_secs(1);
 /// Where a node listens that is not configured otherwise.
 const ADDRESS: &str = "127.0.0.1:7400";
 
@@ -64,6 +62,12 @@ fn read_pem(file: &Path) -> Result<String, Failure> {
         }
         error => Failure::other(error.to_string()),
     })
+}
+
+/// Lets a running command read a file again. A pipe, such as standard input, can be read only once.
+fn reread(file: &Path) -> Option<Reread> {
+    let file = file.is_file().then(|| file.to_owned())?;
+    Some(Arc::new(move || text::read(&file, FILE_BYTES_MAX).ok()))
 }
 
 /// Where the access token is.
@@ -117,10 +121,19 @@ impl Reach {
 
     /// The client's configuration.
     pub(crate) fn config(&self) -> anyhow::Result<ClientConfig> {
-        let token = self.token_source()?.read()?;
+        let source = self.token_source()?;
+        let token = source.read()?;
         let ca_pem = self.ca().map(read_pem).transpose()?;
         let ca_pem = ca_pem.map(String::into_bytes);
-        Ok(ClientConfig { token, ca_pem, fail_fast: true, ..ClientConfig::new(self.addresses()) })
+        let [reread_token, reread_ca] = [source.file.as_deref(), self.ca()].map(|file| reread(file?));
+        Ok(ClientConfig {
+            token,
+            ca_pem,
+            reread_token,
+            reread_ca,
+            fail_fast: true,
+            ..ClientConfig::new(self.addresses())
+        })
     }
 
     /// The authority of the first node that answers with TLS, unless --ca says whom to trust. Whether it is the right
@@ -191,30 +204,18 @@ impl Common {
 
     fn connect(&self, config: ClientConfig) -> anyhow::Result<Client> {
         let deadlines = Deadlines::each(Duration::from_millis(self.timeout_ms));
-        let client = Client::production(ClientConfig { deadlines, ..config }).map_err(Failure::from)?;
-        // A pipe, such as standard input, can be read only once.
-        let source = self.reach.token_source()?;
-        if source.file.as_ref().is_some_and(|file| file.is_file()) {
-            tokio::spawn(follow_token_file(client.clone(), source));
-        }
-        Ok(client)
+        Ok(Client::production(ClientConfig { deadlines, ..config }).map_err(Failure::from)?)
+    }
+
+    /// The authorities in the file that --ca names, or none if it is a pipe.
+    pub(crate) fn trusted_authorities(&self) -> Result<Vec<Authority>, Failure> {
+        let pem = self.reach.ca().filter(|file| file.is_file()).map(read_pem).transpose()?;
+        Ok(Authority::all_from_pem(pem.unwrap_or_default().as_bytes())?)
     }
 
     /// See [`Reach::presented_authority`].
     pub(crate) async fn presented_authority(&self) -> Result<Option<Authority>, Failure> {
         self.reach.presented_authority().await
-    }
-}
-
-/// Gives a client the current content of its token file, until the process ends. While the file is missing or holds no
-/// token, for example because it is being written, the client keeps the token that it has.
-async fn follow_token_file(client: Client, source: TokenSource) {
-    loop {
-        sleep(REREAD_EVERY).await;
-        let source = source.clone();
-        if let Ok(Ok(Some(token))) = spawn_blocking(move || source.read()).await {
-            let _malformed = client.set_token(&token).is_err();
-        }
     }
 }
 

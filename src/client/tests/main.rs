@@ -8,7 +8,10 @@ mod slates;
 
 use std::{
     collections::HashMap,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -20,8 +23,8 @@ use andante_api::{
     },
 };
 use andante_client::{
-    BatcherConfig, CallError, Client, ClientConfig, Deadlines, Incomplete, OutcomeBatcher, Reported, ScoreRetries,
-    TrySendError,
+    BatcherConfig, CallError, Client, ClientConfig, Deadlines, Incomplete, OutcomeBatcher, Reported, Reread,
+    ScoreRetries, TrySendError,
 };
 use scripted::{Scripted, result};
 use tokio::time::Instant;
@@ -333,6 +336,27 @@ async fn the_token_goes_along_with_each_call_and_shows_nowhere() {
     node.score(Err(Status::unauthenticated("no")));
     let error = client.score(request(1)).await.unwrap_err();
     assert!(!format!("{error:?} {error} {client:?}").contains("s3cret"));
+}
+
+#[tokio::test]
+async fn a_refused_call_is_repeated_only_if_the_token_has_a_successor() {
+    for (reread, sent) in [
+        (Some("new\n"), &["Bearer old", "Bearer new"][..]),
+        (Some("old"), &["Bearer old"]),
+        (Some(""), &["Bearer old"]),
+        (None, &["Bearer old"]),
+    ] {
+        let node = Scripted::start().await;
+        let reread_token: Reread = Arc::new(move || reread.map(str::to_owned));
+        let config = ClientConfig { token: Some("old".into()), reread_token: Some(reread_token), ..config(&[&node]) };
+        let client = Client::production(config).unwrap();
+        node.score(Err(Status::unauthenticated("revoked")));
+        assert_eq!(client.score(request(1)).await.is_ok(), sent.len() == 2, "{reread:?}");
+        assert_eq!(node.seen(|seen| seen.authorizations.clone()), sent);
+        // The new token has no successor.
+        node.score(Err(Status::unauthenticated("revoked")));
+        assert!(matches!(client.score(request(1)).await, Err(CallError::Refused(_))));
+    }
 }
 
 /// Batches that are sent only when they are full or flushed.

@@ -4,19 +4,17 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
 use andante_cluster::{
     directory::Directory,
     env::{Blocking, Clock, Env},
-    host::Host,
-    security::{Authority, client_port_certificate},
+    security::{Authorities, Authority, NodeCertificate, Validity, client_port_certificate},
 };
 use anyhow::Context as _;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
-use prometheus_client::metrics::gauge::Gauge;
 use rustls::{
     ServerConfig,
     crypto::{CryptoProvider, ring},
@@ -27,7 +25,8 @@ use rustls::{
 use sha2::{Digest as _, Sha256};
 use tokio::{sync::watch, task::AbortHandle, time::Duration};
 use tokio_rustls::TlsAcceptor;
-use x509_parser::parse_x509_certificate;
+
+use super::Access;
 
 /// A name in the certificates of all nodes, beside their own ones. Clients that connect to several addresses, or to one
 /// that is in no certificate, check this name instead.
@@ -68,6 +67,15 @@ impl CertificateSource {
     }
 }
 
+/// What the node shows to clients.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ShownCertificate {
+    /// The validity of the node's certificate. Of a chain in a file, it is that of the certificate that expires first.
+    pub(crate) validity: Option<Validity>,
+    /// The revision of the authorities that issued it, or `None` if it comes from a file.
+    pub(crate) authority_revision: Option<u64>,
+}
+
 /// TLS of a listening socket.
 pub struct ServerTls {
     config: Arc<ServerConfig>,
@@ -86,7 +94,8 @@ impl ServerTls {
     ///
     /// # Errors
     /// A file can't be read, certificate and key do not match, or the cluster has no certificate authority.
-    pub async fn start(source: CertificateSource, host: &Host, env: &Env) -> anyhow::Result<Self> {
+    pub async fn start(source: CertificateSource, access: &Access, env: &Env) -> anyhow::Result<Self> {
+        let (host, shown) = (&access.host, Arc::clone(&access.shown));
         let provider = Arc::new(ring::default_provider());
         let mut renewal = match source {
             CertificateSource::Files { certificate, key } => Renewal::Files(Files {
@@ -99,12 +108,14 @@ impl ServerTls {
             CertificateSource::Authority { names } => Renewal::Issued(Issued {
                 names,
                 directory: host.directory(),
+                at_start: host.mutual_tls().and_then(|mutual| mutual.certificate()),
                 seen: None,
                 clock: Arc::clone(&env.clock),
             }),
         };
         let first = renewal.check().await?.context("there is no certificate")?;
-        let current = Arc::new(Current { certified: ArcSwap::from_pointee(first), expiry: OnceLock::new() });
+        let current = Arc::new(Current { certified: ArcSwap::from_pointee(first) });
+        renewal.publish(&current, &shown);
         tracing::info!(
             fingerprint = current.fingerprint(),
             "clients should trust the certificate authority with this fingerprint"
@@ -117,11 +128,11 @@ impl ServerTls {
         let renewed = Arc::clone(&current);
         let renewer = tokio::spawn(async move {
             loop {
-                tokio::time::sleep(CHECK_EVERY).await;
+                renewal.wait().await;
                 match renewal.check().await {
                     Ok(Some(new)) => {
                         renewed.certified.store(Arc::new(new));
-                        renewed.show_expiry();
+                        renewal.publish(&renewed, &shown);
                         tracing::info!(fingerprint = renewed.fingerprint(), "started to use a new server certificate");
                     }
                     Ok(None) => {}
@@ -146,19 +157,12 @@ impl ServerTls {
     pub fn fingerprint(&self) -> String {
         self.current.fingerprint()
     }
-
-    /// Sets the gauge to the end of the certificate's validity, in seconds since 1970, now and after each renewal.
-    pub(crate) fn show_expiry(&self, gauge: Gauge) {
-        self.current.expiry.get_or_init(|| gauge);
-        self.current.show_expiry();
-    }
 }
 
 /// Presents the current certificate in each handshake.
 #[derive(Debug)]
 struct Current {
     certified: ArcSwap<CertifiedKey>,
-    expiry: OnceLock<Gauge>,
 }
 
 impl Current {
@@ -166,14 +170,6 @@ impl Current {
         // The authority's certificate is the last one, or the only one.
         let digest = self.certified.load().cert.last().map(Sha256::digest).unwrap_or_default();
         format!("SHA256:{}", STANDARD_NO_PAD.encode(digest))
-    }
-
-    fn show_expiry(&self) {
-        let certified = self.certified.load();
-        let own = certified.cert.first().and_then(|own| parse_x509_certificate(own).ok());
-        if let (Some(gauge), Some((_, own))) = (self.expiry.get(), own) {
-            gauge.set(own.validity().not_after.timestamp());
-        }
     }
 }
 
@@ -195,6 +191,29 @@ impl Renewal {
             Self::Files(files) => files.check().await,
             Self::Issued(issued) => issued.check(),
         }
+    }
+
+    /// Waits until the next check. A change of the directory may bring another authority.
+    async fn wait(&mut self) {
+        if let Self::Issued(issued) = self
+            && !matches!(tokio::time::timeout(CHECK_EVERY, issued.directory.changed()).await, Ok(Err(_)))
+        {
+            return;
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+
+    /// Tells the rest of the node about the certificate that the latest check has found.
+    fn publish(&self, current: &Current, shown: &ArcSwapOption<ShownCertificate>) {
+        // The cluster's authority is watched on its own.
+        let (watched, authority_revision) = match self {
+            Self::Files(_) => (CHAIN_MAX, None),
+            Self::Issued(issued) => (1, issued.seen.map(|(revision, _)| revision)),
+        };
+        let certified = current.certified.load();
+        let validities = certified.cert.iter().take(watched).filter_map(|certificate| Validity::of(certificate).ok());
+        let validity = validities.min_by_key(|validity| validity.not_after_ms);
+        shown.store(Some(Arc::new(ShownCertificate { validity, authority_revision })));
     }
 }
 
@@ -229,6 +248,8 @@ impl Files {
 struct Issued {
     names: Vec<String>,
     directory: watch::Receiver<Arc<Directory>>,
+    /// The node's certificate for other nodes at the start, whose authorities may be newer than the directory's.
+    at_start: Option<Arc<NodeCertificate>>,
     /// The authority's revision in the directory, and when the next certificate is due.
     seen: Option<(u64, u64)>,
     clock: Arc<dyn Clock>,
@@ -238,7 +259,8 @@ impl Issued {
     fn check(&mut self) -> anyhow::Result<Option<CertifiedKey>> {
         let now_ms = self.clock.now_ms();
         let directory = self.directory.borrow_and_update().clone();
-        let setting = directory.settings.get(Authority::SETTING).context("the cluster has no certificate authority")?;
+        let setting = Authorities::newest(&directory, self.at_start.as_deref());
+        let setting = setting.context("the cluster has no certificate authority")?;
         if self.seen.is_some_and(|(revision, renew_at_ms)| revision == setting.revision && now_ms < renew_at_ms) {
             return Ok(None);
         }
@@ -278,6 +300,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use andante_cluster::{directory::Setting, env::OsThreads};
+    use x509_parser::parse_x509_certificate;
 
     use super::*;
 
@@ -307,7 +330,7 @@ mod tests {
         };
         let (published, directory) = watch::channel(Arc::default());
         let names = vec!["scores.example".to_owned()];
-        let mut issued = Issued { names, directory, seen: None, clock: clock.clone() };
+        let mut issued = Issued { names, directory, at_start: None, seen: None, clock: clock.clone() };
         assert!(issued.check().expect_err("there is no authority").to_string().contains("no certificate authority"));
 
         published.send_replace(with(1));

@@ -1,6 +1,6 @@
 //! Join tokens, and the certificate of the cluster's authority.
 
-use andante_cluster::security::{Authority, JoinSecrets, JoinToken};
+use andante_cluster::security::{Authorities, Authority, JoinSecrets, JoinToken};
 use tokio::time::{Duration, Instant};
 
 use super::{Access, AccessError};
@@ -37,13 +37,28 @@ impl Access {
         Ok((token, now_ms + life.as_millis() as u64))
     }
 
-    /// The certificate of the cluster's authority, PEM.
+    /// Withdraws the join tokens that do not pin this authority.
+    pub(crate) async fn keep_join_tokens_of(
+        &self,
+        authority: &Authority,
+        deadline: Instant,
+    ) -> Result<(), AccessError> {
+        let changed = directory_setting::change(&self.host, JoinSecrets::SETTING, deadline, |directory| {
+            let (mut secrets, _) = JoinSecrets::of(directory)?;
+            secrets.keep_only(authority);
+            Ok::<_, AccessError>((secrets.encode(), ()))
+        });
+        changed.await.map(drop)
+    }
+
+    /// The certificates of the cluster's authorities as PEM, the one that signs first.
     ///
     /// # Errors
     /// See [`AccessError`].
     pub fn authority_pem(&self) -> Result<String, AccessError> {
         let directory = self.host.directory().borrow().clone();
-        let authority = Authority::of(&directory)?.ok_or(AccessError::NoAuthority)?;
-        Ok(authority.certificate_pem())
+        let own = self.host.mutual_tls().and_then(|mutual| mutual.certificate());
+        let setting = Authorities::newest(&directory, own.as_deref()).ok_or(AccessError::NoAuthority)?;
+        Ok(Authorities::decode(&setting.value)?.trusted().map(Authority::certificate_pem).collect())
     }
 }

@@ -9,12 +9,13 @@ use andante_cluster::{
     host::{Host, SettingError},
     security::SecurityError,
 };
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use prost::Message as _;
 use tokio::{sync::watch, task::AbortHandle, time::Instant};
 
 use super::{
     AccessTable, AccessToken, Denied, Grant, Role, Roles, TokenInfo,
+    certificate::ShownCertificate,
     parts::{self, FIRST, TOKENS_PER_PART_MAX},
     proto,
 };
@@ -80,6 +81,9 @@ pub enum AccessError {
     /// The cluster has no authority: its nodes connect without TLS.
     #[error("the cluster has no certificate authority, because its nodes run with `insecure`")]
     NoAuthority,
+    /// The step does not follow the stage of the authority's replacement. Nothing was changed.
+    #[error("{0}")]
+    WrongStep(String),
     /// The authority or the join secrets can't be used, or there are too many join secrets.
     #[error(transparent)]
     Security(#[from] SecurityError),
@@ -92,6 +96,7 @@ pub enum AccessError {
 pub struct Access {
     pub(super) host: Arc<Host>,
     pub(super) rng: Arc<dyn Rng>,
+    pub(super) shown: Arc<ArcSwapOption<ShownCertificate>>,
     table: Arc<ArcSwap<AccessTable>>,
     follower: AbortHandle,
 }
@@ -109,7 +114,12 @@ impl Access {
         let table = Arc::new(ArcSwap::<AccessTable>::default());
         refresh(&table, &directory.borrow());
         let follower = tokio::spawn(follow(Arc::clone(&table), directory)).abort_handle();
-        Self { host, rng, table, follower }
+        Self { host, rng, shown: Arc::default(), table, follower }
+    }
+
+    /// The certificate that the node shows to clients, if they connect with TLS.
+    pub(crate) fn shown_certificate(&self) -> Option<ShownCertificate> {
+        self.shown.load().as_deref().copied()
     }
 
     /// Authenticates the caller by its `authorization` header, with one load and one hash, without a lock.

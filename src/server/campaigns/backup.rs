@@ -16,6 +16,7 @@ use super::{
     reads::{RETRY, part_of, pause, unavailable},
 };
 use crate::{
+    backup_records,
     peer::v1::{BackUpShardRequest, BackUpShardResponse, ShardSummary},
     rpc::Pool,
     work::{Place, Tenant, checkpoint},
@@ -210,8 +211,9 @@ impl Reading {
             && let Some(ledger) = self.final_ledgers.next()
         {
             checkpoint().await;
-            bytes += ledger.encoded_len();
-            part.push(ledger.encode_to_vec());
+            let entry = backup_records::entry_of(&ledger);
+            bytes += entry.len();
+            part.push(entry);
         }
         part
     }

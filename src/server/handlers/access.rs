@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use andante_cluster::{
     host::{ProposeError, SettingError},
-    security::SecurityError,
+    security::{ReplacementStep, SecurityError},
 };
 use tonic::{Request, Response, Status};
 
@@ -102,6 +102,29 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let api = &*self.0;
         api.answer(Method::GetAuthority, request.metadata(), "", |_| async move {
             Ok(v1::GetAuthorityResponse { certificate_pem: api.node.access().authority_pem()? })
+        })
+        .await
+    }
+
+    async fn replace_authority(
+        &self,
+        request: Request<v1::ReplaceAuthorityRequest>,
+    ) -> Result<Response<v1::ReplaceAuthorityResponse>, Status> {
+        let api = &*self.0;
+        let (metadata, extensions, request) = request.into_parts();
+        api.answer(Method::ReplaceAuthority, &metadata, "", |deadline| async move {
+            let step = match v1::AuthorityStep::try_from(request.step) {
+                Ok(v1::AuthorityStep::Unspecified) => None,
+                Ok(v1::AuthorityStep::Start) => Some(ReplacementStep::Start),
+                Ok(v1::AuthorityStep::Switch) => Some(ReplacementStep::Switch),
+                Ok(v1::AuthorityStep::Finish) => Some(ReplacementStep::Finish),
+                Ok(v1::AuthorityStep::Cancel) => Some(ReplacementStep::Cancel),
+                Err(_) => return Err(ApiError::invalid("step", "must be a known step")),
+            };
+            if step.is_some() {
+                api.require_level(crate::feature::NEW_AUTHORITY, "replacements of the certificate authority")?;
+            }
+            Ok(api.node.replace_authority(step, &caller(&extensions), deadline).await?)
         })
         .await
     }
@@ -234,6 +257,7 @@ impl From<AccessError> for ApiError {
                 ApiError::Internal
             }
             AccessError::NoAuthority => ApiError::NoAuthority,
+            AccessError::WrongStep(why) => ApiError::Impossible(why),
             AccessError::NotFound => ApiError::NoSuchToken,
             AccessError::Full | AccessError::FirstPartFull => ApiError::TooMany(error.to_string()),
             AccessError::LastOperator => ApiError::LastOperator(error.to_string()),

@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
-use andante_cluster::ShardId;
-use futures::{StreamExt as _, stream::BoxStream};
+use andante_cluster::{ShardId, directory::Directory};
+use futures::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
 use tokio::time::{Duration, Instant};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, metadata::MetadataMap};
 
 use super::{access::caller, auth::Credential, call::Api, error::ApiError, server::hexadecimal};
 use crate::{
+    backup_records::{self, MANIFEST_LEVEL},
     campaigns::WriteError,
     node::{BackedUp, BackupReport, RestoreError},
     peer,
@@ -28,12 +32,10 @@ impl v1::backup_service_server::BackupService for BackupHandler {
         request: Request<v1::DescribeClusterRequest>,
     ) -> Result<Response<v1::DescribeClusterResponse>, Status> {
         let api = &*self.0;
+        let program_level = released_level(request.metadata());
         api.answer(Method::DescribeCluster, request.metadata(), "", |deadline| async move {
-            let host = api.node.host();
-            // Without a leader the directory does not change either: this node's copy will do. Just then a backup is
-            // wanted.
-            let _stale = host.read_directory(deadline.min(Instant::now() + DIRECTORY_TIMEOUT)).await.is_err();
-            let cluster = host.directory().borrow().cluster.clone().ok_or(ApiError::Internal)?;
+            let cluster = directory(api, deadline).await.cluster.clone().ok_or(ApiError::Internal)?;
+            check_saves_all(program_level, cluster.feature_level)?;
             Ok(v1::DescribeClusterResponse {
                 cluster_id: hexadecimal(&cluster.id),
                 incarnation: cluster.incarnation,
@@ -41,7 +43,6 @@ impl v1::backup_service_server::BackupService for BackupHandler {
                 shards: cluster.shards,
                 settings: Some(api.node.cluster_settings().into()),
                 now_ms: api.node.agreed_ms(),
-                owners: crate::owners::backup_of(&host.directory().borrow()),
             })
         })
         .await
@@ -59,8 +60,14 @@ impl v1::backup_service_server::BackupService for BackupHandler {
             if shard >= shards {
                 return Err(ApiError::invalid("shard", format!("must be less than {shards}, the number of shards")));
             }
+            let entries = match shard {
+                0 => backup_records::entries_of(&*directory(api, deadline).await, api.node.cluster_settings()),
+                _ => Vec::new(),
+            };
+            let records = stream::iter(entries)
+                .map(|entry| Ok(v1::ReadShardResponse { final_ledgers: vec![entry], ..Default::default() }));
             let parts = api.node.campaigns().back_up(ShardId(shard), false, deadline).await?;
-            Ok(credential.guard(parts.map(|part| part.map(shown))))
+            Ok(credential.guard(records.chain(parts.map(|part| part.map(shown)))))
         })
         .await
     }
@@ -71,8 +78,16 @@ impl v1::backup_service_server::BackupService for BackupHandler {
     ) -> Result<Response<v1::BeginRestoreResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
+        let program_level = released_level(&metadata);
         api.answer(Method::BeginRestore, &metadata, "", |deadline| async move {
-            let dry_run = request.dry_run;
+            let (dry_run, level) = (request.dry_run, request.feature_level);
+            // With `--paused` or `--hold-back`, such a program drops the fields that it does not know.
+            if program_level.is_some_and(|program_level| level > program_level.max(MANIFEST_LEVEL)) {
+                return Err(ApiError::NotRestorable(format!(
+                    "the backup has feature level {level}, and this older program could restore only a part of it. Run \
+                     the command with the program that the nodes run"
+                )));
+            }
             let backup = backed_up(request)?;
             let finished = api.node.begin_restore(&backup, dry_run, deadline).await?;
             tracing::info!(dry_run, finished, by = caller(&extensions), "restore of a backup requested");
@@ -149,6 +164,33 @@ const PLACE_BYTES_MAX: usize = 1_000;
 /// Most bytes of campaigns in one request: they fit into one log entry, even if all belong to one shard.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
+/// The directory, as current as possible. Without a leader it does not change, so this node's copy will do. A backup is
+/// most wanted at such a time.
+async fn directory(api: &Api, deadline: Instant) -> Arc<Directory> {
+    let (host, now) = (api.node.host(), Instant::now());
+    let _stale = host.read_directory(now + DIRECTORY_TIMEOUT.min(deadline.duration_since(now) / 2)).await.is_err();
+    host.directory().borrow().clone()
+}
+
+/// The feature level of the caller if it is a released program up to level 4. Only their user agents tell them apart.
+/// Those up to level 3 send the default of their gRPC library, and those of level 4 send no version.
+fn released_level(metadata: &MetadataMap) -> Option<u32> {
+    let agent = metadata.get("user-agent")?.to_str().ok()?;
+    let levels = [("tonic/", 3), ("andante-client tonic/", 4)];
+    levels.into_iter().find(|(prefix, _)| agent.starts_with(prefix)).map(|(_, level)| level)
+}
+
+/// Refuses a program that saves no final ledgers, if the cluster can have them. They carry all data of later levels.
+fn check_saves_all(program_level: Option<u32>, level: u32) -> Result<(), ApiError> {
+    if program_level.is_some_and(|program_level| program_level < MANIFEST_LEVEL) && level >= MANIFEST_LEVEL {
+        return Err(ApiError::Impossible(format!(
+            "the cluster has feature level {level}, and this older program would save only a part of its data. Make \
+             backups with the program that the nodes run"
+        )));
+    }
+    Ok(())
+}
+
 fn check_id(backup_id: &[u8]) -> Result<(), ApiError> {
     if backup_id.len() == 16 { Ok(()) } else { Err(ApiError::invalid("backup_id", "must have 16 bytes")) }
 }
@@ -157,8 +199,7 @@ fn backed_up(request: v1::BeginRestoreRequest) -> Result<BackedUp, ApiError> {
     check_id(&request.backup_id)?;
     let settings = request.settings.ok_or_else(|| ApiError::invalid("settings", "is missing"))?;
     let v1::BeginRestoreRequest { backup_id, incarnation, feature_level, next_incarnation, campaigns, .. } = request;
-    let (settings, blocked_tracks, owners) = (settings.into(), request.blocked_tracks, request.owners);
-    let backup_ms = request.backup_ms;
+    let (settings, blocked_tracks, backup_ms) = (settings.into(), request.blocked_tracks, request.backup_ms);
     Ok(BackedUp {
         backup_id,
         incarnation,
@@ -168,7 +209,6 @@ fn backed_up(request: v1::BeginRestoreRequest) -> Result<BackedUp, ApiError> {
         campaigns,
         backup_ms,
         blocked_tracks,
-        owners,
     })
 }
 

@@ -73,8 +73,8 @@ impl Api {
             return Ok(());
         }
         let text = format!(
-            "{what} need feature level {needed}, but the cluster uses level {level}. Upgrade every node, and run \
-             `andante cluster finalize` if the upgrade is held"
+            "{what} need feature level {needed}, but the cluster uses level {level}. {}",
+            crate::feature::FINISH_UPGRADE
         );
         Err(ApiError::FeatureLevel { level, text })
     }

@@ -188,9 +188,6 @@ pub async fn serve<'a>(
         router.clone().serve_with_incoming_shutdown(alone, leave).map(drop).boxed()
     };
     let tls = config.tls.as_ref();
-    if let Some(tls) = tls {
-        tls.show_expiry(node.metrics().certificate_expiry.clone());
-    }
     let accepted = connections(listeners.grpc, config.max_connections as usize, tls, node.metrics(), draining.clone());
     let is_overloaded = node.workload().overload_flag();
     let accepted = accepted.map(move |connection| connection.batching(Arc::clone(&is_overloaded)));

@@ -122,7 +122,11 @@ metrics! {
     pub failed_handshakes: Counter = "grpc_failed", "handshakes",
         "gRPC connections closed because their TLS handshake failed or took too long";
     pub certificate_expiry: Gauge = "certificate_expiry", "seconds",
-        "Unix time at which the certificate shown to clients expires. It is 0 without TLS";
+        "Unix time at which the certificate shown to clients expires, or any other in `tls_cert`. It is 0 without TLS";
+    pub peer_certificate_expiry: Gauge = "peer_certificate_expiry", "seconds",
+        "Unix time at which the certificate shown to other nodes expires. It is 0 with `insecure`";
+    pub authority_expiry: Gauge = "authority_expiry", "seconds",
+        "Unix time at which the cluster's certificate authority expires. It is 0 if there is none";
     pub queue: DurationHistogram = "queue", "seconds",
         "How long a task waits for a CPU. While this stays high, the node refuses new requests";
 

@@ -44,8 +44,8 @@ pub enum SettingsChangeError {
     Invalid(Vec<SettingsError>),
     /// Some nodes may run programs that obey only their own configuration; nothing changed. Upgrade them.
     #[error(
-        "the cluster's feature level is {level}. These settings can be changed from level {needed} on, when every node \
-         runs a program that obeys them"
+        "the cluster's feature level is {level}. These settings can be changed from level {needed} on. {}",
+        crate::feature::FINISH_UPGRADE
     )]
     FeatureLevel {
         /// The cluster's.

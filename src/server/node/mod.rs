@@ -3,7 +3,9 @@
 //! `config` describes a node, `start` and `stop` begin and end it, and `peer_service` answers other nodes. The other
 //! modules each add one subject to [`Node`].
 
+mod authority;
 mod backup_schedules;
+mod certificates;
 mod cluster_settings;
 mod condition;
 mod config;
@@ -232,7 +234,7 @@ impl Node {
     /// There is no usable certificate.
     #[boxed]
     pub async fn server_tls(&self, source: CertificateSource, env: &Env) -> anyhow::Result<ServerTls> {
-        ServerTls::start(source, &self.host, env).await
+        ServerTls::start(source, &self.access, env).await
     }
 
     /// Begins a rotation of the keys of delivery tokens, or returns the one in progress.

@@ -18,13 +18,16 @@ use tokio::time::Instant;
 
 use super::{Node, SettingsChangeError};
 use crate::{
+    backup_records,
     blocked::BlockError,
     campaigns::{ReadError, WriteError},
     feature,
     owners::{self, RecordError},
     peer::v1::ShardSummary,
+    records::BackupRecords,
     settings::ClusterSettings,
 };
+use andante_api::v1;
 use andante_campaign::{
     backup::LedgersDigest,
     proto::{Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, restore::Step},
@@ -52,9 +55,7 @@ pub struct BackedUp {
     /// When the backup began, or 0 if that is not known.
     pub backup_ms: u64,
     /// The tracks that were blocked in that cluster.
-    pub blocked_tracks: Vec<andante_api::v1::BlockedTrack>,
-    /// The encoded records of its owners.
-    pub owners: Vec<Vec<u8>>,
+    pub blocked_tracks: Vec<v1::BlockedTrack>,
 }
 
 /// Why a step of a restore failed. Each step may be repeated.
@@ -84,6 +85,10 @@ impl From<WriteError> for RestoreError {
             other => Self::Write(other),
         }
     }
+}
+
+fn undecodable(_: prost::DecodeError) -> RestoreError {
+    RestoreError::NotRestorable("a final ledger or another record can't be decoded".into())
 }
 
 /// Progress of a restore.
@@ -144,7 +149,8 @@ impl Node {
         let needed = backup.feature_level.max(feature::RESTORE);
         if level < needed {
             return refuse(format!(
-                "the backup needs a cluster of feature level {needed}, but this one has level {level}"
+                "the backup needs a cluster of feature level {needed}, but this one has level {level}. {}",
+                if needed <= self.host.supported_level() { feature::FINISH_UPGRADE } else { "Upgrade the nodes" }
             ));
         }
         let Some(incarnation) =
@@ -166,16 +172,8 @@ impl Node {
         }
         self.host.raise_incarnation(incarnation.into(), deadline).await?;
         self.campaigns.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
-        let apply = |settings: &mut ClusterSettings| *settings = settings.clone().restored(&backup.settings);
-        self.change_cluster_settings(apply, None, deadline).await?;
-        self.campaigns.blocked().block(&backup.blocked_tracks, deadline).await.map_err(|error| match error {
-            BlockError::Setting(error) => RestoreError::Directory(error),
-            other => RestoreError::NotRestorable(other.to_string()),
-        })?;
-        owners::restore(&self.host, &backup.owners, deadline).await.map_err(|error| match error {
-            RecordError::Setting(error) => RestoreError::Directory(error),
-            other => RestoreError::NotRestorable(other.to_string()),
-        })?;
+        self.restore_settings(&backup.settings, deadline).await?;
+        self.restore_blocks(&backup.blocked_tracks, deadline).await?;
         let lost = LostTime { from_ms: backup.backup_ms, until_ms: self.agreed_ms(), late_window_ms: 0 };
         let lost = Some(lost).filter(|lost| lost.from_ms > 0 && level >= feature::JOURNAL);
         let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
@@ -227,15 +225,71 @@ impl Node {
             let why = format!("final ledgers need a cluster of feature level {}", feature::RESTORED_LEDGERS);
             return Err(RestoreError::NotRestorable(why));
         }
-        for bytes in final_ledgers {
-            let undecodable = |_| RestoreError::NotRestorable("a final ledger can't be decoded".into());
+        let mut records = BackupRecords::default();
+        let mut ledgers: Vec<&Vec<u8>> = Vec::new();
+        for entry in final_ledgers {
+            match backup_records::unpack(entry).map_err(undecodable)? {
+                Some(BackupRecords { settings, blocks, owners, journal }) => {
+                    records.settings = settings.or(records.settings);
+                    records.blocks.extend(blocks);
+                    records.owners.extend(owners);
+                    records.journal.extend(journal);
+                }
+                None => ledgers.push(entry),
+            }
+        }
+        if records != BackupRecords::default() && level <= backup_records::MANIFEST_LEVEL {
+            return Err(RestoreError::NotRestorable(format!("this backup needs a feature level above {level}")));
+        }
+        for bytes in ledgers.into_iter().chain(&records.journal) {
             let ledger = Campaign::decode(&bytes[..]).map_err(undecodable)?;
             shards.entry(self.host.shard_of(ledger.key)).or_default().final_ledgers.push(ledger);
         }
+        self.restore_records(backup_id, &records, deadline).await?;
         shards.values_mut().for_each(|batch| batch.splits_owners = level >= feature::KEPT_TERMS);
         let restore = |(shard, batch)| self.campaigns.restore(shard, backup_id, Step::Campaigns(batch), deadline);
         try_join_all(shards.into_iter().map(restore)).await?;
         Ok(())
+    }
+
+    /// Writes the records that belong in the directory. Once the restore is finished, they would undo later changes.
+    async fn restore_records(
+        &self,
+        backup_id: &[u8],
+        records: &BackupRecords,
+        deadline: Instant,
+    ) -> Result<(), RestoreError> {
+        let BackupRecords { settings, blocks, owners, journal: _ } = records;
+        if settings.is_none() && blocks.is_empty() && owners.is_empty() {
+            return Ok(());
+        }
+        match self.campaigns.summary(ShardId(0), deadline).await?.restoration {
+            Some(there) if there.backup_id == backup_id && there.finished => return Ok(()),
+            Some(there) if there.backup_id == backup_id => {}
+            _ => return Err(RestoreError::NotRestorable("the restore of this backup has not been started".into())),
+        }
+        if let Some(settings) = settings {
+            let settings = v1::ClusterSettings::decode(&settings[..]).map_err(undecodable)?;
+            self.restore_settings(&settings.into(), deadline).await?;
+        }
+        let blocks: Result<Vec<_>, _> = blocks.iter().map(|block| v1::BlockedTrack::decode(&block[..])).collect();
+        self.restore_blocks(&blocks.map_err(undecodable)?, deadline).await?;
+        owners::restore(&self.host, owners, deadline).await.map_err(|error| match error {
+            RecordError::Setting(error) => RestoreError::Directory(error),
+            other => RestoreError::NotRestorable(other.to_string()),
+        })
+    }
+
+    async fn restore_settings(&self, backup: &ClusterSettings, deadline: Instant) -> Result<(), RestoreError> {
+        let apply = |settings: &mut ClusterSettings| *settings = settings.clone().restored(backup);
+        Ok(self.change_cluster_settings(apply, None, deadline).await.map(drop)?)
+    }
+
+    async fn restore_blocks(&self, blocks: &[v1::BlockedTrack], deadline: Instant) -> Result<(), RestoreError> {
+        self.campaigns.blocked().block(blocks, deadline).await.map_err(|error| match error {
+            BlockError::Setting(error) => RestoreError::Directory(error),
+            other => RestoreError::NotRestorable(other.to_string()),
+        })
     }
 
     /// Reads everything back. If it equals the backup, the campaigns deliver from now on.

@@ -13,7 +13,10 @@ use tokio::{
     time::{Duration, Instant, MissedTickBehavior, interval, sleep},
 };
 
-use super::{backup_schedules::furthest_behind, condition::OwnCondition, status::replication_factor, tables};
+use super::{
+    backup_schedules::furthest_behind, certificates::CertificateWatch, condition::OwnCondition,
+    status::replication_factor, tables,
+};
 use crate::{
     access::Access,
     clock::NodeClock,
@@ -65,13 +68,14 @@ pub(super) fn start(sampled: Sampled) -> JoinHandle<()> {
 }
 
 async fn sample(sampled: &Sampled) {
-    let Sampled { host, topology, clock, metrics, condition, client_port, .. } = sampled;
+    let Sampled { host, topology, clock, metrics, condition, client_port, access, .. } = sampled;
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
     metrics.build.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     let mut before = LogStats::default();
     let mut syncs = SyncTimes::default();
+    let mut watch = CertificateWatch::default();
     loop {
         times.tick().await;
         let now = host.log_stats();
@@ -82,7 +86,10 @@ async fn sample(sampled: &Sampled) {
         let refused_copies = host.refused_copies();
         metrics.records_waiting.set(records_wait.as_secs() as i64);
         metrics.refused_copies.set(refused_copies.len() as i64);
+        let (authority_revision, certificates) = watch.sample(host, access, metrics, clock.wall_ms());
         condition.set(Condition {
+            authority_revision,
+            certificates,
             client_port: *client_port,
             clock_untrusted: !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead()),
             sync_micros,

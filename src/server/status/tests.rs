@@ -67,6 +67,7 @@ struct View {
     catalogs: BTreeMap<NodeId, CatalogLag>,
     conditions: BTreeMap<NodeId, Condition>,
     overdue_backups: Vec<Remark>,
+    now_ms: u64,
 }
 
 impl View {
@@ -85,6 +86,7 @@ impl View {
             catalogs: BTreeMap::new(),
             conditions: BTreeMap::new(),
             overdue_backups: Vec::new(),
+            now_ms: 0,
         }
     }
 
@@ -98,7 +100,7 @@ impl View {
             catalogs: &self.catalogs,
             conditions: &self.conditions,
             overdue_backups: &self.overdue_backups,
-            now_ms: 0,
+            now_ms: self.now_ms,
         })
     }
 
@@ -184,6 +186,38 @@ fn the_verdict_names_what_is_wrong() {
         assert_eq!((status.health(), status.verdict), (ClusterHealth::Degraded, text));
         assert!(!status.troubles.is_empty(), "{flaw}: and it is explained");
     }
+}
+
+#[test]
+fn a_certificate_is_noted_before_it_expires_and_degrades_the_cluster_afterwards() {
+    use crate::records::{CertificateLife, CertificateUse};
+    let life = |used_for: CertificateUse| CertificateLife {
+        used_for: used_for.into(),
+        not_before_ms: 0,
+        not_after_ms: 100_000,
+    };
+    let mut view = View::of(3);
+    (1..=3).for_each(|node| view.condition(node).certificates.push(life(CertificateUse::Authority)));
+    view.condition(2).certificates.push(life(CertificateUse::File));
+    let subjects = |remarks: &[Remark]| -> Vec<String> {
+        let about = remarks.iter().filter_map(|remark| remark.text.split_once(" at 1970-01-01T00:01:40Z. "));
+        about.map(|(subject, _)| subject.to_owned()).collect()
+    };
+    assert!(subjects(&view.judged().notes).is_empty());
+    view.now_ms = 90_000;
+    let soon = view.judged();
+    assert_eq!(soon.health(), ClusterHealth::Healthy);
+    assert_eq!(
+        subjects(&soon.notes),
+        ["the cluster's certificate authority expires", "a certificate in `tls_cert` of node 2 expires"]
+    );
+    view.now_ms = 100_001;
+    let past = view.judged();
+    assert!(past.health() == ClusterHealth::Degraded && past.verdict.contains("2 certificates have expired"));
+    assert_eq!(
+        subjects(&past.troubles),
+        ["the cluster's certificate authority expired", "a certificate in `tls_cert` of node 2 expired"]
+    );
 }
 
 #[test]

@@ -225,6 +225,7 @@ impl<'a> Caller<'a> {
             | RevokeToken
             | CreateJoinToken
             | GetAuthority
+            | ReplaceAuthority
             | RotateTokenKeys
             | DescribeCluster
             | ReadShard

@@ -10,6 +10,7 @@ use crate::{
     host::removal::RECOVERIES,
     proto::{ClusterRecord, NodeRecord, OperationRecord, Recoveries, Recovery, ReplicaRecord, SettingRecord},
     raft::{codec::damaged, types::LogId},
+    security::Authority,
 };
 
 /// The kinds of the directory's records. The kind is the first byte of a record's key and never changes.
@@ -64,6 +65,12 @@ pub(super) fn with_one_node(
                     ..ReplicaRecord::default()
                 };
                 record.encode_to_vec()
+            }
+            // The node's certificate file may have a higher revision of the authorities than the directory that was
+            // chosen.
+            Some(&SETTING) if key[1..] == *Authority::SETTING.as_bytes() => {
+                let setting: SettingRecord = decode(value)?;
+                SettingRecord { revision: setting.revision + SKIPPED, ..setting }.encode_to_vec()
             }
             // An unfinished operation is dropped, because it would wait for the lost nodes.
             Some(&OPERATION) if decode::<OperationRecord>(value)?.ended_ms == 0 => continue,
@@ -128,6 +135,8 @@ mod tests {
         join(&mut machine, 3);
         let value = Some(Bytes::from_static(b"kept"));
         apply(&mut machine, 4, Command::PutSetting(PutSetting { name: "a".into(), value, expected_revision: None }));
+        let (name, value) = (Authority::SETTING.to_owned(), Some(Bytes::from_static(b"signer")));
+        apply(&mut machine, 5, Command::PutSetting(PutSetting { name, value, expected_revision: None }));
 
         let id = LogId { leader_id: LeaderId { term: 9, node_id: 2 }, index: 70 };
         let first_entries = BTreeMap::from([(ShardId(0), id), (ShardId(1), id)]);
@@ -142,8 +151,9 @@ mod tests {
         assert!(now.replicas.values().all(|here| here.nodes == [2] && here.settled() && here.membership_index == 70));
         assert_eq!(now.replicas.len(), 2);
         assert_eq!(now.settings["a"].value, "kept");
+        assert_eq!([now.settings["a"].revision, now.settings[Authority::SETTING].revision], [4, 5 + SKIPPED]);
 
-        join(&mut machine, 5);
+        join(&mut machine, 6);
         assert!(directory.borrow().nodes.contains_key(&101));
     }
 }

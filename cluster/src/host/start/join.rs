@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     NodeId,
-    directory::MAX_SHARDS,
+    directory::{MAX_SHARDS, Setting},
     env::Env,
     host::{config::HostConfig, error::StartError, upgrade::level_at_start},
     peer::{self, JoinError},
@@ -69,12 +69,14 @@ pub(super) async fn join(
 
     let certificate = match secure {
         None => None,
-        Some((token, _)) if !token.pins(&answer.authority) => {
-            return Err(refused(&"the answer comes from a cluster that did not issue the join token"));
-        }
-        Some((_, key)) => {
+        Some((token, key)) => {
+            let authorities = Setting { value: answer.authorities.clone(), revision: answer.authorities_revision };
             let certificate = NodeCertificate::new(key, answer.certificate.to_vec(), answer.authority.to_vec());
-            let certificate = certificate.map_err(|e| refused(&e))?;
+            let certificate = certificate.and_then(|new| new.with_authorities(authorities)).map_err(|e| refused(&e))?;
+            // Another authority may have begun to sign since the handshake.
+            if !certificate.trusted().iter().any(|authority| token.pins(authority)) {
+                return Err(refused(&"the answer comes from a cluster that did not issue the join token"));
+            }
             if certificate.node_id() != answer.node_id || certificate.cluster_id()[..] != answer.cluster_id[..] {
                 return Err(refused(&"the certificate is for another node"));
             }
@@ -141,7 +143,7 @@ pub(super) async fn security(
         }
     };
     if let Some(certificate) = certificate.filter(|certificate| certificate.node_id() == node_id) {
-        mutual.install(certificate).map_err(|e| StartError::Security(e.to_string()))?;
+        mutual.install_saved(certificate).map_err(|e| StartError::Security(e.to_string()))?;
     }
     Ok(PeerSecurity::Mutual(mutual))
 }

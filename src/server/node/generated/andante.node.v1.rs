@@ -28,6 +28,30 @@ pub struct BackupSchedule {
     #[prost(uint64, tag = "6")]
     pub latest_ms: u64,
 }
+/// The part of an entry among a backup's final ledgers that only nodes read. The entry is also an
+/// `andante.book.v1.Campaign`, which must never use this field number.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupEnvelope {
+    /// An encoded BackupRecords. An ordinary final ledger does not have it.
+    #[prost(bytes = "vec", optional, tag = "1000")]
+    pub records: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+/// Data that the backups of feature level 4 have no place for. Later levels add their fields here.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupRecords {
+    /// An encoded `andante.v1.ClusterSettings`.
+    #[prost(bytes = "vec", optional, tag = "1")]
+    pub settings: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// Blocks and suspensions of owners, each an encoded `andante.v1.BlockedTrack`.
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub blocks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The terms and the credit of owners, each an encoded OwnerRecord.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Entries of a shard's journal, each an encoded `andante.book.v1.Campaign`.
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    pub journal: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
 /// Empty.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadConditionRequest {}
@@ -73,6 +97,25 @@ pub struct ReadConditionResponse {
     /// The surfaces for which the node has recently scored slates. Empty before level 5.
     #[prost(message, repeated, tag = "13")]
     pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
+    /// The revision of the setting "cluster_authority" that the node has saved and uses on all its ports. 0 before level 5.
+    #[prost(uint64, tag = "19")]
+    pub authority_revision: u64,
+    /// The certificates on which the node depends. Empty before level 5.
+    #[prost(message, repeated, tag = "20")]
+    pub certificates: ::prost::alloc::vec::Vec<CertificateLife>,
+}
+/// The time in which a certificate is valid.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificateLife {
+    /// What the certificate is for.
+    #[prost(enumeration = "CertificateUse", tag = "1")]
+    pub used_for: i32,
+    /// The start of that time, in UTC milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub not_before_ms: u64,
+    /// The end of that time, in UTC milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub not_after_ms: u64,
 }
 /// The recent listener cost of one surface on one node. `andante.v1.SurfaceCost` describes the first four fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -123,6 +166,47 @@ pub struct RecentCalls {
     /// An upper bound of the 99th percentile of the durations.
     #[prost(uint64, tag = "6")]
     pub p99_micros: u64,
+}
+/// What a certificate is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CertificateUse {
+    /// Never used.
+    Unspecified = 0,
+    /// It belongs to the authority that signs the cluster's certificates.
+    Authority = 1,
+    /// The node shows it to other nodes.
+    Peers = 2,
+    /// The node shows it to clients, and the cluster's authority has issued it.
+    Clients = 3,
+    /// The node shows it to clients. It is the certificate in `tls_cert` that expires first.
+    File = 4,
+}
+impl CertificateUse {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CERTIFICATE_USE_UNSPECIFIED",
+            Self::Authority => "CERTIFICATE_USE_AUTHORITY",
+            Self::Peers => "CERTIFICATE_USE_PEERS",
+            Self::Clients => "CERTIFICATE_USE_CLIENTS",
+            Self::File => "CERTIFICATE_USE_FILE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CERTIFICATE_USE_UNSPECIFIED" => Some(Self::Unspecified),
+            "CERTIFICATE_USE_AUTHORITY" => Some(Self::Authority),
+            "CERTIFICATE_USE_PEERS" => Some(Self::Peers),
+            "CERTIFICATE_USE_CLIENTS" => Some(Self::Clients),
+            "CERTIFICATE_USE_FILE" => Some(Self::File),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod condition_service_client {

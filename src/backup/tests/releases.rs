@@ -1,0 +1,197 @@
+//! Backups where the program and the cluster belong to different releases.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, Mutex},
+    task::{Context, Poll},
+};
+
+use andante_api::{
+    reason,
+    v1::{
+        self,
+        backup_service_client::BackupServiceClient,
+        backup_service_server::{BackupService, BackupServiceServer},
+    },
+};
+use andante_backup::{self as backup, BackupError, LaterSpend};
+use andante_campaign::backup::LedgersDigest;
+use andante_server::feature::FEATURE_LEVEL;
+use andante_testkit::served::{Served, why};
+use futures::stream::{self, BoxStream, StreamExt as _};
+use tonic::{
+    Request, Response, Status,
+    body::Body,
+    codegen::{Service, http},
+    server::NamedService,
+    transport::{Channel, Server, server::TcpIncoming},
+};
+
+use super::client;
+
+/// Bytes that no message of this release could hold.
+const CAMPAIGN: &[u8] = b"\xff a campaign of the next release";
+const RECORD: &[u8] = b"\xff a record of the next release";
+
+/// A cluster of the next release. It keeps what a restore sends.
+#[derive(Clone, Default)]
+struct Next(Arc<Mutex<v1::RestoreCampaignsRequest>>);
+
+#[tonic::async_trait]
+impl BackupService for Next {
+    type ReadShardStream = BoxStream<'static, Result<v1::ReadShardResponse, Status>>;
+
+    async fn describe_cluster(
+        &self,
+        _: Request<v1::DescribeClusterRequest>,
+    ) -> Result<Response<v1::DescribeClusterResponse>, Status> {
+        let feature_level = FEATURE_LEVEL + 1;
+        Ok(Response::new(v1::DescribeClusterResponse { feature_level, shards: 1, ..Default::default() }))
+    }
+
+    async fn read_shard(&self, _: Request<v1::ReadShardRequest>) -> Result<Response<Self::ReadShardStream>, Status> {
+        let (campaigns, final_ledgers) = (vec![CAMPAIGN.to_vec()], vec![RECORD.to_vec()]);
+        let digest = LedgersDigest::of(CAMPAIGN).to_bytes().to_vec();
+        let summary = Some(v1::ShardSummary { campaigns: 1, digest, ..Default::default() });
+        let parts = [
+            v1::ReadShardResponse { campaigns, final_ledgers, summary: None },
+            v1::ReadShardResponse { summary, ..Default::default() },
+        ];
+        Ok(Response::new(stream::iter(parts).map(Ok).boxed()))
+    }
+
+    async fn begin_restore(
+        &self,
+        _: Request<v1::BeginRestoreRequest>,
+    ) -> Result<Response<v1::BeginRestoreResponse>, Status> {
+        Ok(Response::new(v1::BeginRestoreResponse::default()))
+    }
+
+    async fn restore_campaigns(
+        &self,
+        request: Request<v1::RestoreCampaignsRequest>,
+    ) -> Result<Response<v1::RestoreCampaignsResponse>, Status> {
+        let (request, mut kept) = (request.into_inner(), self.0.lock().expect("no panic"));
+        kept.campaigns.extend(request.campaigns);
+        kept.final_ledgers.extend(request.final_ledgers);
+        Ok(Response::new(v1::RestoreCampaignsResponse {}))
+    }
+
+    async fn finish_restore(
+        &self,
+        _: Request<v1::FinishRestoreRequest>,
+    ) -> Result<Response<v1::FinishRestoreResponse>, Status> {
+        Ok(Response::new(v1::FinishRestoreResponse {}))
+    }
+
+    async fn report_backups(
+        &self,
+        _: Request<v1::ReportBackupsRequest>,
+    ) -> Result<Response<v1::ReportBackupsResponse>, Status> {
+        Ok(Response::new(v1::ReportBackupsResponse::default()))
+    }
+}
+
+/// Answers the call for the blocked tracks with an empty message, which it borrows from `ReportBackups`.
+#[derive(Clone)]
+struct NoBlocks(BackupServiceServer<Next>);
+
+impl NamedService for NoBlocks {
+    const NAME: &'static str = "andante.v1.CampaignService";
+}
+
+impl Service<http::Request<Body>> for NoBlocks {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = <BackupServiceServer<Next> as Service<http::Request<Body>>>::Future;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        *request.uri_mut() = http::Uri::from_static("/andante.v1.BackupService/ReportBackups");
+        self.0.call(request)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_a_newer_cluster_passes_through_create_verify_and_restore_unchanged() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listens");
+    let (client, next) = (client([listener.local_addr().expect("an address")]), Next::default());
+    let service = BackupServiceServer::new(next.clone());
+    let server = Server::builder().add_service(NoBlocks(service.clone())).add_service(service);
+    let serving = tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+
+    let dir = tempfile::tempdir().expect("a folder");
+    let manifest = backup::create(&client, dir.path(), &|_| {}).await.expect("backs up");
+    assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
+    for changing in [LaterSpend::Paused, LaterSpend::HeldBack] {
+        let refused = backup::restore(&client, dir.path(), changing, false, |_| {}).await;
+        assert!(matches!(refused, Err(BackupError::Newer(_))), "{refused:?}");
+    }
+    backup::restore(&client, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    let restored = next.0.lock().expect("no panic").clone();
+    assert_eq!((restored.campaigns, restored.final_ledgers), (vec![CAMPAIGN.to_vec()], vec![RECORD.to_vec()]));
+
+    let ledgers = dir.path().join("shard-000.ledgers");
+    std::fs::write(&ledgers, std::fs::read(&ledgers).expect("reads").to_ascii_uppercase()).expect("writes");
+    assert!(matches!(backup::verify(dir.path(), |_| {}), Err(BackupError::Damaged(_))));
+    serving.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_program_is_refused_where_it_would_lose_data() {
+    let node = Served::start().await;
+    let mut level_3 = BackupServiceClient::new(node.channel.clone());
+    let endpoint = Channel::from_shared(format!("http://{}", node.grpc)).expect("an address");
+    let mut level_4 = BackupServiceClient::new(endpoint.user_agent("andante-client").expect("a name").connect_lazy());
+
+    assert_eq!(why(level_3.describe_cluster(v1::DescribeClusterRequest {}).await).1, reason::IMPOSSIBLE);
+    let settings =
+        level_4.describe_cluster(v1::DescribeClusterRequest {}).await.expect("may back up").into_inner().settings;
+    let begin = |feature_level| v1::BeginRestoreRequest {
+        backup_id: vec![1; 16],
+        feature_level,
+        settings: settings.clone(),
+        dry_run: true,
+        ..Default::default()
+    };
+    level_4.begin_restore(begin(4)).await.expect("knows the whole backup");
+    assert_eq!(why(level_4.begin_restore(begin(5)).await).1, reason::NOT_RESTORABLE);
+    drop((level_3, level_4));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_records_of_a_backup_apply_only_during_its_restore() {
+    let [old, new] = [Served::start().await, Served::start().await];
+    let (from, to) = (client([old.grpc]), client([new.grpc]));
+    let set_cap = async |node: &Served, cap: u64| {
+        let deadline = tokio::time::Instant::now() + andante_testkit::served::TIMEOUT;
+        node.node
+            .change_cluster_settings(|settings| settings.listener_cap = cap, None, deadline)
+            .await
+            .expect("changes");
+    };
+    set_cap(&old, 3).await;
+    let dir = tempfile::tempdir().expect("a folder");
+    let manifest = backup::create(&from, dir.path(), &|_| {}).await.expect("backs up");
+    assert_eq!(manifest.final_ledgers(), 0);
+    let first = from.read_shard(0).await.expect("reads").message().await.expect("answers").expect("has records");
+    let records = v1::RestoreCampaignsRequest {
+        backup_id: manifest.id().to_vec(),
+        final_ledgers: first.final_ledgers,
+        ..Default::default()
+    };
+
+    assert!(to.restore_campaigns(&records).await.is_err());
+    assert_eq!(new.node.cluster_settings().listener_cap, 0);
+    backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}).await.expect("restores");
+    assert_eq!(new.node.cluster_settings().listener_cap, 3);
+    set_cap(&new, 9).await;
+    to.restore_campaigns(&records).await.expect("is a harmless repetition");
+    assert_eq!(new.node.cluster_settings().listener_cap, 9);
+    old.stop().await;
+    new.stop().await;
+}
