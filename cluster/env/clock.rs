@@ -14,6 +14,10 @@ pub trait Clock: Send + Sync + 'static {
     fn cpu_micros(&self) -> u64 {
         0
     }
+    /// The resident memory of this process, or 0 if it is not known. Like CPU time, it is not simulated.
+    fn memory_bytes(&self) -> u64 {
+        0
+    }
 }
 
 /// Goes on while the machine is suspended, as the wall clock does: after a laptop's sleep or a pause of a virtual machine
@@ -47,6 +51,13 @@ impl Clock for SystemClock {
 
     fn cpu_micros(&self) -> u64 {
         micros(ClockId::ProcessCPUTime)
+    }
+
+    /// Only Linux has this file.
+    fn memory_bytes(&self) -> u64 {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+        resident.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(0, |kib| kib << 10)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The stores of a real node.
 
-use std::{io, path::Path, sync::Arc};
+use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
 use super::{EngineLogStore, LogEngineConfig, LogStore, SledState, SnapshotFiles, SnapshotStore, StateStore, Stores};
 use andante_env::{Blocking, Clock};
@@ -9,6 +9,17 @@ use andante_env::{Blocking, Clock};
 pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(path)?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// The blocks of all files below a directory. Links are not followed, and files that vanish meanwhile do not count.
+fn used_bytes(dir: &Path) -> u64 {
+    const BLOCK_BYTES: u64 = 512;
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => used_bytes(&entry.path()),
+        Ok(metadata) => metadata.blocks() * BLOCK_BYTES,
+        Err(_) => 0,
+    };
+    fs::read_dir(dir).into_iter().flatten().flatten().map(size).sum()
 }
 
 /// raft-engine, sled and plain files.
@@ -40,6 +51,10 @@ impl Stores for DiskStores {
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         free_bytes(dir)
     }
+
+    fn used_bytes(&self, dir: &Path) -> u64 {
+        used_bytes(dir)
+    }
 }
 
 #[cfg(test)]
@@ -57,5 +72,20 @@ mod tests {
         stores.open_snapshots(&dir.path().join("snapshots"), &OsThreads).unwrap();
         assert!(stores.free_bytes(dir.path()).unwrap() > 0);
         assert!(stores.free_bytes(&dir.path().join("missing")).is_err());
+    }
+
+    #[test]
+    fn used_space_covers_nested_files_but_neither_holes_nor_links() {
+        const MIB: u64 = 1 << 20;
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("log")).unwrap();
+        // A file system that compresses must not be able to shrink the content.
+        let mut content = vec![0; MIB as usize];
+        andante_env::Rng::fill(&andante_env::SystemRng, &mut content);
+        fs::write(dir.path().join("log/1"), content).unwrap();
+        fs::File::open(dir.path().join("log/1")).unwrap().sync_all().unwrap();
+        fs::File::create(dir.path().join("holes")).unwrap().set_len(100 * MIB).unwrap();
+        std::os::unix::fs::symlink(dir.path(), dir.path().join("loop")).unwrap();
+        assert_eq!(used_bytes(dir.path()) / MIB, 1);
     }
 }

@@ -43,6 +43,10 @@ pub trait Stores: Send + Sync + 'static {
     fn open_snapshots(&self, dir: &Path, blocking: &dyn Blocking) -> io::Result<Arc<dyn SnapshotStore>>;
     /// Free bytes on the disk of `dir`. The node refuses new work while there are too few.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
+    /// The disk space that the files below `dir` take, or 0 if it is not known.
+    fn used_bytes(&self, _dir: &Path) -> u64 {
+        0
+    }
 }
 
 /// Called once, off the caller's thread, when what was queued is durable or has failed. Quick and non-blocking.

@@ -12,7 +12,7 @@ use std::{
 use super::{Host, group::Group};
 use crate::{env::Blocking, raft::room, storage::Stores};
 
-/// Time between two checks: a disk fills slowly compared with the reserve, and a check is one system call.
+/// Time between two checks: a disk fills slowly compared with the reserve, and a check only lists the files.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// Whether the disk is nearly full.
@@ -23,12 +23,16 @@ pub(super) struct DiskGuard {
     snapshot_bytes: AtomicU64,
     low: AtomicBool,
     full: AtomicBool,
+    /// The results of the latest check.
+    used_bytes: AtomicU64,
+    free_bytes: AtomicU64,
 }
 
 impl DiskGuard {
     pub(super) fn new(min_free_bytes: u64) -> Arc<Self> {
         let (low, full) = (AtomicBool::new(false), AtomicBool::new(false));
-        Arc::new(Self { min_free_bytes, snapshot_bytes: AtomicU64::new(0), low, full })
+        let [snapshot_bytes, used_bytes, free_bytes] = [0; 3].map(AtomicU64::new);
+        Arc::new(Self { min_free_bytes, snapshot_bytes, low, full, used_bytes, free_bytes })
     }
 
     pub(super) fn is_low(&self) -> bool {
@@ -48,8 +52,12 @@ impl DiskGuard {
     pub(super) async fn run(self: Arc<Self>, stores: Arc<dyn Stores>, blocking: Arc<dyn Blocking>, dir: PathBuf) {
         loop {
             let (stores, dir) = (stores.clone(), dir.clone());
-            match blocking.call(move || stores.free_bytes(&dir)).await {
-                Some(Ok(free_bytes)) => self.update(free_bytes),
+            match blocking.call(move || stores.free_bytes(&dir).map(|free| (free, stores.used_bytes(&dir)))).await {
+                Some(Ok((free_bytes, used_bytes))) => {
+                    self.used_bytes.store(used_bytes, Ordering::Relaxed);
+                    self.free_bytes.store(free_bytes, Ordering::Relaxed);
+                    self.update(free_bytes);
+                }
                 // No reason to refuse work: writes fail by themselves on a full disk.
                 Some(Err(e)) => tracing::warn!(error = %e, "the free space of the disk is unknown"),
                 None => return,
@@ -86,6 +94,12 @@ impl Host {
     /// node.
     pub fn disk_full(&self) -> bool {
         self.shared.disk.is_full()
+    }
+
+    /// The space that the data directory takes and the free space of its disk, as measured within the last seconds.
+    pub fn disk_used_and_free_bytes(&self) -> (u64, u64) {
+        let disk = &self.shared.disk;
+        (disk.used_bytes.load(Ordering::Relaxed), disk.free_bytes.load(Ordering::Relaxed))
     }
 
     /// Log entries that are applied here but not yet in the durable records, of the shard with the most. Some thousands

@@ -157,6 +157,12 @@ metrics! {
         "Outcome events answered, by status";
     pub outcomes_in_flight: Gauge = "outcome_in_flight", "events",
         "Outcome events not answered yet";
+    late_plays: Counter = "late", "plays",
+        "Plays that were billed in their campaign's late window";
+    unfunded_plays: Counter = "unfunded", "plays",
+        "Plays that came in their campaign's late window and were not billed, because no money was free";
+    reversals: CounterBy<v1::ReversalStatus> = "reversal", "plays",
+        "Plays that callers asked to reverse, by status. Those with the status `reversed` were credited";
 
     grants: CounterBy<proto::GrantStatus> = "allowance", "grants",
         "Requests for a new allowance, by status (granted, or why it was refused)";
@@ -210,6 +216,10 @@ metrics! {
     pub clock_trusted: Gauge = "clock_trusted", "bool",
         "1 if the node trusts its clock. At 0 it closes no allowances until the clock is corrected, most nodes agree \
          with it, or an operator confirms it";
+    disk_used: Gauge = "disk_used", "bytes",
+        "Disk space that the data directory takes";
+    disk_free: Gauge = "disk_free", "bytes",
+        "Free space on the disk of the data directory";
     pub disk_low: Gauge = "disk_low", "bool",
         "1 if the node refuses new campaigns and replicas because the disk is nearly full";
     pub disk_full: Gauge = "disk_full", "bool",
@@ -230,6 +240,8 @@ metrics! {
         "When the node started, as Unix time";
     pub process_cpu: Counter = "process_cpu", "micros",
         "CPU time that the process has used";
+    process_memory: Gauge = "process_resident_memory", "bytes",
+        "Memory that the process occupies. It is 0 on other systems than Linux";
     pub backup_age: Gauge = "backup_age", "seconds",
         "Age of the latest backup of the most overdue backup schedule. It is 0 without a schedule";
     pub backup_interval: Gauge = "backup_interval", "seconds",
@@ -287,6 +299,14 @@ pub struct ShardMoney {
     pub stranded_micros: u64,
 }
 
+/// A node's memory and disk space in bytes. A value of 0 is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Space {
+    pub(crate) memory: u64,
+    pub(crate) disk_used: u64,
+    pub(crate) disk_free: u64,
+}
+
 impl Default for Metrics {
     fn default() -> Self {
         Self::new()
@@ -316,8 +336,25 @@ impl Metrics {
     }
 
     /// Counts the answer to one outcome event.
-    pub fn outcome(&self, status: v1::OutcomeStatus) {
-        self.outcomes.inc(status);
+    pub fn outcome(&self, result: &v1::OutcomeResult) {
+        self.outcomes.inc(result.status());
+        match result.status() {
+            v1::OutcomeStatus::Billed if result.late => _ = self.late_plays.inc(),
+            v1::OutcomeStatus::RefusedClosed if result.late => _ = self.unfunded_plays.inc(),
+            _ => {}
+        }
+    }
+
+    /// Counts the answer to one token of a reversal.
+    pub fn reversal(&self, status: v1::ReversalStatus) {
+        self.reversals.inc(status);
+    }
+
+    /// Shows the node's memory and disk space.
+    pub(crate) fn set_space(&self, space: Space) {
+        self.process_memory.set(gauge_value(space.memory));
+        self.disk_used.set(gauge_value(space.disk_used));
+        self.disk_free.set(gauge_value(space.disk_free));
     }
 
     /// Counts the answer to one quote of a claim.
@@ -447,12 +484,15 @@ mod tests {
     #[test]
     fn outcomes_are_counted_by_status() {
         let metrics = Metrics::new();
-        metrics.outcome(v1::OutcomeStatus::Billed);
-        metrics.outcome(v1::OutcomeStatus::Billed);
-        metrics.outcome(v1::OutcomeStatus::RefusedClosed);
+        let (billed, refused) = (v1::OutcomeStatus::Billed, v1::OutcomeStatus::RefusedClosed);
+        for (status, late) in [(billed, false), (billed, true), (billed, true), (refused, false), (refused, true)] {
+            metrics.outcome(&v1::OutcomeResult { status: status.into(), late, ..Default::default() });
+        }
         let text = metrics.encode();
-        assert!(text.contains("andante_outcome_events_total{status=\"billed\"} 2\n"), "{text}");
-        assert!(text.contains("andante_outcome_events_total{status=\"refused_closed\"} 1\n"), "{text}");
+        assert!(text.contains("andante_outcome_events_total{status=\"billed\"} 3\n"), "{text}");
+        assert!(text.contains("andante_outcome_events_total{status=\"refused_closed\"} 2\n"), "{text}");
+        assert!(text.contains("andante_late_plays_total 2\n"), "{text}");
+        assert!(text.contains("andante_unfunded_plays_total 1\n"), "{text}");
         assert!(text.contains("andante_outcome_events_total{status=\"unknown\"} 0\n"), "{text}");
     }
 

@@ -136,6 +136,15 @@ impl LabelValue for v1::OutcomeStatus {
     }
 }
 
+impl LabelValue for v1::ReversalStatus {
+    const LABEL: &'static str = "status";
+    const PREFIX: &'static str = "REVERSAL_STATUS_";
+
+    fn name(number: i32) -> Option<&'static str> {
+        Self::try_from(number).ok().map(|value| value.as_str_name())
+    }
+}
+
 impl LabelValue for proto::GrantStatus {
     const LABEL: &'static str = "status";
     const PREFIX: &'static str = "GRANT_STATUS_";

@@ -44,6 +44,11 @@ impl OwnCondition {
         self.clock.cpu_micros()
     }
 
+    /// The resident memory of the process.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.clock.memory_bytes()
+    }
+
     fn now(&self) -> Condition {
         let calls = self.calls.lock().read(&self.metrics.rpc, Instant::now());
         Condition { cpu_micros: self.cpu_micros(), calls, ..self.sampled.lock().clone() }

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     access::Access,
     clock::NodeClock,
-    metrics::{Metrics, ShardMoney, TOP_STRANDED},
+    metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
     shard::Role,
     status::{self, Condition, Difference, Reports},
     topology::Topology,
@@ -107,6 +107,8 @@ async fn sample(sampled: &Sampled) {
         metrics.cut_off.set((host.standing() == Standing::CutOff).into());
         metrics.relayed_peers.set(host.relayed_peers() as i64);
         metrics.process_cpu.inc_by(condition.cpu_micros().saturating_sub(metrics.process_cpu.get()));
+        let (disk_used, disk_free) = host.disk_used_and_free_bytes();
+        metrics.set_space(Space { memory: condition.memory_bytes(), disk_used, disk_free });
         metrics.transport.follow(&host.peer_stats());
         metrics.disk_low.set(host.disk_low().into());
         metrics.disk_full.set(host.disk_full().into());

@@ -86,7 +86,7 @@ impl Router {
             }
         }
         for result in &results {
-            self.topology.metrics.outcome(result.status());
+            self.topology.metrics.outcome(result);
         }
         results
     }

@@ -44,6 +44,9 @@ impl Router {
         for (answers, positions) in join_all(calls.collect::<Vec<_>>()).await {
             positions.into_iter().zip(answers).for_each(|(position, answer)| results[position] = answer);
         }
+        for result in &results {
+            self.topology.metrics.reversal(result.status());
+        }
         results
     }
 

@@ -126,6 +126,10 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
     ] {
         assert_eq!(reverse(&served, token).await, expected);
     }
+    let metrics = served.node.metrics().encode();
+    for line in ["late_plays_total 1", "unfunded_plays_total 0", "reversal_plays_total{status=\"reversed\"} 1"] {
+        assert!(metrics.contains(&format!("andante_{line}\n")), "{line} is missing in {metrics}");
+    }
 
     let ledger = client.get_campaign("a").await.expect("is there").ledger.expect("a ledger");
     assert_eq!(

@@ -43,6 +43,10 @@ impl Clock for LaggingClock {
     fn cpu_micros(&self) -> u64 {
         self.machine.cpu_micros()
     }
+
+    fn memory_bytes(&self) -> u64 {
+        self.machine.memory_bytes()
+    }
 }
 
 #[cfg(test)]
