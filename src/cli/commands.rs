@@ -1,6 +1,7 @@
 //! The commands, each with its options and its output. `lib.rs` lists them.
 
 pub(crate) mod access;
+mod activity;
 pub(crate) mod adjust;
 pub(crate) mod backtest;
 pub(crate) mod backup;

@@ -134,8 +134,7 @@ enum Command {
     /// Write the manual pages.
     #[command(hide = true)]
     Man(man::Args),
-    /// Inspect the data of a stopped node.
-    #[command(hide = true)]
+    /// Collect what a bug report needs, or inspect the data of a stopped node.
     Debug(debug::Args),
 }
 

@@ -253,6 +253,29 @@ impl Client {
         self.call(Kind::Read, self.deadlines.campaigns, &v1::GetClusterStatusRequest { max_age_ms }, send).await
     }
 
+    /// The cluster's last hour and its recent events.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn activity(&self) -> Result<v1::GetActivityResponse, CallError> {
+        let send = |service, request| async move { Cluster::new(service).get_activity(request).await };
+        let answer = self.call(Kind::Read, self.deadlines.campaigns, &v1::GetActivityRequest {}, send).await;
+        answer.map_err(|error| unsupported::explain_method(error, "the figures of the last hour"))
+    }
+
+    /// The configuration, the latest log lines and the metrics of any node.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn diagnostics(&self, node_id: u64) -> Result<v1::GetDiagnosticsResponse, CallError> {
+        let send = |service, request| async move { Cluster::new(service).get_diagnostics(request).await };
+        let answer =
+            self.call(Kind::Read, self.deadlines.campaigns, &v1::GetDiagnosticsRequest { node_id }, send).await;
+        answer.map_err(|error| unsupported::explain_method(error, "diagnostics"))
+    }
+
     /// Finishes an upgrade that the nodes hold. Idempotent.
     ///
     /// # Errors

@@ -20,10 +20,12 @@
 //! | `exchange` | Reports from cells to leaders, and their answers. |
 //! | [`campaigns`] | Reads and writes of campaigns, and the feed. |
 //! | [`router`] | Scores and outcomes. |
-//! | [`operation`], [`node`] | Operations as operators see them, and the node that joins all parts. |
+//! | [`operation`], `activity` | Operations, the last hour and recent events, as operators see them. |
+//! | [`node`] | The node, which joins all parts. |
 //! | [`handlers`] | The gRPC server of `andante.v1`, and HTTP for metrics and probes. |
 
 pub mod access;
+mod activity;
 pub mod actor;
 pub mod backup_records;
 pub mod blocked;

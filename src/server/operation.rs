@@ -173,7 +173,7 @@ pub fn to_wire(operation: &Operation, directory: &Directory, reports: Option<&Re
 }
 
 /// The request. For a single shard the first step shows it; later ones exist because that one failed.
-fn asked_for(operation: &Operation) -> v1::OperationSpec {
+pub(crate) fn asked_for(operation: &Operation) -> v1::OperationSpec {
     let mut spec = v1::OperationSpec {
         kind: operation.kind,
         node_id: operation.node_id,

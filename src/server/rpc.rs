@@ -223,6 +223,8 @@ rpcs! {
     }
     ClusterService {
         GetClusterStatus: ANY, READS, Calls;
+        GetActivity: Some(Role::Operator), READS, Calls;
+        GetDiagnostics: Some(Role::Operator), READS, Calls;
         GetClusterSettings: Some(Role::Operator), READS, Calls;
         UpdateClusterSettings: Some(Role::Operator), WRITES, Calls;
         PlanOperation: Some(Role::Operator), READS, Calls;

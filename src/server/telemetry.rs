@@ -1,12 +1,13 @@
 //! Logs to standard error, as text or JSON, and traces by OTLP.
 //!
-//! - `lines`: log lines as JSON.
+//! - `lines`: log lines as JSON. `latest`: the latest lines, for bug reports.
 //! - `export`: sends spans to a collector. `spans`: a span for each call that a node answers or makes.
 //!
 //! Spans of traces are OpenTelemetry's own, made only for calls that are sampled. Those of `tracing` add fields to log
 //! lines.
 
 mod export;
+mod latest;
 mod lines;
 mod spans;
 
@@ -16,9 +17,10 @@ use anyhow::Context as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 pub use export::{Traces, export_traces};
+pub(crate) use latest::latest_lines;
 pub(crate) use spans::{CallSpan, Received, Sent, continue_trace};
 
-use self::lines::WithSeverity;
+use self::{latest::LATEST, lines::WithSeverity};
 use crate::config::{Config, LogFormat};
 
 /// Starts logging for the process; panics are logged too. Call it once.
@@ -31,8 +33,8 @@ pub fn start(config: &Config) -> anyhow::Result<()> {
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty());
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(colours);
     let lines: Box<dyn Layer<Registry> + Send + Sync> = match config.log_format {
-        LogFormat::Text => lines.with_filter(filter).boxed(),
-        LogFormat::Json => lines.json().map_event_format(WithSeverity).with_filter(filter).boxed(),
+        LogFormat::Text => lines.and_then(&LATEST).with_filter(filter).boxed(),
+        LogFormat::Json => lines.json().map_event_format(WithSeverity).and_then(&LATEST).with_filter(filter).boxed(),
     };
     tracing_subscriber::registry().with(lines).try_init().context("logging has already been started")?;
     log_panics();

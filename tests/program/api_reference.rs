@@ -17,7 +17,7 @@ use prost_types::{
 const CONTENTS: &str = "## Contents";
 
 /// The chapters in reading order, each with its `.proto` file.
-const CHAPTERS: [(&str, &str); 12] = [
+const CHAPTERS: [(&str, &str); 13] = [
     ("Scores and claims", "score"),
     ("Outcomes", "outcome"),
     ("Campaigns", "campaign"),
@@ -28,6 +28,7 @@ const CHAPTERS: [(&str, &str); 12] = [
     ("Node information", "server"),
     ("Cluster status and settings", "cluster"),
     ("Cluster operations", "operation"),
+    ("Recent activity and diagnostics", "activity"),
     ("Access control", "access"),
     ("Backup and restore", "backup"),
 ];

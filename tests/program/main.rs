@@ -4,6 +4,8 @@
 
 mod access;
 mod accounting;
+#[cfg(target_os = "linux")]
+mod activity;
 mod api_reference;
 mod backup;
 #[cfg(target_os = "linux")]

@@ -129,6 +129,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "campaigns",
             "router",
             "operation",
+            "activity",
             "node",
             "handlers",
         ],

@@ -376,6 +376,10 @@ fn upgrade_from((released_level, commit): Release, is_held: bool) {
             let version = |node: usize| cluster.json(node, &["server", "info"])["version"].take();
             assert_ne!(version(i), version(i + 1), "an operator can tell the programs apart");
             ranker.use_mixed_cluster(i);
+            until("the last hour to name the older nodes", || {
+                let activity = String::from_utf8(new_command(&cluster, &["cluster", "activity"]).stdout).ok()?;
+                (activity.matches("runs an older version").count() == 2 - i).then_some(())
+            });
         }
     }
     if is_held {

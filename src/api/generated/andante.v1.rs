@@ -1144,6 +1144,262 @@ pub mod access_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// The request of GetActivity.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetActivityRequest {}
+/// The response of GetActivity. All times are UTC milliseconds on the clock of the node that answered.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetActivityResponse {
+    /// When the activity was collected.
+    #[prost(uint64, tag = "1")]
+    pub collected_ms: u64,
+    /// The time from the start of one period to the start of the next, in milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub period_ms: u64,
+    /// The calls of the last hour, oldest first. A period of which no node has figures is left out.
+    #[prost(message, repeated, tag = "3")]
+    pub periods: ::prost::alloc::vec::Vec<ClusterPeriod>,
+    /// Every node of the cluster, including those without figures.
+    #[prost(message, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeActivity>,
+    /// The latest 200 events of the last 24 hours, oldest first.
+    #[prost(message, repeated, tag = "5")]
+    pub events: ::prost::alloc::vec::Vec<ClusterEvent>,
+}
+/// The calls that the nodes answered in one period.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClusterPeriod {
+    /// When the period began.
+    #[prost(uint64, tag = "1")]
+    pub start_ms: u64,
+    /// The time that the figures cover, in milliseconds. It is shorter than `period_ms` while the period lasts.
+    #[prost(uint64, tag = "2")]
+    pub covered_ms: u64,
+    /// False if a node of that time was down, does not answer now, has left the cluster, or keeps no figures.
+    #[prost(bool, tag = "3")]
+    pub complete: bool,
+    /// The Score, Claim and Report calls.
+    #[prost(message, repeated, tag = "4")]
+    pub calls: ::prost::alloc::vec::Vec<PeriodCalls>,
+}
+/// The calls of one method in one period.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeriodCalls {
+    /// The method's name, such as `Score`.
+    #[prost(string, tag = "1")]
+    pub method: ::prost::alloc::string::String,
+    /// The number of calls that ended in the period.
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    /// How many of them ended with an error or were cancelled.
+    #[prost(uint64, tag = "3")]
+    pub failed: u64,
+    /// Half of the calls took at most this many microseconds inside their node. The value is rounded up to 1, 2 or 5 times
+    /// a power of ten. 0 if there was no call.
+    #[prost(uint64, tag = "4")]
+    pub p50_micros: u64,
+    /// The same for 99 % of the calls.
+    #[prost(uint64, tag = "5")]
+    pub p99_micros: u64,
+}
+/// The program of one node, and the resources that it uses.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeActivity {
+    /// The node's id.
+    #[prost(uint64, tag = "1")]
+    #[cfg_attr(feature = "serde", serde(rename = "node"))]
+    pub node_id: u64,
+    /// Why the node has no figures. If it is not empty, all later fields are unset.
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+    /// The version of the node's program.
+    #[prost(string, tag = "3")]
+    pub version: ::prost::alloc::string::String,
+    /// The Git commit from which the program was built. It is empty if it is not known.
+    #[prost(string, tag = "4")]
+    pub commit: ::prost::alloc::string::String,
+    /// The time since the node's latest start, in milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub uptime_ms: u64,
+    /// The resident memory of the node's process, in bytes. 0 means unknown.
+    #[prost(uint64, tag = "6")]
+    pub memory_bytes: u64,
+    /// The disk space that the node's data directory takes, in bytes.
+    #[prost(uint64, tag = "7")]
+    pub disk_used_bytes: u64,
+    /// The free space on that disk, in bytes.
+    #[prost(uint64, tag = "8")]
+    pub disk_free_bytes: u64,
+    /// The periods of the last hour in which the node ran, oldest first.
+    #[prost(message, repeated, tag = "9")]
+    pub periods: ::prost::alloc::vec::Vec<NodePeriod>,
+}
+/// The resources that one node used in one period.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodePeriod {
+    /// When the period began.
+    #[prost(uint64, tag = "1")]
+    pub start_ms: u64,
+    /// The time that the figures cover, in milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub covered_ms: u64,
+    /// The CPU time that the node's process used in that time, in microseconds.
+    #[prost(uint64, tag = "3")]
+    pub cpu_micros: u64,
+    /// The highest resident memory, in bytes.
+    #[prost(uint64, tag = "4")]
+    pub memory_bytes: u64,
+    /// The most disk space that the data directory took, in bytes.
+    #[prost(uint64, tag = "5")]
+    pub disk_used_bytes: u64,
+}
+/// Something that has happened to the cluster or to one of its nodes.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterEvent {
+    /// When it happened.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    /// What kind of event it is.
+    #[prost(enumeration = "ClusterEventKind", tag = "2")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<ClusterEventKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<ClusterEventKind, _>"
+        )
+    )]
+    pub kind: i32,
+    /// The node that the event is about, or 0.
+    #[prost(uint64, tag = "3")]
+    #[cfg_attr(feature = "serde", serde(rename = "node"))]
+    pub node_id: u64,
+    /// The event as one sentence.
+    #[prost(string, tag = "4")]
+    pub text: ::prost::alloc::string::String,
+}
+/// The request of GetDiagnostics.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetDiagnosticsRequest {
+    /// Required. The node to describe.
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+}
+/// The response of GetDiagnostics.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetDiagnosticsResponse {
+    /// Why the node could not be read. If it is not empty, the other fields are unset.
+    #[prost(string, tag = "1")]
+    pub error: ::prost::alloc::string::String,
+    /// The node's configuration by key. Each value is followed by its origin, and secrets are hidden.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub configuration: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The node's latest log lines of the level `info` and above, oldest first. There are at most 1,000.
+    #[prost(string, repeated, tag = "3")]
+    pub log: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The node's metrics in the text format of OpenMetrics, line by line.
+    #[prost(string, repeated, tag = "4")]
+    pub metrics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The kinds of events.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "snake_case")
+)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ClusterEventKind {
+    /// Not set.
+    Unspecified = 0,
+    /// A node started, for the first time or after an orderly stop.
+    Started = 1,
+    /// A node started again after it had crashed or been killed.
+    StartedAfterCrash = 2,
+    /// A node stopped in an orderly way.
+    Stopped = 3,
+    /// Other nodes lost contact with a node for at least two seconds.
+    Unreachable = 4,
+    /// Other nodes reached that node again.
+    Reachable = 5,
+    /// A node joined the cluster.
+    Joined = 6,
+    /// A node was removed from the cluster.
+    Removed = 7,
+    /// A node became the leader of shards or of the directory.
+    Leader = 8,
+    /// An operation began, was done or was cancelled.
+    Operation = 9,
+    /// An operation failed.
+    OperationFailed = 10,
+    /// The cluster's feature level rose.
+    Upgraded = 11,
+    /// Cluster settings changed.
+    Settings = 12,
+    /// The restore of a backup began.
+    Restore = 13,
+    /// A node's disk became nearly full, or the node stopped trusting its clock.
+    Trouble = 14,
+    /// That trouble ended.
+    TroubleEnded = 15,
+}
+impl ClusterEventKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "CLUSTER_EVENT_KIND_UNSPECIFIED",
+            Self::Started => "CLUSTER_EVENT_KIND_STARTED",
+            Self::StartedAfterCrash => "CLUSTER_EVENT_KIND_STARTED_AFTER_CRASH",
+            Self::Stopped => "CLUSTER_EVENT_KIND_STOPPED",
+            Self::Unreachable => "CLUSTER_EVENT_KIND_UNREACHABLE",
+            Self::Reachable => "CLUSTER_EVENT_KIND_REACHABLE",
+            Self::Joined => "CLUSTER_EVENT_KIND_JOINED",
+            Self::Removed => "CLUSTER_EVENT_KIND_REMOVED",
+            Self::Leader => "CLUSTER_EVENT_KIND_LEADER",
+            Self::Operation => "CLUSTER_EVENT_KIND_OPERATION",
+            Self::OperationFailed => "CLUSTER_EVENT_KIND_OPERATION_FAILED",
+            Self::Upgraded => "CLUSTER_EVENT_KIND_UPGRADED",
+            Self::Settings => "CLUSTER_EVENT_KIND_SETTINGS",
+            Self::Restore => "CLUSTER_EVENT_KIND_RESTORE",
+            Self::Trouble => "CLUSTER_EVENT_KIND_TROUBLE",
+            Self::TroubleEnded => "CLUSTER_EVENT_KIND_TROUBLE_ENDED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CLUSTER_EVENT_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "CLUSTER_EVENT_KIND_STARTED" => Some(Self::Started),
+            "CLUSTER_EVENT_KIND_STARTED_AFTER_CRASH" => Some(Self::StartedAfterCrash),
+            "CLUSTER_EVENT_KIND_STOPPED" => Some(Self::Stopped),
+            "CLUSTER_EVENT_KIND_UNREACHABLE" => Some(Self::Unreachable),
+            "CLUSTER_EVENT_KIND_REACHABLE" => Some(Self::Reachable),
+            "CLUSTER_EVENT_KIND_JOINED" => Some(Self::Joined),
+            "CLUSTER_EVENT_KIND_REMOVED" => Some(Self::Removed),
+            "CLUSTER_EVENT_KIND_LEADER" => Some(Self::Leader),
+            "CLUSTER_EVENT_KIND_OPERATION" => Some(Self::Operation),
+            "CLUSTER_EVENT_KIND_OPERATION_FAILED" => Some(Self::OperationFailed),
+            "CLUSTER_EVENT_KIND_UPGRADED" => Some(Self::Upgraded),
+            "CLUSTER_EVENT_KIND_SETTINGS" => Some(Self::Settings),
+            "CLUSTER_EVENT_KIND_RESTORE" => Some(Self::Restore),
+            "CLUSTER_EVENT_KIND_TROUBLE" => Some(Self::Trouble),
+            "CLUSTER_EVENT_KIND_TROUBLE_ENDED" => Some(Self::TroubleEnded),
+            _ => None,
+        }
+    }
+}
 /// The request of GetLift. Without a campaign and an owner, it covers all campaigns that the caller may see.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetLiftRequest {
@@ -5724,6 +5980,62 @@ pub mod cluster_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the calls and the nodes' resources of the last hour, and the recent events. The call needs no majority, and
+        /// names the nodes whose figures are missing.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_activity(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetActivityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.ClusterService/GetActivity",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.ClusterService", "GetActivity"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the configuration, the latest log lines and the metrics of any node. The call needs no majority. It fails
+        /// with NOT_FOUND if the cluster has no such node.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_diagnostics(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetDiagnosticsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetDiagnosticsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.ClusterService/GetDiagnostics",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.ClusterService", "GetDiagnostics"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the settings that all nodes share, as the answering node currently applies them.
         ///
         /// Safe to repeat. The call changes nothing.
@@ -6009,6 +6321,28 @@ pub mod cluster_service_server {
             tonic::Response<super::GetClusterStatusResponse>,
             tonic::Status,
         >;
+        /// Returns the calls and the nodes' resources of the last hour, and the recent events. The call needs no majority, and
+        /// names the nodes whose figures are missing.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_activity(
+            &self,
+            request: tonic::Request<super::GetActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetActivityResponse>,
+            tonic::Status,
+        >;
+        /// Returns the configuration, the latest log lines and the metrics of any node. The call needs no majority. It fails
+        /// with NOT_FOUND if the cluster has no such node.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_diagnostics(
+            &self,
+            request: tonic::Request<super::GetDiagnosticsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetDiagnosticsResponse>,
+            tonic::Status,
+        >;
         /// Returns the settings that all nodes share, as the answering node currently applies them.
         ///
         /// Safe to repeat. The call changes nothing.
@@ -6216,6 +6550,97 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetClusterStatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.ClusterService/GetActivity" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetActivitySvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::GetActivityRequest>
+                    for GetActivitySvc<T> {
+                        type Response = super::GetActivityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetActivityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::get_activity(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetActivitySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.ClusterService/GetDiagnostics" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetDiagnosticsSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::GetDiagnosticsRequest>
+                    for GetDiagnosticsSvc<T> {
+                        type Response = super::GetDiagnosticsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetDiagnosticsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::get_diagnostics(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetDiagnosticsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use super::{cluster_settings, operation, recover, status, upgrade};
+use super::{activity, cluster_settings, operation, recover, status, upgrade};
 use crate::shared::{
     connect::Common,
     failure::Failure,
@@ -41,6 +41,14 @@ enum Command {
     #[command(after_help = "Examples:
   andante cluster shards")]
     Shards(Common),
+    /// Show the last hour's requests, each node's CPU, memory, disk, uptime and version, and recent events.
+    ///
+    /// The command works without a majority, and names the nodes whose figures are missing. With --json it prints every
+    /// period of 30 seconds, and up to 200 events of the last 24 hours.
+    #[command(after_help = "Examples:
+  andante cluster activity
+  andante cluster activity --json")]
+    Activity(Common),
     /// Show which shards a rebalance would move, without changing anything.
     #[command(after_help = "Examples:
   andante cluster plan
@@ -163,7 +171,7 @@ impl Args {
     pub(crate) fn json(&self) -> bool {
         match &self.command {
             Command::Status(args) => args.common.json,
-            Command::Nodes(common) | Command::Shards(common) => common.json,
+            Command::Nodes(common) | Command::Shards(common) | Command::Activity(common) => common.json,
             Command::Plan(args) => args.common.json,
             Command::Apply(args) => args.how.common.json,
             Command::Move(args) => args.how.common.json,
@@ -188,6 +196,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Status(args) => status::run(args).await,
         Command::Nodes(common) => status::nodes(&common).await,
         Command::Shards(common) => status::shards(&common).await,
+        Command::Activity(common) => activity::run(&common).await,
         Command::Plan(args) => operation::plan(args).await,
         Command::Apply(args) => operation::apply(args).await,
         Command::Move(args) => operation::move_replica(args).await,

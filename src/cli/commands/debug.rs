@@ -1,4 +1,7 @@
-//! `andante debug`, for developers.
+//! `andante debug`, for bug reports and for developers.
+
+mod bundle;
+mod redact;
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -8,9 +11,10 @@ use clap::Subcommand;
 use crate::shared::output::Output;
 use andante_server::node::{StoredShard, stored_digests};
 
-/// Inspect the data of a stopped node.
+/// Collect what a bug report needs, or inspect the data of a stopped node.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  andante debug bundle
   andante debug digest --data-dir copy-of-data")]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -19,6 +23,15 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Collect what a bug report needs into one JSON file, without secrets.
+    ///
+    /// The file has the cluster's status, settings, operations and last hour, and each node's configuration, metrics
+    /// and latest log lines. It lists the parts that could not be read. The command succeeds if any node answers, so
+    /// give it the addresses of all nodes.
+    #[command(after_help = "Examples:
+  andante debug bundle
+  andante debug bundle --out report.json")]
+    Bundle(bundle::Args),
     /// Check that the stored state of each shard matches a replay of its log.
     ///
     /// The exit code is 1 if they differ. The command may change files, so run it on a copy of the data directory.
@@ -39,14 +52,22 @@ struct Digest {
 
 impl Args {
     pub(crate) fn json(&self) -> bool {
-        let Command::Digest(args) = &self.command;
-        args.json
+        match &self.command {
+            Command::Bundle(args) => args.common.json,
+            Command::Digest(args) => args.json,
+        }
     }
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let output = Output::new(args.json());
-    let Command::Digest(Digest { data_dir, .. }) = args.command;
+    match args.command {
+        Command::Bundle(args) => bundle::run(args).await,
+        Command::Digest(args) => digest(args).await,
+    }
+}
+
+async fn digest(Digest { data_dir, json }: Digest) -> anyhow::Result<ExitCode> {
+    let output = Output::new(json);
     let shards = stored_digests(Env::production(), &data_dir).await?;
     output.result(&shards, |shards| shards.iter().map(describe).collect::<Vec<_>>().join("\n"))?;
     Ok(if shards.iter().all(same) { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -23,6 +23,8 @@ pub(super) enum Unit<'a> {
     /// Amounts in micros. The field is the currency's code, which is empty if the cluster has not set one.
     Money(&'a str),
     Plays,
+    /// Millionths of what the field names, such as `Milliseconds`.
+    Millionths(&'a str),
 }
 
 impl Unit<'_> {
@@ -30,6 +32,7 @@ impl Unit<'_> {
         match self {
             Self::Money(currency) => super::text::money(amount, currency),
             Self::Plays => format!("{}\u{a0}play{}", super::text::count(amount), if amount == 1 { "" } else { "s" }),
+            Self::Millionths(_) => (amount as f64 / 1e6).to_string(),
         }
     }
 
@@ -47,7 +50,7 @@ impl Unit<'_> {
     fn title(self) -> String {
         match self {
             Self::Money("") => "Amount".into(),
-            Self::Money(currency) => currency.into(),
+            Self::Money(title) | Self::Millionths(title) => title.into(),
             Self::Plays => "Plays".into(),
         }
     }
@@ -63,12 +66,16 @@ pub(super) enum Shape {
     Area(Vec<Point>),
     /// An amount for each period, as a bar.
     Bars(Vec<(Range<u64>, u64)>),
+    /// A line with gaps.
+    Pieces(Vec<Vec<Point>>),
+    /// Times that are shaded over the chart's whole height.
+    Bands(Vec<Range<u64>>),
 }
 
 /// One entry of the legend with its data.
 pub(super) struct Series {
     pub(super) title: &'static str,
-    /// `actual`, `plan`, `projection` or `limit`. Each has its own colour and dashes.
+    /// `actual`, `plan`, `third`, `projection`, `limit` or `gap`. Each has its own colour and dashes.
     pub(super) class: &'static str,
     pub(super) shape: Shape,
 }
@@ -107,14 +114,13 @@ impl Chart {
         let highest = series.iter().filter_map(|series| match &series.shape {
             Shape::Line(points) | Shape::Area(points) => points.iter().map(|(_, amount)| *amount).max(),
             Shape::Bars(bars) => bars.iter().map(|(_, amount)| *amount).max(),
+            Shape::Pieces(pieces) => pieces.iter().flatten().map(|(_, amount)| *amount).max(),
+            Shape::Bands(_) => None,
         });
         let (top, y_ticks) = axis::amounts(highest.max().unwrap_or(0), frame.unit);
         let x = |at_ms| SIZE * axis::share(&frame.times_ms, at_ms);
         let y = |amount| SIZE * (1.0 - amount as f64 / top);
-        let through = |points: &[Point]| {
-            let steps = points.iter().map(|(at_ms, amount)| format!("{:.1} {:.1}", x(*at_ms), y(*amount)));
-            if points.is_empty() { String::new() } else { format!("M{}", steps.collect::<Vec<_>>().join("L")) }
-        };
+        let through = |points: &[Point]| path(&frame.times_ms, top, points);
         let draw = |Series { title, class, shape }| {
             let (mut fill, mut line) = (String::new(), String::new());
             match shape {
@@ -122,6 +128,12 @@ impl Chart {
                 Shape::Area(points) => {
                     line = through(&points);
                     fill.extend(points.first().map(|(first_ms, _)| format!("{line}V{SIZE}H{:.1}Z", x(*first_ms))));
+                }
+                Shape::Pieces(pieces) => line.extend(pieces.iter().map(|piece| through(piece))),
+                Shape::Bands(bands) => {
+                    fill.extend(
+                        bands.iter().map(|band| format!("M{:.1} 0V{SIZE}H{:.1}V0Z", x(band.start), x(band.end))),
+                    );
                 }
                 Shape::Bars(bars) => {
                     for (period, amount) in bars.into_iter().filter(|(_, amount)| *amount > 0) {
@@ -143,6 +155,33 @@ impl Chart {
             y_ticks,
             drawn: series.into_iter().map(draw).collect(),
         }
+    }
+}
+
+/// The SVG path through some points, in a square whose upper edge stands for the amount `top`.
+fn path(times_ms: &Range<u64>, top: f64, points: &[Point]) -> String {
+    let step = |&(at_ms, amount): &Point| {
+        format!("{:.1} {:.1}", SIZE * axis::share(times_ms, at_ms), SIZE * (1.0 - amount as f64 / top))
+    };
+    if points.is_empty() {
+        String::new()
+    } else {
+        format!("M{}", points.iter().map(step).collect::<Vec<_>>().join("L"))
+    }
+}
+
+/// A small line without labels, from zero to its highest amount.
+#[derive(Template)]
+#[template(path = "cluster/sparkline.html")]
+pub(super) struct Sparkline {
+    line: String,
+    summary: String,
+}
+
+impl Sparkline {
+    pub(super) fn new(times_ms: &Range<u64>, pieces: &[Vec<Point>], summary: String) -> Self {
+        let top = pieces.iter().flatten().map(|(_, amount)| *amount).max().unwrap_or(0).max(1);
+        Self { line: pieces.iter().map(|piece| path(times_ms, top as f64, piece)).collect(), summary }
     }
 }
 

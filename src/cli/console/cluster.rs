@@ -1,5 +1,6 @@
 //! The pages for operators. They only read, and show the commands that change something.
 
+mod activity;
 mod feed;
 mod operations;
 mod overview;

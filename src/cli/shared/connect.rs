@@ -189,6 +189,11 @@ impl Common {
         self.connect(self.reach.config()?)
     }
 
+    /// The addresses, in the order of [`Common::clients`].
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.reach.addresses()
+    }
+
     /// One client for each address.
     pub(crate) fn clients(&self) -> anyhow::Result<Vec<Client>> {
         let config = self.reach.config()?;

@@ -13,6 +13,11 @@ pub(crate) fn describe(version: &str, feature_level: u32, commit: &str) -> Strin
     }
 }
 
+/// Returns a text for a table, such as `0.5.0 (0123456789ab)`.
+pub(crate) fn short(version: &str, commit: &str) -> String {
+    if commit.is_empty() { version.to_owned() } else { format!("{version} ({commit:.COMMIT_DIGITS$})") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

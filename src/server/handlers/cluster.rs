@@ -45,6 +45,27 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         .await
     }
 
+    async fn get_activity(
+        &self,
+        request: Request<v1::GetActivityRequest>,
+    ) -> Result<Response<v1::GetActivityResponse>, Status> {
+        let api = &*self.0;
+        let work = |deadline| async move { Ok(api.node.activity(deadline).await) };
+        api.answer(Method::GetActivity, request.metadata(), "", work).await
+    }
+
+    async fn get_diagnostics(
+        &self,
+        request: Request<v1::GetDiagnosticsRequest>,
+    ) -> Result<Response<v1::GetDiagnosticsResponse>, Status> {
+        let (api, node) = (&*self.0, request.get_ref().node_id);
+        api.answer(Method::GetDiagnostics, request.metadata(), "", |deadline| async move {
+            let diagnostics = api.node.diagnostics(node, deadline).await;
+            diagnostics.ok_or_else(|| ApiError::NoSuchSubject(format!("node {node}")))
+        })
+        .await
+    }
+
     async fn get_cluster_settings(
         &self,
         request: Request<v1::GetClusterSettingsRequest>,

@@ -59,7 +59,7 @@ pub(super) struct Durations([u64; BOUNDS_MICROS.len() + 1]);
 
 impl Durations {
     pub(super) fn count(&self) -> u64 {
-        self.0.iter().sum()
+        self.0.into_iter().fold(0, u64::saturating_add)
     }
 
     /// The durations that were counted after an earlier copy.
@@ -67,9 +67,23 @@ impl Durations {
         Self(std::array::from_fn(|bucket| self.0[bucket].saturating_sub(earlier.0[bucket])))
     }
 
+    /// These durations together with others.
+    pub(super) fn and(&self, other: &Self) -> Self {
+        Self(std::array::from_fn(|bucket| self.0[bucket].saturating_add(other.0[bucket])))
+    }
+
+    pub(super) fn buckets(&self) -> &[u64] {
+        &self.0
+    }
+
+    /// The durations with these counts. Buckets that are missing at the end are empty.
+    pub(super) fn from_buckets(buckets: &[u64]) -> Self {
+        Self(std::array::from_fn(|bucket| buckets.get(bucket).copied().unwrap_or(0)))
+    }
+
     /// The lowest bound that this share of the durations does not exceed. It is 0 if there are none.
     pub(super) fn percentile_micros(&self, percent: u64) -> u64 {
-        let mut needed = (self.count() * percent).div_ceil(100);
+        let mut needed = self.count().saturating_mul(percent).div_ceil(100);
         if needed == 0 {
             return 0;
         }

@@ -24,7 +24,7 @@ use prometheus_client::{
 
 pub use histogram::DurationHistogram;
 pub use peer::{PeerCall, PeerGuard, PeerMetrics, PeerOutcome};
-pub(crate) use recent::CallWindow;
+pub(crate) use recent::{CallCounts, CallWindow};
 pub use registrar::Description;
 pub use rpc::{RpcGuard, RpcMetrics, code_name};
 pub use transport::TransportMetrics;

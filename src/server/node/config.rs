@@ -1,7 +1,7 @@
 //! What a node is started with.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
     sync::Arc,
@@ -25,6 +25,8 @@ pub struct NodeConfig {
     /// Keys of the configuration that were set, such as `settings.skew_margin_ms`, even if to the default. The node
     /// warns if the cluster's settings overrule one of them.
     pub set_keys: BTreeSet<String>,
+    /// The whole configuration by key, as text without secrets. The node only passes it on for bug reports.
+    pub described: BTreeMap<String, String>,
     /// The other nodes.
     pub peers: PeerConfig,
     /// Feature level of the node, at most [`FEATURE_LEVEL`]. With a lower one it behaves like an older program towards
@@ -54,6 +56,7 @@ impl NodeConfig {
             shards: None,
             settings: Settings::default(),
             set_keys: BTreeSet::new(),
+            described: BTreeMap::new(),
             peers: PeerConfig::default(),
             feature_level: FEATURE_LEVEL,
             commit: "",

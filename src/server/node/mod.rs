@@ -3,6 +3,7 @@
 //! `config` describes a node, `start` and `stop` begin and end it, and `peer_service` answers other nodes. The other
 //! modules each add one subject to [`Node`].
 
+mod activity;
 mod authority;
 mod backup_schedules;
 mod certificates;
@@ -53,7 +54,7 @@ pub use keys::{KeyRotation, RotateError};
 pub use restore::{BackedUp, RestoreError};
 pub use stored::{StateDigest, StoredShard, stored_digests};
 
-use self::{condition::OwnCondition, keys::KeyLives, market_weeks::WeekRecorder};
+use self::{activity::Recorder, condition::OwnCondition, keys::KeyLives, market_weeks::WeekRecorder};
 use crate::{
     access::{Access, CertificateSource, ServerTls},
     actor::node::NodeMessage,
@@ -117,6 +118,7 @@ pub struct Node {
     tasks: Vec<JoinHandle<()>>,
     week_recorder: Arc<WeekRecorder>,
     condition: OwnCondition,
+    recorder: Arc<Recorder>,
     shared_status: status::SharedStatus,
     access: Arc<Access>,
     rng: Arc<dyn Rng>,

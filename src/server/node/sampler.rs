@@ -1,4 +1,4 @@
-//! Looks at all parts of the node once a second: for its metrics, and for what it says of its own condition.
+//! Looks at all parts of the node once a second: for its metrics, its recent activity and its own condition.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -14,13 +14,14 @@ use tokio::{
 };
 
 use super::{
-    backup_schedules::furthest_behind, certificates::CertificateWatch, condition::OwnCondition,
+    activity::Recorder, backup_schedules::furthest_behind, certificates::CertificateWatch, condition::OwnCondition,
     status::replication_factor, tables,
 };
 use crate::{
     access::Access,
     clock::NodeClock,
     metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
+    settings::SettingsInForce,
     shard::Role,
     status::{self, Condition, Difference, Reports},
     topology::Topology,
@@ -47,6 +48,8 @@ pub(super) struct Sampled {
     pub(super) clock: Arc<NodeClock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) condition: OwnCondition,
+    pub(super) recorder: Arc<Recorder>,
+    pub(super) cluster_settings: SettingsInForce,
     pub(super) blocking: Arc<dyn Blocking>,
     pub(super) access: Arc<Access>,
     pub(super) max_campaigns: u64,
@@ -59,6 +62,7 @@ pub(super) fn start(sampled: Sampled) -> JoinHandle<()> {
     tokio::spawn(async move {
         tokio::join!(
             sample(&sampled),
+            sampled.recorder.keep_stored(),
             measure_tables(&sampled),
             count_under_replicated(&sampled.host, &sampled.metrics),
             compute_digests(&sampled),
@@ -87,11 +91,12 @@ async fn sample(sampled: &Sampled) {
         metrics.records_waiting.set(records_wait.as_secs() as i64);
         metrics.refused_copies.set(refused_copies.len() as i64);
         let (authority_revision, certificates) = watch.sample(host, access, metrics, clock.wall_ms());
+        let clock_untrusted = !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead());
         condition.set(Condition {
             authority_revision,
             certificates,
             client_port: *client_port,
-            clock_untrusted: !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead()),
+            clock_untrusted,
             sync_micros,
             records_wait_ms: records_wait.as_millis() as u64,
             refused_copies,
@@ -108,7 +113,9 @@ async fn sample(sampled: &Sampled) {
         metrics.relayed_peers.set(host.relayed_peers() as i64);
         metrics.process_cpu.inc_by(condition.cpu_micros().saturating_sub(metrics.process_cpu.get()));
         let (disk_used, disk_free) = host.disk_used_and_free_bytes();
-        metrics.set_space(Space { memory: condition.memory_bytes(), disk_used, disk_free });
+        let space = Space { memory: condition.memory_bytes(), disk_used, disk_free };
+        metrics.set_space(space);
+        sampled.recorder.sample(topology, sampled.cluster_settings.versioned(), space, clock_untrusted);
         metrics.transport.follow(&host.peer_stats());
         metrics.disk_low.set(host.disk_low().into());
         metrics.disk_full.set(host.disk_full().into());

@@ -21,6 +21,7 @@ use tonic::service::Routes;
 
 use super::{
     Node, NodeConfig, NodeInfo,
+    activity::Recorder,
     cluster_settings::{self, Configured},
     condition::OwnCondition,
     keys::{self, KeyLives},
@@ -71,6 +72,8 @@ impl Node {
         let peer_parts = Arc::new(OnceLock::new());
         let condition = OwnCondition::new(env.clock.clone(), metrics.clone(), config.feature_level);
         let services = peer_service::routes(peer_parts.clone(), workload.clone()).add_service(condition.service());
+        let recorder = Recorder::new(&env, &config, metrics.clone());
+        let services = services.add_service(recorder.service());
         let host = Arc::new(start_host(&env, &config, table.clone(), services).await?);
         // The actors read the markets' weeks when they start.
         let week_follower = market_weeks::follow(&host, weeks);
@@ -90,6 +93,7 @@ impl Node {
         let latest_ms = topology.shards.iter().map(|shard| shard.book().shard_time_ms()).max().unwrap_or(0);
         let purge_time =
             purge_time::start(clock.clone(), env.blocking.clone(), config.data_dir.clone(), latest_ms).await;
+        recorder.begin(&info).await;
         let runtime = config.actors.clone().unwrap_or_else(Handle::current);
         let (supervisor, ticker) = start_actors(&runtime, &topology, &settings, &cluster_settings).await?;
         let campaigns = Campaigns::new(topology.clone(), settings.clone(), cluster_settings.clone(), workload.clone());
@@ -121,6 +125,7 @@ impl Node {
             ticker,
             tasks: vec![week_follower, purge_time, probe],
             condition,
+            recorder,
             access,
             rng: env.rng,
             shared_status: Default::default(),
@@ -147,6 +152,8 @@ impl Node {
                 clock: self.clock.clone(),
                 metrics: self.metrics.clone(),
                 condition: self.condition.clone(),
+                recorder: self.recorder.clone(),
+                cluster_settings: self.cluster_settings.clone(),
                 blocking,
                 access: self.access.clone(),
                 max_campaigns: self.settings.max_campaigns,

@@ -85,6 +85,7 @@ impl Node {
         self.drain().await;
         self.week_recorder.stop().await;
         self.end_tasks();
+        self.recorder.stop().await;
         self.supervisor.stop(None);
         self.host.shutdown().await.context("the node did not stop cleanly")?;
         // Only on request, since it reads all campaigns.

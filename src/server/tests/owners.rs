@@ -211,6 +211,8 @@ impl<'a> Caller<'a> {
             | BookAdjustment
             | ConfirmClock
             | GetClusterStatus
+            | GetActivity
+            | GetDiagnostics
             | GetClusterSettings
             | UpdateClusterSettings
             | PlanOperation

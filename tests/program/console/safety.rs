@@ -96,6 +96,10 @@ fn roles_and_owners_limit_every_page() {
     ] {
         assert_eq!([&reader, &ranker, &label].map(|visitor| visitor.get(path).status), statuses, "{path}");
     }
+    for (target, activity) in [("/cluster", "Recent events"), ("/cluster?format=json", "uptime_ms")] {
+        let shown = [&operator, &reader, &label].map(|visitor| visitor.get(target).body.contains(activity));
+        assert_eq!(shown, [true, false, false], "{target}");
+    }
     assert_eq!(ranker.get("/").header("location"), "/try");
     let offers_pause = |visitor: &Visitor| visitor.get("/campaign?name=own").body.contains("/campaign/pause");
     assert!(offers_pause(&label) && !offers_pause(&reader));

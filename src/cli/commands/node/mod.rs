@@ -37,7 +37,7 @@ use crate::{
 };
 use andante_server::{
     access::{CertificateSource, ServerTls},
-    config::{self, Config, Loaded, LogFormat},
+    config::{self, Config, Explained, Loaded, LogFormat},
     handlers::{self, Listeners, ServeConfig},
     node::{Node, NodeConfig},
     telemetry,
@@ -145,6 +145,11 @@ async fn serve(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let set_keys = loaded.set_keys();
+    let described = loaded
+        .explain()
+        .into_iter()
+        .map(|Explained { key, value, origin, .. }| (key.to_owned(), format!("{value} ({origin})")));
+    let described = described.collect();
     let config = loaded.config;
     let logs_json = logs_json(&config, output);
     let forms = forms(&config, args.take_over)?;
@@ -157,6 +162,7 @@ async fn serve(
         shards: config.shards,
         settings: config.settings.clone(),
         set_keys,
+        described,
         peers: peer_config(&config, forms)?,
         feature_level: args.feature_level,
         commit,

@@ -42,7 +42,7 @@ pub(super) struct Panel {
 /// What was delivered and what was planned.
 pub(super) fn amounts(figures: &ReportFigures, unit: Unit) -> (u64, u64) {
     match unit {
-        Unit::Money(_) => (figures.spent_micros, figures.planned_micros),
+        Unit::Money(_) | Unit::Millionths(_) => (figures.spent_micros, figures.planned_micros),
         Unit::Plays => (figures.goal_plays, figures.planned_plays),
     }
 }

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use andante_api::v1::{
-    BackupStatus, ClusterHealth, GetClusterStatusResponse, GetFeedStatusResponse, Load, NodeStatus, Remark, Role,
-    ShardStatus,
+    BackupStatus, ClusterHealth, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load,
+    NodeStatus, Remark, Role, ShardStatus,
 };
 use askama::Template;
 use serde::Serialize;
 
 use super::{
     Badge,
+    activity::Activity,
     feed::{Feed, SharedFeed},
     picture::{self, NodeShards},
     recent_status,
@@ -30,14 +31,17 @@ use crate::{
 };
 
 const STATUS_COMMAND: &str = "andante cluster status";
+const ACTIVITY_COMMAND: &str = "andante cluster activity";
 const BACKUP_COMMAND: &str = "andante backup run /var/backups/andante --every 6h";
 const FEED_COMMAND: &str = "andante feed run /var/lib/andante-feed";
 
-/// The JSON of `andante cluster status`, with that of `andante feed status` under `feed`.
+/// The JSON of `andante cluster status`, with that of `andante cluster activity` under `activity` and that of
+/// `andante feed status` under `feed`.
 #[derive(Serialize)]
 struct Data<'a> {
     #[serde(flatten)]
     status: Option<&'a GetClusterStatusResponse>,
+    activity: Option<&'a GetActivityResponse>,
     feed: Option<&'a GetFeedStatusResponse>,
     missing: &'a [String],
 }
@@ -47,23 +51,28 @@ struct Data<'a> {
 struct Page<'a> {
     missing: &'a [String],
     cluster: Option<Cluster<'a>>,
+    activity: Option<Activity>,
     is_operator: bool,
     feed: Option<Feed<'a>>,
 }
 
 pub(super) async fn page(visit: Visit, shared_feed: Arc<SharedFeed>) -> Answer {
-    let (status, feed) = tokio::join!(recent_status(&visit), shared_feed.read(&visit));
+    let is_operator = visit.may(Role::Operator);
+    let activity = async { if is_operator { visit.client.activity().await.map(Some) } else { Ok(None) } };
+    let (status, activity, feed) = tokio::join!(recent_status(&visit), activity, shared_feed.read(&visit));
     let mut missing = Missing::default();
     let status = missing.note_unless_refused("the status of the cluster", status)?;
+    let activity = missing.note_unless_refused("the last hour", activity.map_err(Into::into))?.flatten();
     let feed = missing.note_unless_refused("the status of the feed", feed)?.flatten();
     let missing = missing.into_messages();
     let page = Page {
         missing: &missing,
         cluster: status.as_ref().map(Cluster::new),
-        is_operator: visit.may(Role::Operator),
+        activity: activity.as_ref().map(Activity::new),
+        is_operator,
         feed: feed.as_ref().map(Feed::new),
     };
-    let data = Data { status: status.as_ref(), feed: feed.as_ref(), missing: &missing };
+    let data = Data { status: status.as_ref(), activity: activity.as_ref(), feed: feed.as_ref(), missing: &missing };
     Ok(visit.show_live(Section::Cluster, "Cluster", &page, &data))
 }
 
@@ -211,7 +220,7 @@ mod tests {
 
     #[test]
     fn the_commands_on_the_page_parse() {
-        [STATUS_COMMAND, BACKUP_COMMAND, FEED_COMMAND].into_iter().for_each(assert_parses);
+        [STATUS_COMMAND, ACTIVITY_COMMAND, BACKUP_COMMAND, FEED_COMMAND].into_iter().for_each(assert_parses);
     }
 
     #[test]
