@@ -4,11 +4,16 @@
 # Do not use this in production, because it turns off TLS and access tokens. Only this machine can reach the published
 # ports, but every container in the same network has full access.
 x-node: &node
-  image: andante
+  # The image has no name, so Compose never pulls one from a registry. The nodes share one build through the cache.
+  build:
+    context: ..
+    dockerfile: deploy/Dockerfile
   restart: unless-stopped
   # This gives the node enough time to hand over its shards and finish running requests.
   stop_grace_period: 60s
   read_only: true
+  # Commands such as `campaign export` need temporary files.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   # The check asks only this node, so it passes even if the cluster has lost its majority.
@@ -25,15 +30,15 @@ x-environment: &environment
   ANDANTE_INSECURE: "true"
 
 services:
-  # This node has no ANDANTE_JOIN, so it forms the cluster at its first start.
+  # With an empty volume, this node forms the cluster unless another node already belongs to one. After it has lost its
+  # volume, never start it without the others.
   node-1:
     <<: *node
-    build:
-      context: ..
-      dockerfile: deploy/Dockerfile
     environment:
       <<: *environment
       ANDANTE_ADVERTISE: "node-1:7402"
+      ANDANTE_JOIN: "node-2:7402,node-3:7402"
+      ANDANTE_FORM_IF_ALONE: "true"
     ports: ["127.0.0.1:7400:7400", "127.0.0.1:7401:7401"]
     volumes: ["node-1:/data"]
 

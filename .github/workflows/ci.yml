@@ -105,9 +105,28 @@ jobs:
           path: target/assets/
           if-no-files-found: error
 
+  # The image's static program differs from the one that the other checks of a tag run.
+  image:
+    if: github.event_name == 'push' && github.ref_type == 'tag'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build the static program and run it with the deployment files
+        run: |
+          apt-get update -q
+          apt-get install -q -y --no-install-recommends iproute2 python3-venv
+          deploy/check-containers | tee containers.log
+          if grep -q SKIPPED containers.log; then exit 1; fi
+
   # This is the only job that may write to the repository, and it runs none of the project's code.
   publish:
-    needs: [check, package]
+    needs: [check, image, package]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

@@ -11,6 +11,12 @@ pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
+/// Lets no other user read or change the files and directories that this process creates from now on. This protects
+/// a node's data in a directory whose own mode the node cannot change.
+pub fn keep_new_files_private() {
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+}
+
 /// The blocks of all files below a directory. Links are not followed, and files that vanish meanwhile do not count.
 fn used_bytes(dir: &Path) -> u64 {
     const BLOCK_BYTES: u64 = 512;

@@ -26,7 +26,7 @@ use andante_env::Blocking;
 use andante_machine::{GroupId, Record, RecordChange};
 use bytes::Bytes;
 
-pub use disk::DiskStores;
+pub use disk::{DiskStores, keep_new_files_private};
 pub use file_lock::lock_file;
 pub use log_engine::{EngineLogStore, LogEngineConfig};
 pub use snapshot_files::SnapshotFiles;

@@ -16,8 +16,10 @@ data:
   # The network policy below limits who can reach this port.
   ANDANTE_INSECURE_HTTP: "true"
   ANDANTE_PEER: "0.0.0.0:7402"
-  # Keep this set, so that a node that has lost its volume joins the cluster instead of forming a second one.
-  ANDANTE_JOIN: "andante-0.andante-peers.andante.svc:7402,andante-1.andante-peers.andante.svc:7402"
+  # Keep this set, so that a node that has lost its volume joins the cluster instead of forming a second one. List
+  # every pod, because after a recovery any one of them may be the only member.
+  ANDANTE_JOIN: "andante-0.andante-peers.andante.svc:7402,andante-1.andante-peers.andante.svc:7402,
+    andante-2.andante-peers.andante.svc:7402"
   ANDANTE_JOIN_TOKEN_FILE: "/run/andante/join-token"
   ANDANTE_LOG_FORMAT: "json"
   # These two let `kubectl exec andante-0 -- /andante ...` work. Anybody who may run that command can read the node's
@@ -153,9 +155,11 @@ spec:
               # The node keeps serving until the service stops sending it clients. It then gets SIGTERM and stops
               # gracefully.
               sleep: { seconds: 5 }
+          # The limit covers half a million campaigns with a year of history. Raise the request to what your nodes need,
+          # as described under "Memory and disk" in deploy/install.md.
           resources:
             requests: { cpu: "1", memory: 1Gi }
-            limits: { memory: 4Gi }
+            limits: { memory: 8Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

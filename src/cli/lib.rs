@@ -178,6 +178,7 @@ fn run(args: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCo
         Ok(runtime) => runtime,
         Err(error) => return output.failure(&Failure::other(format!("the runtime can't be started: {error}"))),
     };
+    runtime.spawn(node::end_first_process_on_sigterm());
     let result = runtime.block_on(cli.command.run(&wording, commit));
     // A blocked reader of standard input must not keep the process alive.
     runtime.shutdown_background();

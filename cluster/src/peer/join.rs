@@ -79,6 +79,11 @@ pub async fn join(
     }
 }
 
+/// Whether a member of a cluster without TLS answers at this address. A node that is still joining does not.
+pub async fn is_member_at(env: &Env, address: &str) -> bool {
+    matches!(timeout(CONNECT_TIMEOUT * 2, connect(env, address, None)).await, Ok(Ok(_)))
+}
+
 /// Whether a retry, at this node or another one, is useless.
 fn is_final(status: &Status) -> bool {
     use Code::{FailedPrecondition, InvalidArgument, PermissionDenied, Unauthenticated};

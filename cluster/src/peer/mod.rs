@@ -65,7 +65,7 @@ use tonic::{service::Routes, transport::Channel};
 
 pub use handler::PeerHandler;
 pub use hello::Caller;
-pub use join::{Join, JoinError, join};
+pub use join::{Join, JoinError, is_member_at, join};
 pub use snapshot::{DEFAULT_SNAPSHOT_RATE_BYTES, DEFAULT_SNAPSHOT_STALL, Transfer};
 pub(crate) use starts::{is_old_copy, marked, marks_anew};
 pub use stats::PeerStats;

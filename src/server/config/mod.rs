@@ -65,6 +65,9 @@ documented! {
         /// Form a new cluster at the first start, even if `join` is set. A node that other machines can reach forms a
         /// cluster only if this is true or its data directory is a mount point.
         pub form: bool,
+        /// With an empty data directory, form a new cluster if no node in `join` answers within five seconds. This is for
+        /// trials, and needs `insecure`.
+        pub form_if_alone: bool,
         /// After an upgrade, keep the data readable for the previous program until you run `andante cluster finalize`.
         pub hold_upgrade: bool,
         /// The join token that `andante access join-token` prints.
@@ -157,6 +160,7 @@ impl Default for Config {
             zone: None,
             join: None,
             form: false,
+            form_if_alone: false,
             hold_upgrade: false,
             join_token: None,
             join_token_file: None,
@@ -244,6 +248,9 @@ impl Config {
                 "join",
                 format!("{bad:?} is not an address. Write each address as host:port, and separate them with commas"),
             );
+        }
+        if self.form_if_alone && (self.form || joins.is_empty() || !self.insecure) {
+            return invalid("form_if_alone", "needs `join` and `insecure`, and must not be set together with `form`");
         }
         if self.join_token.is_some() && self.join_token_file.is_some() {
             return invalid("join_token_file", "must not be set together with join_token");
@@ -489,7 +496,7 @@ mod tests {
     #[test]
     fn every_value_out_of_its_limits_is_named() {
         type Change = fn(&mut Config);
-        let cases: [(&str, Change); 30] = [
+        let cases: [(&str, Change); 32] = [
             ("tls_cert", |c| (c.tls, c.insecure) = (Switch::On, true)),
             ("data_dir", |c| c.data_dir = PathBuf::new()),
             ("tls", |c| (c.grpc, c.tls) = ("0.0.0.0:7400".parse().unwrap(), Switch::Off)),
@@ -513,6 +520,8 @@ mod tests {
                 c.join_token = Some(Secret("x".to_owned()));
                 c.join_token_file = Some("token".into());
             }),
+            ("form_if_alone", |c| (c.form_if_alone, c.insecure) = (true, true)),
+            ("form_if_alone", |c| (c.form_if_alone, c.join) = (true, Some("a:1".to_owned()))),
             ("shards", |c| c.shards = Some(0)),
             ("shards", |c| c.shards = Some(1_025)),
             ("max_connections", |c| c.max_connections = 0),

@@ -39,8 +39,9 @@ impl DataDir {
     pub(crate) fn lock(path: &Path) -> Result<Self, StartError> {
         let failed = |source| StartError::Io { what: "data directory", source };
         fs::create_dir_all(path).map_err(failed)?;
-        // The data includes the cluster's keys. A volume may belong to another user, who alone can change its mode.
-        if let Err(error) = make_private(path) {
+        // The data includes the cluster's keys. The volume of a pod belongs to root, who alone can change its mode.
+        // Its entries are private all the same, so there is nothing to advise.
+        if let Some(error) = make_private(path).err().filter(|error| error.kind() != io::ErrorKind::PermissionDenied) {
             tracing::warn!(%error, "other users may be able to read the data directory. Run `chmod go= {}`", path.display());
         }
         // Otherwise a power loss could remove the whole directory.

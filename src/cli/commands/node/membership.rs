@@ -1,15 +1,18 @@
 //! Whether a node forms a cluster, joins one, or goes on in its own.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use andante_api::v1::CreateJoinTokenRequest;
 use andante_client::{Client, ClientConfig};
 use andante_cluster::{
     env::Env,
     host::{Join, StartError},
+    peer::is_member_at,
 };
 use andante_files::text;
 use anyhow::Context as _;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use andante_server::{
     config::Config,
@@ -18,6 +21,9 @@ use andante_server::{
 
 /// Life of a join token that a node gets for itself: it uses it at once.
 const JOIN_TOKEN_MS: u64 = 120_000;
+/// How long a node with `form_if_alone` looks for its cluster, whose other nodes may be starting too.
+const ALONE_AFTER: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Largest file with a token or certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The file that is in a data directory from its node's first start on.
@@ -69,6 +75,25 @@ pub(super) fn forms(config: &Config, take_over: bool) -> anyhow::Result<bool> {
         folder.display()
     );
     Ok(true)
+}
+
+/// Whether this start forms a cluster because of `form_if_alone`.
+pub(super) async fn is_alone(env: &Env, config: &Config) -> bool {
+    if !config.form_if_alone || config.data_dir.join(IDENTITY_FILE).exists() {
+        return false;
+    }
+    let (addresses, until) = (config.join_addresses(), Instant::now() + ALONE_AFTER);
+    loop {
+        let is_last_look = Instant::now() >= until;
+        if join_all(addresses.iter().map(|address| is_member_at(env, address))).await.contains(&true) {
+            return false;
+        }
+        if is_last_look {
+            tracing::info!("no node in `join` belongs to a cluster, so this node forms one");
+            return true;
+        }
+        sleep(LOOK_EVERY).await;
+    }
 }
 
 /// The cluster to join, if there is one.

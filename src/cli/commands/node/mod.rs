@@ -18,17 +18,18 @@ use std::{
 use andante_cluster::{
     env::{Env, enable_crash_points},
     host::offline,
+    storage::keep_new_files_private,
 };
 use anyhow::Context as _;
 use sd_notify::NotifyState;
 use serde::Serialize;
 use tokio::{sync::oneshot, time::sleep};
 
-pub(crate) use self::args::Args;
 pub(super) use self::signals::{signal, stop_signal};
+pub(crate) use self::{args::Args, signals::end_first_process_on_sigterm};
 use self::{
     check::{Checked, check_files, describe},
-    membership::{forms, peer_config, start},
+    membership::{forms, is_alone, peer_config, start},
     signals::{tell_systemd, tell_when_ready},
 };
 use crate::{
@@ -68,6 +69,7 @@ pub(crate) async fn run(args: Args, commit: &'static str) -> anyhow::Result<Exit
     if let Some(folder) = args.crash_points.clone() {
         enable_crash_points(folder);
     }
+    keep_new_files_private();
     telemetry::start(&loaded.config)?;
     for warning in loaded.warnings.iter().filter(|_| logs_json) {
         tracing::warn!("{warning}");
@@ -152,7 +154,7 @@ async fn serve(
     let described = described.collect();
     let config = loaded.config;
     let logs_json = logs_json(&config, output);
-    let forms = forms(&config, args.take_over)?;
+    let forms = forms(&config, args.take_over)? || is_alone(&env, &config).await;
     // An address in use is an error before anything is recovered.
     let listeners = Listeners::bind(&env, config.grpc, config.http).await?;
     let (grpc, http) = (listeners.grpc_addr(), listeners.http_addr());

@@ -3,6 +3,8 @@
 use std::{
     future::pending,
     io::{IsTerminal as _, stderr, stdout},
+    process,
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -14,6 +16,25 @@ use tokio::time::{sleep, timeout};
 const READY_WITHIN: Duration = Duration::from_secs(10);
 /// Interval of looks at whether the node is ready.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// The exit code that shells and container runtimes report for a process that SIGTERM has ended.
+const TERMINATED: i32 = 128 + 15;
+
+/// Whether the command has begun to wait for signals itself.
+static IS_WAITING: AtomicBool = AtomicBool::new(false);
+
+/// Lets SIGTERM end the first process of a container as it ends any other. Linux drops the signals for which that process
+/// has no handler, so the runtime would wait for its whole grace period and then kill it.
+pub(crate) async fn end_first_process_on_sigterm() {
+    #[cfg(unix)]
+    if process::id() == 1
+        && let Ok(mut terminate) = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
+        && terminate.recv().await.is_some()
+        && !IS_WAITING.load(Ordering::Relaxed)
+    {
+        process::exit(TERMINATED);
+    }
+}
 
 /// Tells systemd when the node is ready. Never ends.
 pub(super) async fn tell_when_ready(node: &Node) {
@@ -67,6 +88,7 @@ async fn hangup() -> &'static str {
 
 /// Waits for SIGTERM or Ctrl-C.
 pub(in super::super) async fn signal() -> &'static str {
+    IS_WAITING.store(true, Ordering::Relaxed);
     #[cfg(unix)]
     {
         use tokio::signal::unix::{SignalKind, signal};

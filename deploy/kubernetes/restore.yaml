@@ -1,0 +1,81 @@
+# Restores the newest backup from a bucket into a new cluster. Follow "Restore on Kubernetes" in deploy/backup.md, and
+# never add this file to kustomization.yaml.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: andante-restore
+  namespace: andante
+  labels: { app.kubernetes.io/name: andante-restore }
+spec:
+  restartPolicy: Never
+  # For a workload identity, create the service account of backup.yaml and name it here.
+  serviceAccountName: default
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 65532
+    runAsGroup: 65532
+    fsGroup: 65532
+    seccompProfile: { type: RuntimeDefault }
+  initContainers:
+    - name: fetch
+      image: andante
+      args: [backup, fetch, "s3://music/andante", /staging/backup]
+      envFrom:
+        - secretRef: { name: andante-backup, optional: true }
+      resources:
+        requests: { cpu: 100m, memory: 128Mi }
+        limits: { memory: 512Mi }
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities: { drop: [ALL] }
+      volumeMounts:
+        - { name: staging, mountPath: /staging }
+  containers:
+    - name: restore
+      image: andante
+      # Add --dry-run, --paused or --hold-back here. See "What happens to the money" in deploy/backup.md.
+      args: [backup, restore, /staging/backup]
+      env:
+        - { name: ANDANTE_ADDR, value: "andante.andante.svc:7400" }
+        - { name: ANDANTE_CA, value: /run/andante/ca.pem }
+        - { name: ANDANTE_TOKEN_FILE, value: /run/andante/operator-token }
+      resources:
+        requests: { cpu: 100m, memory: 128Mi }
+        limits: { memory: 2Gi }
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities: { drop: [ALL] }
+      volumeMounts:
+        - { name: staging, mountPath: /staging }
+        - { name: secrets, mountPath: /run/andante, readOnly: true }
+  volumes:
+    # This needs room for one backup.
+    - name: staging
+      emptyDir: { sizeLimit: 10Gi }
+    - name: secrets
+      secret:
+        secretName: andante
+        defaultMode: 0440
+        items:
+          - { key: ca.pem, path: ca.pem }
+          - { key: operator-token, path: operator-token }
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: andante-restore
+  namespace: andante
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: andante }
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: andante-restore }
+      ports:
+        - { port: 7400 }
