@@ -19,6 +19,10 @@ from image import Image
 
 # The address of this process in the containers' network, which has no route to any other.
 GATEWAY = "10.0.0.1"
+# Every runtime provides these. Unlike other builds, the static program reads its random numbers from them.
+DEVICES = ["/dev/null", "/dev/random", "/dev/urandom", "/dev/zero"]
+# A node may give up joining while the others start. More starts than this are a crash loop.
+STARTS_MAX = 5
 PATIENCE_S = 180
 POLL_S = 0.5
 # The exit code of a process that has nothing to finish when it gets SIGTERM.
@@ -117,7 +121,7 @@ class Container:
         self.root, self.network, self.log = (runtime.folder / f"{part}-{number}" for part in ("root", "net", "log"))
         self.connect()
         self.mount()
-        self.exists = True
+        self.exists, self.starts = True, 0
         runtime.containers.append(self)
         self.start()
 
@@ -137,7 +141,7 @@ class Container:
         (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         for path in ["/proc", "/dev", *self.spec.mounts]:
             self.outside(path).mkdir(parents=True, exist_ok=True)
-        devices = {device: (Path(device), False) for device in ("/dev/null", "/dev/urandom")}
+        devices = {device: (Path(device), False) for device in DEVICES}
         for device in devices:
             self.outside(device).touch()
         for path, (source, is_read_only) in ({"/": (self.root, True)} | devices | self.spec.mounts).items():
@@ -157,6 +161,8 @@ class Container:
         return subprocess.Popen(wrapper + command, umask=0o022, **options, **streams)
 
     def start(self) -> None:
+        self.starts += 1
+        assert self.starts <= STARTS_MAX, f"{self.spec.name} keeps ending"
         with self.log.open("a") as log:
             command = self.image.entrypoint + (self.spec.arguments or self.image.command)
             self.process = self.launch(command, stdout=log, stderr=log)
