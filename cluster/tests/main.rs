@@ -1,6 +1,7 @@
 //! Tests of Raft, hosts, peers and placement. They replicate a toy state machine instead of the book.
 
 mod growth;
+mod held_upgrade;
 mod host;
 mod host_cluster;
 mod host_on_disk;

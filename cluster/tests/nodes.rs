@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use andante_cluster::{
     GroupId, Host, HostConfig, NodeId,
     directory::Directory,
-    host::{Join, Leadership},
+    host::{Join, Leadership, StartError},
     storage::memory::MemoryStores,
 };
 use tokio::{
@@ -27,15 +27,24 @@ pub(crate) struct Member {
     pub(crate) host: Option<Arc<Host>>,
 }
 
+/// Changes the configuration of a node before it starts.
+pub(crate) type Configure = fn(&mut HostConfig);
+
 /// The nodes.
 pub(crate) struct Nodes {
     pub(crate) members: Vec<Member>,
     shards: u32,
+    /// Applies to the nodes that start from now on.
+    pub(crate) configure: Configure,
 }
 
 impl Nodes {
     pub(crate) async fn start(shards: u32, count: usize) -> Self {
-        let mut nodes = Self { members: Vec::new(), shards };
+        Self::start_with(shards, count, |_| {}).await
+    }
+
+    pub(crate) async fn start_with(shards: u32, count: usize, configure: Configure) -> Self {
+        let mut nodes = Self { members: Vec::new(), shards, configure };
         for _ in 0..count {
             nodes.add().await;
         }
@@ -49,16 +58,22 @@ impl Nodes {
     }
 
     pub(crate) async fn run(&mut self, at: usize) {
+        self.try_run(at).await.expect("starts");
+    }
+
+    pub(crate) async fn try_run(&mut self, at: usize) -> Result<(), StartError> {
         let seed = self.hosts().next().map(|seed| seed.peer_addr().to_string());
         let member = &self.members[at];
-        let config = HostConfig {
+        let mut config = HostConfig {
             shards: Some(self.shards),
             plaintext_peers: true,
             join: seed.map(|address| Join { addresses: vec![address], token: String::new() }),
             ..HostConfig::new(member.dir.path())
         };
-        let host = Host::start(env(member.stores.clone()), config, factory(), Routes::default()).await;
-        self.members[at].host = Some(Arc::new(host.expect("starts")));
+        (self.configure)(&mut config);
+        let host = Host::start(env(member.stores.clone()), config, factory(), Routes::default()).await?;
+        self.members[at].host = Some(Arc::new(host));
+        Ok(())
     }
 
     pub(crate) async fn stop(&mut self, at: usize) {

@@ -18,7 +18,7 @@ use tokio::{
 use crate::nodes::Nodes;
 use crate::toy::{shards, soon};
 
-fn operation(kind: OperationKind, node: NodeId) -> Operation {
+pub(crate) fn operation(kind: OperationKind, node: NodeId) -> Operation {
     let mut operation = Operation {
         node_id: node,
         owner: "a test".into(),
@@ -31,7 +31,7 @@ fn operation(kind: OperationKind, node: NodeId) -> Operation {
 }
 
 /// Begins an operation through a host and waits for its end.
-async fn run(host: &Host, operation: Operation, goal: Goal) -> Arc<Operation> {
+pub(crate) async fn run(host: &Host, operation: Operation, goal: Goal) -> Arc<Operation> {
     let begun = host
         .begin_operation(operation, Begin::Goal(goal), soon())
         .await

@@ -13,6 +13,7 @@ use super::{
     operations::{SIZES_TIMEOUT, note_sizes},
     report::survey,
     shared::Shared,
+    upgrade::withheld_level,
 };
 use crate::{
     GroupId, NodeId, ShardId,
@@ -223,7 +224,8 @@ impl Shared {
 fn next(shared: &Shared, directory: &Directory, state: &mut LeaderState) -> Option<Command> {
     let cluster = directory.cluster.as_ref()?;
     let levels = directory.nodes.values().map(|node| node.feature_level);
-    if let Some(feature_level) = feature::raise(cluster.feature_level, levels) {
+    let below_hold = withheld_level(directory).map(|level| level - 1);
+    if let Some(feature_level) = feature::raise(cluster.feature_level, levels.chain(below_hold)) {
         tracing::info!(
             from = cluster.feature_level,
             to = feature_level,

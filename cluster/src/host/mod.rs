@@ -74,6 +74,7 @@ pub use group::{Applied, Leadership, MAX_COMMAND_BYTES, MAX_IN_FLIGHT};
 pub use operations::OperationError;
 pub use replay::{ReplayedShard, recover_stopped, replay_logs};
 pub use standing::Standing;
+pub use upgrade::withheld_level;
 
 use self::{group::Group, shared::Shared, start::identity::DataDir};
 use crate::{

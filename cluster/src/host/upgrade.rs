@@ -1,24 +1,34 @@
 //! Holds an upgrade until an operator finalizes it.
 //!
 //! A node reports a feature level only after it has marked its data with that level's format, and older programs refuse
-//! such data. A node that holds the upgrade does neither until the directory says that the upgrade is final. The
-//! cluster's level cannot rise meanwhile, because it needs every node's report.
+//! such data. A node that holds the upgrade does neither until the directory says that the upgrade is final.
+//!
+//! The first node that is told to hold an upgrade records that in the directory. From then on the hold belongs to the
+//! cluster. Nodes that were not told obey it too, and it outlasts the nodes that were.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use async_recursion::async_recursion as boxed;
 use bytes::Bytes;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{
     Host, SettingError,
     shared::Shared,
     start::identity::{format_of, write_identity},
 };
-use crate::{directory::Directory, proto::NodeIdentity};
+use crate::{
+    directory::Directory,
+    proto::{NodeIdentity, PutSetting, directory_command::Command},
+};
 
 /// The directory's setting with the highest feature level that an operator has finalized, as four big-endian bytes.
 const FINALIZED: &str = "finalized_level";
+/// The directory's setting with the feature level that a hold keeps the cluster from, in the same form.
+const WITHHELD: &str = "withheld_level";
+/// The timeout of one attempt to record a hold, and the pause after it.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+const RECORD_PAUSE: Duration = Duration::from_millis(250);
 /// An upgrade is never held below this level. Programs of level 1 cannot read the commands that every later program
 /// proposes.
 const HELD_LEVEL_MIN: u32 = 2;
@@ -28,9 +38,56 @@ pub(super) fn level_at_start(supported: u32, holds: bool, format: u32) -> u32 {
     if holds { format.max(HELD_LEVEL_MIN).min(supported) } else { supported }
 }
 
-fn finalized_level(directory: &Directory) -> u32 {
-    let stored = directory.settings.get(FINALIZED).and_then(|setting| setting.value[..].try_into().ok());
+fn stored_level(directory: &Directory, name: &str) -> u32 {
+    let stored = directory.settings.get(name).and_then(|setting| setting.value[..].try_into().ok());
     stored.map_or(0, u32::from_be_bytes)
+}
+
+fn finalized_level(directory: &Directory) -> u32 {
+    stored_level(directory, FINALIZED)
+}
+
+/// The highest level that the cluster has, or that an operator has allowed.
+fn allowed_level(directory: &Directory) -> u32 {
+    finalized_level(directory).max(directory.cluster.as_ref().map_or(0, |cluster| cluster.feature_level))
+}
+
+/// The feature level to which the cluster must not rise until an operator finalizes the upgrade, if one is held.
+pub fn withheld_level(directory: &Directory) -> Option<u32> {
+    Some(stored_level(directory, WITHHELD)).filter(|level| *level > allowed_level(directory))
+}
+
+/// Records in the directory that this program's level is withheld. Ends once that is recorded or no longer needed.
+pub(super) async fn record_hold(shared: Arc<Shared>) {
+    let level = shared.feature_level;
+    loop {
+        let directory = shared.directory.borrow().clone();
+        if level <= HELD_LEVEL_MIN.max(allowed_level(&directory)) || withheld_level(&directory).is_some() {
+            return;
+        }
+        let value = Some(Bytes::copy_from_slice(&level.to_be_bytes()));
+        let put = PutSetting { name: WITHHELD.to_owned(), value, expected_revision: None };
+        if let Err(error) = shared.tell_directory(Command::PutSetting(put), Instant::now() + RECORD_TIMEOUT).await {
+            tracing::debug!(%error, "the hold of the upgrade is not recorded in the directory yet");
+        }
+        sleep(RECORD_PAUSE).await;
+    }
+}
+
+/// Makes a node that is starting obey the hold in its directory, whether or not it was told to hold the upgrade.
+pub(super) fn obey_hold(shared: &Shared, identity: &mut NodeIdentity) {
+    let directory = shared.directory.borrow().clone();
+    if withheld_level(&directory).is_none() {
+        return;
+    }
+    if !identity.formed {
+        // The join has marked the data before the node could know of the hold. The data has only what the cluster sent.
+        identity.format_version = identity.format_version.min(format_of(allowed_level(&directory).max(HELD_LEVEL_MIN)));
+    }
+    let level = level_at_start(shared.feature_level, true, identity.format_version);
+    if shared.announced_level.send_replace(level) > level {
+        tracing::info!(level, "the cluster holds an upgrade, so this node does too until `andante cluster finalize`");
+    }
 }
 
 /// Marks the data with each higher level that an operator finalizes, and then reports that level. Ends once this

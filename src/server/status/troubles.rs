@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use andante_cluster::{NodeId, ShardId};
+use andante_cluster::{NodeId, ShardId, host::withheld_level};
 
 use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network};
 use andante_api::v1::{NodeStatus, Remark, ReplicaStatus, ShardStatus};
@@ -102,12 +102,12 @@ impl Shown<'_> {
     fn held_upgrade(&self) -> Option<Remark> {
         let supported =
             |node: &NodeStatus| self.seen.conditions.get(&node.node_id).map_or(0, |own| own.supported_level);
-        let held = self
-            .nodes
-            .iter()
-            .filter(|node| supported(node) > node.feature_level)
-            .map(|node| node.feature_level)
-            .min()?;
+        let held =
+            self.nodes.iter().filter(|node| supported(node) > node.feature_level).map(|node| node.feature_level).min();
+        let Some(held) = held else {
+            let text = format!("the upgrade to feature level {} is held", withheld_level(self.seen.directory)?);
+            return Some(remark(text, "andante cluster finalize"));
+        };
         let text =
             format!("the upgrade is held at feature level {held}, so you can still go back to the previous program");
         Some(remark(

@@ -46,7 +46,7 @@ use super::{
     shared::Shared,
     standing::StandingCell,
     table::GroupTable,
-    upgrade::{follow_finalized, level_at_start},
+    upgrade::{follow_finalized, level_at_start, obey_hold, record_hold},
 };
 use crate::{
     GroupId, Machine, ShardId,
@@ -210,6 +210,7 @@ impl Host {
             shared.groups.insert(group);
         }
         shared.starting_logs.lock().clear();
+        obey_hold(&shared, &mut identity);
         // Before this node announces its feature level to the directory: from then on the log may contain commands that
         // older programs misread.
         let format = format_of(*shared.announced_level.borrow());
@@ -227,6 +228,9 @@ impl Host {
         self.tasks.spawn(find_peers(shared.clone(), hints));
         self.tasks.spawn(keep_record_current(shared.clone()));
         self.tasks.spawn(follow_finalized(shared.clone(), config.data_dir.clone(), identity));
+        if config.hold_upgrade {
+            self.tasks.spawn(record_hold(shared.clone()));
+        }
         self.tasks.spawn(follow_standing(shared.clone()));
         self.tasks.spawn(coordinate(shared.clone()));
         self.tasks.spawn(reconcile(shared.clone()));
