@@ -174,7 +174,7 @@ async fn one_shard_of_a_drain_stays_if_that_is_cancelled_and_the_others_go() {
     nodes.shut_down().await;
 }
 
-/// Shards that are read ten thousand times a second, wherever they are led; the others never.
+/// Shards whose leaders have ten thousand tasks a second, wherever they are led. The others have none.
 #[derive(Clone)]
 struct Popular {
     shards: BTreeSet<ShardId>,
@@ -186,7 +186,7 @@ impl Answerer for Popular {
         ready(Bytes::new()).boxed()
     }
 
-    fn reads(&self, shard: ShardId) -> u64 {
+    fn tasks(&self, shard: ShardId) -> u64 {
         if self.shards.contains(&shard) { self.since.elapsed().as_millis() as u64 * 10 } else { 0 }
     }
 }

@@ -289,11 +289,8 @@ proptest! {
 /// Some loads are nothing, some are far above the others.
 fn some_load() -> impl Strategy<Value = Load> {
     let some = || prop_oneof![Just(0), 0..2_000u64, 0..50_000u64];
-    (some(), some(), some()).prop_map(|(reads_per_s, writes_per_s, mb)| Load {
-        reads_per_s,
-        writes_per_s,
-        bytes: mb << 20,
-    })
+    (some(), some(), some())
+        .prop_map(|(tasks_per_s, writes_per_s, mb)| Load { work_per_s: tasks_per_s + writes_per_s, bytes: mb << 20 })
 }
 
 /// Shards on some of a few nodes in some zones. Some nodes accept no replicas, and one may be down.
@@ -542,7 +539,7 @@ fn most(observed: &PlanInput) -> (u64, u64) {
     let mut has: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for (shard, here) in &observed.replicas {
         let load = observed.loads[shard];
-        has.entry(here.target[0]).or_default().0 += load.reads_per_s + load.writes_per_s;
+        has.entry(here.target[0]).or_default().0 += load.work_per_s;
         here.target.iter().for_each(|node| has.entry(*node).or_default().1 += load.bytes);
     }
     (has.values().map(|has| has.0).max().unwrap_or(0), has.values().map(|has| has.1).max().unwrap_or(0))
@@ -581,7 +578,7 @@ fn who_has_much_more_to_do_than_others_exchanges_shards_with_them() {
     };
     let replicas: BTreeMap<ShardId, Replicas> = (0..6).map(|at| (ShardId(at), led_by(1 + u64::from(at) / 2))).collect();
     let with = |calls: [u64; 6]| {
-        let load = |calls: u64| Load { reads_per_s: calls / 2, writes_per_s: calls - calls / 2, bytes: 0 };
+        let load = |work_per_s: u64| Load { work_per_s, bytes: 0 };
         let loads = (0..).map(ShardId).zip(calls.map(load)).collect();
         PlanInput { nodes: nodes.clone(), replicas: replicas.clone(), loads, has_standbys: true, replication_factor: 0 }
     };

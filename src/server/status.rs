@@ -130,6 +130,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
                 cpu_micros: seen.conditions.get(id).map_or(0, |condition| condition.cpu_micros),
                 links: seen.reports.get(id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
                 calls: seen.conditions.get(id).into_iter().flat_map(|own| &own.calls).map(recent_calls).collect(),
+                scores_per_second: seen.conditions.get(id).and_then(|own| own.scores_per_second),
             }
         })
         .collect();
@@ -200,6 +201,7 @@ fn load_of(node: NodeId, shards: &[ShardStatus]) -> Option<v1::Load> {
         if shard.leader == node {
             sum.candidates_per_second += load.candidates_per_second;
             sum.writes_per_second += load.writes_per_second;
+            sum.leader_work_per_second += load.leader_work_per_second;
         }
     }
     Some(sum)
@@ -255,6 +257,7 @@ fn group_status(
             candidates_per_second: load.reads_per_s,
             writes_per_second: load.writes_per_s,
             bytes: load.bytes,
+            leader_work_per_second: load.work_per_s(),
         }),
     }
 }

@@ -347,7 +347,7 @@ pub struct OperationStep {
     pub begun_ms: u64,
     #[prost(uint64, tag = "8")]
     pub ended_ms: u64,
-    /// The bytes to copy to the new nodes, estimated from the size of the shard's snapshot at planning time. 0 if nothing
+    /// The bytes to copy to the new nodes, estimated from the size of the shard at planning time. 0 if nothing
     /// is copied or the size was unknown.
     #[prost(uint64, tag = "9")]
     pub copy_bytes: u64,
@@ -1298,13 +1298,17 @@ pub struct LeaderReport {
 /// The recent load of a shard, measured by its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoadReport {
+    /// Reads on all nodes. They stay where they are when the leadership moves.
     #[prost(uint64, tag = "1")]
     pub reads_per_s: u64,
     #[prost(uint64, tag = "2")]
     pub writes_per_s: u64,
-    /// The size of the shard's last snapshot.
+    /// The size that a snapshot of the shard would have now. Programs before feature level 5 send that of the last one.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
+    /// What only the leader does, beside the writes. Programs before feature level 5 send 0.
+    #[prost(uint64, tag = "4")]
+    pub tasks_per_s: u64,
 }
 /// The progress of a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -11,9 +11,15 @@ pub trait Answerer: Send + Sync + 'static {
     /// future may block. An empty answer means that the outcome is unknown (as after a panic).
     fn answer(&self, from: NodeId, question: Bytes) -> BoxFuture<'static, Bytes>;
 
-    /// Reads of a shard that this node has served since it started, in a unit of the layer above. Rebalancing compares
-    /// nodes by it, so a unit should cost about as much as a command.
+    /// Reads of a shard on all nodes that this node has learned of as its leader since it started. They are only shown.
     fn reads(&self, shard: ShardId) -> u64 {
+        let _ = shard;
+        0
+    }
+
+    /// Tasks beside writes that this node has done as a shard's leader since it started. Rebalancing adds them to the
+    /// writes, so a task should cost about as much as a write, and their number should not depend on who leads.
+    fn tasks(&self, shard: ShardId) -> u64 {
         let _ = shard;
         0
     }

@@ -31,16 +31,15 @@ pub(super) async fn measure(shared: Arc<Shared>) {
         // Other tasks report snapshots that can't be read.
         let size = move |id: &GroupId| snapshots.current(*id).ok().flatten().map_or(0, |snapshot| snapshot.size_bytes);
         let sizes = shared.env.blocking.call(move || ids.iter().map(size).collect::<Vec<u64>>()).await;
-        let sizes = sizes.unwrap_or_default();
-        shared.disk.set_snapshot_bytes(sizes.iter().copied().max().unwrap_or(0));
+        shared.disk.set_snapshot_bytes(sizes.into_iter().flatten().max().unwrap_or(0));
         let (at, answerer) = (Instant::now(), shared.answerer.get());
-        let led = groups.iter().zip(sizes).filter(|(group, _)| leads(group));
-        let samples = led.map(|(group, bytes)| {
+        let samples = groups.iter().filter(|group| leads(group)).map(|group| {
             let asked = group.id().shard().zip(answerer);
             let reads = asked.map_or(0, |(shard, answerer)| answerer.reads(shard));
+            let tasks = asked.map_or(0, |(shard, answerer)| answerer.tasks(shard));
             let writes = asked.and_then(|(shard, answerer)| answerer.writes(shard));
             let writes = writes.unwrap_or_else(|| group.replica.applied_index().unwrap_or(0));
-            (group.id(), Sample { reads, writes, bytes })
+            (group.id(), Sample { reads, writes, tasks })
         });
         is_new = shared.meter.add(at, samples);
     }

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{GroupId, placement::load::Load};
+use crate::{GroupId, report::LoadReport};
 
 /// The loads of groups since this node leads them.
 #[derive(Default)]
 pub(super) struct Meter(Mutex<BTreeMap<GroupId, Measured>>);
 
-/// What a group has done since this node started, and its size now.
+/// What a group has done since this node started.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sample {
     pub(super) reads: u64,
     pub(super) writes: u64,
-    pub(super) bytes: u64,
+    pub(super) tasks: u64,
 }
 
 /// The last sample.
@@ -25,7 +25,7 @@ struct Measured {
     at: Instant,
     sample: Sample,
     /// `None`: it takes two samples.
-    load: Option<Load>,
+    load: Option<LoadReport>,
 }
 
 impl Measured {
@@ -36,18 +36,19 @@ impl Measured {
             let rate = now.saturating_sub(before) * 1_000 / millis;
             (rate + known.unwrap_or(rate)) / 2
         };
-        let load = Load {
+        let load = LoadReport {
             reads_per_s: rate(sample.reads, self.sample.reads, self.load.map(|load| load.reads_per_s)),
             writes_per_s: rate(sample.writes, self.sample.writes, self.load.map(|load| load.writes_per_s)),
-            bytes: sample.bytes,
+            tasks_per_s: rate(sample.tasks, self.sample.tasks, self.load.map(|load| load.tasks_per_s)),
+            bytes: 0,
         };
         Self { at, sample, load: Some(load) }
     }
 }
 
 impl Meter {
-    /// The load of a group; `None`: this node does not lead it, or has not measured it yet.
-    pub(super) fn load(&self, group: GroupId) -> Option<Load> {
+    /// The load of a group, without its size; `None`: this node does not lead it, or has not measured it yet.
+    pub(super) fn load(&self, group: GroupId) -> Option<LoadReport> {
         self.0.lock().get(&group)?.load
     }
 
@@ -73,14 +74,20 @@ mod tests {
     #[test]
     fn rates_follow_what_is_counted() {
         let (meter, group, start) = (Meter::default(), GroupId(3), Instant::now());
-        let add = |seconds, reads, writes, bytes| {
-            meter.add(start + Duration::from_secs(seconds), [(group, Sample { reads, writes, bytes })])
+        let add = |seconds, reads, writes, tasks| {
+            meter.add(start + Duration::from_secs(seconds), [(group, Sample { reads, writes, tasks })])
         };
         assert!(add(0, 100, 7, 4) && meter.load(group).is_none(), "it takes two samples");
-        assert!(!add(10, 20_100, 7, 5));
-        assert_eq!(meter.load(group), Some(Load { reads_per_s: 2_000, writes_per_s: 0, bytes: 5 }));
-        add(20, 20_100, 107, 6);
-        assert_eq!(meter.load(group), Some(Load { reads_per_s: 1_000, writes_per_s: 5, bytes: 6 }));
+        assert!(!add(10, 20_100, 7, 504));
+        assert_eq!(
+            meter.load(group),
+            Some(LoadReport { reads_per_s: 2_000, writes_per_s: 0, tasks_per_s: 50, bytes: 0 })
+        );
+        add(20, 20_100, 107, 804);
+        assert_eq!(
+            meter.load(group),
+            Some(LoadReport { reads_per_s: 1_000, writes_per_s: 5, tasks_per_s: 40, bytes: 0 })
+        );
         meter.add(start, []);
         assert_eq!(meter.load(group), None, "this node does not lead it any more");
     }

@@ -41,6 +41,7 @@ mod replay;
 mod replicas;
 mod report;
 mod shared;
+mod size;
 mod standing;
 mod start;
 mod table;

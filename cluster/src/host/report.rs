@@ -40,8 +40,7 @@ async fn report_leader(shared: &Shared, group: &Group, probes: bool, deadline: I
     let heard = metrics.heartbeat.unwrap_or_default();
     let followers = metrics.replication.unwrap_or_default().into_iter().filter(|(id, _)| *id != shared.node_id);
     let members = &metrics.membership_config;
-    let load = shared.meter.load(group.id());
-    let load = load.map(|Load { reads_per_s, writes_per_s, bytes }| LoadReport { reads_per_s, writes_per_s, bytes });
+    let load = shared.meter.load(group.id()).map(|load| LoadReport { bytes: shared.sizes.bytes(group.id()), ..load });
     LeaderReport {
         probe_micros: probe.as_ref().map_or(0, |probe| probe.micros),
         probe_error: probe.map(|probe| probe.error).unwrap_or_default(),
@@ -114,7 +113,7 @@ async fn leaders_say(shared: &Arc<Shared>, deadline: Instant) -> BTreeMap<ShardI
     let mut led: Vec<GroupReport> = reports.flat_map(|report| report.groups).collect();
     // The leader of the latest term counts.
     led.sort_by_key(|group| group.term);
-    let load = |LoadReport { reads_per_s, writes_per_s, bytes }| Load { reads_per_s, writes_per_s, bytes };
+    let load = |report: LoadReport| Load { work_per_s: report.work_per_s(), bytes: report.bytes };
     let says = |group: GroupReport| Some((GroupId(group.group).shard()?, group.leader?.load.map(load)));
     led.into_iter().filter_map(says).collect()
 }

@@ -20,6 +20,7 @@ use super::{
     gate::Gate,
     group::leaders::LeaderTable,
     meter::Meter,
+    size::Sizes,
     standing::{Standing, StandingCell},
     table::GroupTable,
 };
@@ -65,6 +66,8 @@ pub(super) struct Shared {
     pub(super) leaders: Arc<LeaderTable>,
     /// The load of the shards that this node leads.
     pub(super) meter: Meter,
+    /// The sizes of the replicas here.
+    pub(super) sizes: Arc<Sizes>,
     /// Watches the free space of this node's disk.
     pub(super) disk: Arc<DiskGuard>,
     /// Answers requests from the layer above on other nodes.

@@ -13,7 +13,7 @@ use crate::{NodeId, ShardId};
 /// A measure of load, with its threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Measure {
-    /// Reads and writes in a second, which are the leader's work.
+    /// The leader's work in a second.
     Calls,
     /// Bytes, on all of a shard's nodes.
     Bytes,
@@ -22,7 +22,7 @@ pub(super) enum Measure {
 impl Measure {
     fn of(self, load: &Load) -> u64 {
         match self {
-            Self::Calls => load.reads_per_s.saturating_add(load.writes_per_s),
+            Self::Calls => load.work_per_s,
             Self::Bytes => load.bytes,
         }
     }

@@ -48,10 +48,8 @@ impl Place {
 /// The load of a shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Reads that its leader answers in a second.
-    pub reads_per_s: u64,
-    /// Writes in a second; several that share a command count each.
-    pub writes_per_s: u64,
+    /// The writes and other tasks of its leader in a second. Several writes that share a command count each.
+    pub work_per_s: u64,
     /// Size of its state on each of its nodes.
     pub bytes: u64,
 }

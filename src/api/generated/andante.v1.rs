@@ -5564,6 +5564,10 @@ pub struct NodeStatus {
     /// level 4.
     #[prost(message, repeated, tag = "15")]
     pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
+    /// The Score calls per second that clients have sent to this node in about the last ten seconds. This work does not
+    /// move with a shard. Not set if the node did not answer or runs a program below feature level 5.
+    #[prost(uint64, optional, tag = "16")]
+    pub scores_per_second: ::core::option::Option<u64>,
 }
 /// The calls of one method that a node has answered recently.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -5609,15 +5613,20 @@ pub struct Link {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Load {
-    /// Candidates per second that match a campaign's targeting. Only requests for placements are counted.
+    /// Candidates per second that match a campaign's targeting. Only requests for placements are counted. Each is scored by
+    /// the node that got the request, so this work does not move with the leadership.
     #[prost(uint64, tag = "1")]
     pub candidates_per_second: u64,
     /// Outcomes and other writes per second.
     #[prost(uint64, tag = "2")]
     pub writes_per_second: u64,
-    /// The size of the shards' latest snapshots, in bytes.
+    /// The size that snapshots of the shards would have now, in bytes. It is an estimate, usually within 10 %.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
+    /// The work that moves with the leadership: the writes and the steps of the campaigns' controllers per second. A
+    /// rebalance compares nodes by it.
+    #[prost(uint64, tag = "4")]
+    pub leader_work_per_second: u64,
 }
 /// A mark that stops a node from getting new replicas. The node keeps the replicas that it has.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

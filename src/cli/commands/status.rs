@@ -156,14 +156,23 @@ fn link_table(nodes: &[NodeStatus]) -> Option<Table> {
     Some(table)
 }
 
-/// Header of a column of loads.
-const LOAD: &str = "candidates/s, writes/s, MB";
+/// The headers of the columns of loads. Scores stay with the node that clients send them to, and leader work moves with
+/// a shard's leadership.
+const NODE_LOAD: &str = "scores/s, leader work/s, MB";
+const SHARD_LOAD: &str = "candidates/s, writes/s, leader work/s, MB";
+const UNKNOWN: &str = "not known yet";
 
-fn load(load: Option<Load>) -> String {
-    let Some(Load { candidates_per_second, writes_per_second, bytes }) = load else {
-        return "not known yet".to_owned();
+fn node_load(node: &NodeStatus) -> String {
+    let Some(Load { leader_work_per_second, bytes, .. }) = node.load else { return UNKNOWN.to_owned() };
+    let scores = node.scores_per_second.map_or_else(|| "-".to_owned(), |scores| scores.to_string());
+    format!("{scores}, {leader_work_per_second}, {}", mb(bytes))
+}
+
+fn shard_load(load: Option<Load>) -> String {
+    let Some(Load { candidates_per_second, writes_per_second, leader_work_per_second, bytes }) = load else {
+        return UNKNOWN.to_owned();
     };
-    format!("{candidates_per_second}, {writes_per_second}, {}", mb(bytes))
+    format!("{candidates_per_second}, {writes_per_second}, {leader_work_per_second}, {}", mb(bytes))
 }
 
 fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
@@ -180,7 +189,7 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
         cells
     };
     let header = ["node", "address", "leads", "replicas", "catalog", "status"].map(str::to_owned);
-    let mut table = table(row(header, "zone", LOAD.to_owned()));
+    let mut table = table(row(header, "zone", NODE_LOAD.to_owned()));
     for node in nodes {
         let mut status = if node.error.is_empty() { "up".to_owned() } else { format!("DOWN: {}", node.error) };
         for flaw in &node.flaws {
@@ -191,7 +200,7 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
         }
         let [leads, replicas] = [node.leads.to_string(), node.replicas.to_string()];
         let cells = [node.node_id.to_string(), node.address.clone(), leads, replicas, catalog(node), status];
-        table.add_row(row(cells, &node.zone, load(node.load)));
+        table.add_row(row(cells, &node.zone, node_load(node)));
     }
     table
 }
@@ -205,11 +214,11 @@ fn shard_table(status: &GetClusterStatusResponse, has_loads: bool) -> Table {
         cells
     };
     let header = ["shard", "leader", "replicas (entries behind)", "probe", "remarks"].map(str::to_owned);
-    let mut table = table(row(header, LOAD.to_owned()));
+    let mut table = table(row(header, SHARD_LOAD.to_owned()));
     let numbered = status.shards.iter().map(|shard| (shard.shard.to_string(), shard));
     for (name, shard) in numbered.chain(status.directory.iter().map(|shard| ("directory".to_owned(), shard))) {
         let cells = [name, leader(shard), replicas(shard), probe(shard), remarks(shard)];
-        table.add_row(row(cells, load(shard.load)));
+        table.add_row(row(cells, shard_load(shard.load)));
     }
     table
 }
@@ -235,7 +244,12 @@ mod tests {
             target: vec![1, 2, 3],
             probe_micros: 1_234,
             under_replicated: true,
-            load: Some(Load { candidates_per_second: 1_200, writes_per_second: 34, bytes: 5_000_000 }),
+            load: Some(Load {
+                candidates_per_second: 1_200,
+                writes_per_second: 34,
+                leader_work_per_second: 60,
+                bytes: 5_000_000,
+            }),
             ..Default::default()
         };
         let cordon = Cordon { owner: "anna".into(), reason: "new disks".into(), until_ms: 1_500, ..Default::default() };
@@ -295,9 +309,11 @@ mod tests {
     fn tables_of_nodes_or_shards_alone_show_their_load() {
         let status = status();
         let shards = shard_table(&status, true).to_string();
-        assert!(shards.contains("1200, 34, 5.0"), "{shards}");
+        assert!(shards.contains("1200, 34, 60, 5.0"), "{shards}");
         let nodes = node_table(&status.nodes, true).to_string();
         assert!(nodes.contains("not known yet"), "{nodes}");
+        let busy = NodeStatus { scores_per_second: Some(900), load: status.shards[0].load, ..Default::default() };
+        assert_eq!(node_load(&busy), "900, 60, 5.0");
     }
 
     #[test]

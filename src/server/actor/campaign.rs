@@ -184,7 +184,7 @@ impl ActorState {
         drop(book);
         self.message_handled();
         let Decision { grants, checkpoint, wake_ms, idle, status, traffic, .. } = decision;
-        self.shard.add_opportunities(traffic.opportunities);
+        self.shard.count_step(traffic.opportunities);
         if let Some(status) = status {
             self.set_stranded(status.stranded_micros);
         }

@@ -75,6 +75,11 @@ impl RpcMetrics {
         (method.duration.durations(), errors.map(Counter::get).sum())
     }
 
+    /// The number of calls of a method that have ended so far.
+    pub(crate) fn count(&self, method: Method) -> u64 {
+        self.methods[method as usize].duration.count()
+    }
+
     /// An RPC begins. It ends with [`RpcGuard::finish`]; a guard that is dropped counts as CANCELLED.
     pub fn begin(&self, method: Method) -> RpcGuard<'_> {
         self.methods[method as usize].in_flight.inc();

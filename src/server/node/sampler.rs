@@ -1,6 +1,10 @@
 //! Looks at all parts of the node once a second: for its metrics, its recent activity and its own condition.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use andante_cluster::{
     directory::{Directory, OperationState},
@@ -21,6 +25,7 @@ use crate::{
     access::Access,
     clock::NodeClock,
     metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
+    rpc::Method,
     settings::SettingsInForce,
     shard::Role,
     status::{self, Condition, Difference, Reports},
@@ -36,6 +41,8 @@ const TABLES_EVERY: Duration = Duration::from_secs(10);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A failed operation is counted for this long.
 const FAILED_MS: u64 = 3_600_000;
+/// The rate of scores covers this many samples.
+const RATE_SAMPLES: usize = 10;
 /// Of what is known of log syncs, this part still counts a second later.
 const SYNCS_KEPT: f64 = 0.8;
 /// Fewer recent syncs say nothing of a disk: a single one may be slow.
@@ -78,7 +85,7 @@ async fn sample(sampled: &Sampled) {
     metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
     metrics.build.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     let mut before = LogStats::default();
-    let mut syncs = SyncTimes::default();
+    let (mut syncs, mut scores) = (SyncTimes::default(), Rate::default());
     let mut watch = CertificateWatch::default();
     loop {
         times.tick().await;
@@ -104,6 +111,7 @@ async fn sample(sampled: &Sampled) {
             disk_full: host.disk_full(),
             cpu_micros: 0,
             calls: Vec::new(),
+            scores_per_second: Some(scores.per_second(Instant::now(), metrics.rpc.count(Method::Score))),
             supported_level: host.supported_level(),
             tentative: host.is_tentative(),
             digests: topology.shards.iter().flat_map(|shard| shard.digests.recent()).collect(),
@@ -149,6 +157,22 @@ fn operations(directory: &Directory, now_ms: u64, metrics: &Metrics) {
     metrics.cordoned_nodes.set(directory.nodes.values().filter(|node| node.is_cordoned(now_ms)).count() as i64);
     metrics.known_nodes.set(directory.nodes.len() as i64);
     metrics.arriving_shards.set(directory.replicas.values().filter(|here| !here.settled()).count() as i64);
+}
+
+/// The latest samples of a counter, oldest first.
+#[derive(Default)]
+struct Rate(VecDeque<(Instant, u64)>);
+
+impl Rate {
+    /// Adds a sample, and returns the rate since the oldest one.
+    fn per_second(&mut self, now: Instant, count: u64) -> u64 {
+        let (since, before) = self.0.front().copied().unwrap_or((now, count));
+        if self.0.len() == RATE_SAMPLES {
+            self.0.pop_front();
+        }
+        self.0.push_back((now, count));
+        (count.saturating_sub(before) * 1_000).div_ceil(now.duration_since(since).as_millis().max(1) as u64)
+    }
 }
 
 /// Average time of recent log syncs. Older ones count less and less.
@@ -281,6 +305,15 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn the_rate_of_scores_covers_the_last_ten_seconds() {
+        let (mut rate, start) = (Rate::default(), Instant::now());
+        // There are 200 calls a second for 20 seconds, and then none.
+        let mut at = |second: u64| rate.per_second(start + Duration::from_secs(second), 200 * second.min(20));
+        let rates: Vec<u64> = (0..=30).map(&mut at).collect();
+        assert_eq!([0, 1, 20, 25, 30].map(|second| rates[second]), [0, 200, 200, 100, 0]);
+    }
 
     #[test]
     fn a_disk_is_slow_after_some_slow_syncs_and_no_longer_when_they_are_over() {

@@ -154,6 +154,10 @@ impl Answerer for PeerAnswerer {
         self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.opportunities())).unwrap_or_default()
     }
 
+    fn tasks(&self, shard: ShardId) -> u64 {
+        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.steps())).unwrap_or_default()
+    }
+
     fn writes(&self, shard: ShardId) -> Option<u64> {
         self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.writes()))
     }

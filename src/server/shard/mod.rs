@@ -115,8 +115,9 @@ pub struct Shard {
     time_set: AtomicBool,
     /// The most recent epoch of a holder since the node started.
     epoch: AtomicU64,
-    /// Candidates scored on this node.
+    /// The candidates on all nodes that the actors on this node have counted, and the steps of those actors.
     opportunities: AtomicU64,
+    steps: AtomicU64,
     /// Writes applied by the local replica.
     writes: AtomicU64,
     /// The reserved money that the actors on this node do not expect to bill.
@@ -164,6 +165,7 @@ impl Shard {
             time_set: AtomicBool::new(false),
             epoch: AtomicU64::new(0),
             opportunities: AtomicU64::new(0),
+            steps: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             stranded: Stranded::default(),
             upcoming: Upcoming::default(),
@@ -268,8 +270,15 @@ impl Shard {
         self.opportunities.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn add_opportunities(&self, count: u64) {
-        self.opportunities.fetch_add(count, Ordering::Relaxed);
+    /// Steps of the campaigns' controllers on this node since it started.
+    pub fn steps(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
+    }
+
+    /// Counts a step of a controller, and the opportunities that it has learned of.
+    pub(crate) fn count_step(&self, opportunities: u64) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+        self.opportunities.fetch_add(opportunities, Ordering::Relaxed);
     }
 
     /// Commands applied by the local replica since this node started; each outcome and new campaign in a command counts

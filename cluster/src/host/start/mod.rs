@@ -44,6 +44,7 @@ use super::{
     reconcile::reconcile,
     replicas::follow_directory,
     shared::Shared,
+    size::Sizes,
     standing::StandingCell,
     table::GroupTable,
     upgrade::{follow_finalized, level_at_start, obey_hold, record_hold},
@@ -103,6 +104,12 @@ impl Host {
 
         let fatal = Fatal::default();
         let (directory_machine, directory) = DirectoryMachine::new();
+        let sizes: Arc<Sizes> = Arc::default();
+        let directory_machine = sizes.measure(GroupId::DIRECTORY, Box::new(directory_machine));
+        let factory: MachineFactory = Arc::new({
+            let sizes = sizes.clone();
+            move |shard| sizes.measure(shard.group(), factory(shard))
+        });
         let (mut stores, restored) =
             restore(&env, &data, &identity, &factory, directory_machine, &directory, &fatal).await?;
         let marks = stores.found.remove(&GroupId::MARKS).unwrap_or_default();
@@ -134,6 +141,7 @@ impl Host {
             standing: StandingCell::default(),
             leaders: Arc::new(LeaderTable::new(identity.node_id, identity.shard_count)),
             meter: Meter::default(),
+            sizes,
             disk: DiskGuard::new(config.min_free_bytes),
             answerer: OnceLock::new(),
             directory,
@@ -249,14 +257,14 @@ async fn restore(
     data: &Arc<DataDir>,
     identity: &NodeIdentity,
     factory: &MachineFactory,
-    machine: DirectoryMachine,
+    machine: Box<dyn Machine>,
     directory: &watch::Receiver<Arc<Directory>>,
     fatal: &Fatal,
 ) -> Result<(OpenStores, Vec<Restored>), StartError> {
     let panicked =
         || StartError::Io { what: "restoring", source: io::Error::other("a replica's state machine panicked") };
     let mut stores = open_stores(env, data, identity.boot_id).await?;
-    let machines = vec![(GroupId::DIRECTORY, Box::new(machine) as Box<dyn Machine>)];
+    let machines = vec![(GroupId::DIRECTORY, machine)];
     let mut restored = restore_records(env, &stores.state, machines).await.ok_or_else(panicked)?;
     // The directory is known now.
     let here = shards_here(&stores, &directory.borrow(), identity);

@@ -156,18 +156,16 @@ impl<'a> NodeRow<'a> {
             states,
             details: details.map(|detail| sentence(&detail)).collect(),
             catalog: status::catalog(node),
-            load: load(node.load.filter(|_| is_up)),
+            load: load(node.scores_per_second, node.load.filter(|_| is_up)),
             links: all.iter().map(link).collect(),
         }
     }
 }
 
-/// Candidates per second, writes per second and megabytes.
-fn load(load: Option<Load>) -> [String; 3] {
-    match load {
-        Some(load) => [count(load.candidates_per_second), count(load.writes_per_second), mb(load.bytes)],
-        None => ["–"; 3].map(str::to_owned),
-    }
+/// The scores or candidates per second, the leaders' work per second, and megabytes.
+fn load(scored: Option<u64>, load: Option<Load>) -> [String; 3] {
+    let (work, size) = load.map(|load| (count(load.leader_work_per_second), mb(load.bytes))).unzip();
+    [scored.map(count), work, size].map(|figure| figure.unwrap_or_else(|| "–".to_owned()))
 }
 
 struct ShardRow {
@@ -185,7 +183,7 @@ impl ShardRow {
             name,
             leader: status::leader(shard),
             replicas: status::replicas(shard),
-            load: load(shard.load),
+            load: load(shard.load.map(|load| load.candidates_per_second), shard.load),
             probe: status::probe(shard),
             remarks: status::remarks(shard),
         }

@@ -30,7 +30,7 @@ pub(super) struct NodeShards {
 
 /// The replicas of each node as they are now, with their load and lag.
 pub(super) fn present(status: &GetClusterStatusResponse) -> Vec<NodeShards> {
-    let busiest = status.shards.iter().map(calls_per_second).max().unwrap_or(0).max(1);
+    let busiest = status.shards.iter().map(leader_work).max().unwrap_or(0).max(1);
     let of_node = |node: &NodeStatus| {
         let tiles: Vec<Tile> = status.shards.iter().filter_map(|shard| replica_tile(shard, node, busiest)).collect();
         let summary = match node.error.is_empty() {
@@ -51,8 +51,8 @@ fn summary(replicas: usize, leads: usize, undecided: usize) -> String {
     }
 }
 
-fn calls_per_second(shard: &ShardStatus) -> u64 {
-    shard.load.map_or(0, |load| load.candidates_per_second.saturating_add(load.writes_per_second))
+fn leader_work(shard: &ShardStatus) -> u64 {
+    shard.load.map_or(0, |load| load.leader_work_per_second)
 }
 
 fn replica_tile(shard: &ShardStatus, node: &NodeStatus, busiest: u64) -> Option<Tile> {
@@ -67,7 +67,7 @@ fn replica_tile(shard: &ShardStatus, node: &NodeStatus, busiest: u64) -> Option<
         _ if (leads || shard.leader == 0) && !shard.probe_error.is_empty() => silent(&shard.probe_error),
         None => ("copying".to_owned(), String::new(), "the copy has not started".to_owned()),
         Some(_) if leads => {
-            let bar = calls_per_second(shard).saturating_mul(LOAD_STEPS).div_ceil(busiest);
+            let bar = leader_work(shard).saturating_mul(LOAD_STEPS).div_ceil(busiest);
             (format!("leader load-{bar}"), String::new(), format!("leader, {}", load(shard)))
         }
         Some(ReplicaStatus { follows: false, stuck: false, .. }) => silent("no answer to the leader"),
@@ -86,8 +86,7 @@ fn replica_tile(shard: &ShardStatus, node: &NodeStatus, busiest: u64) -> Option<
 
 fn load(shard: &ShardStatus) -> String {
     let Some(load) = shard.load else { return "load not known yet".to_owned() };
-    let (candidates, writes) = (count(load.candidates_per_second), count(load.writes_per_second));
-    format!("{candidates} candidates and {writes} writes per second, {} MB", mb(load.bytes))
+    format!("{} writes and pacing steps per second, {} MB", count(load.leader_work_per_second), mb(load.bytes))
 }
 
 /// The nodes of one shard.
