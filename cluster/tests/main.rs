@@ -1,5 +1,6 @@
 //! Tests of Raft, hosts, peers and placement. They replicate a toy state machine instead of the book.
 
+mod balancer;
 mod growth;
 mod held_upgrade;
 mod host;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use andante_cluster::{
     Host, NodeId, ShardId,
     directory::{Directory, Operation, OperationKind, OperationState},
-    host::{Answerer, Begin, ChangeOperation, FatalReason, Leadership, OperationError},
+    host::{Answerer, Balancing, Begin, ChangeOperation, FatalReason, Leadership, OperationError},
     placement::plan::Goal,
 };
 use bytes::Bytes;
@@ -220,5 +220,31 @@ async fn a_node_that_leads_the_popular_shards_gives_one_away() {
     let apart = |_: &Nodes| popular.iter().map(|shard| lead(*shard)).collect::<BTreeSet<_>>().len() == 2;
     nodes.until("two nodes lead the popular shards", apart).await;
     nodes.until("each leads as many as before", |nodes| nodes.led().into_values().eq([2, 2, 2])).await;
+    nodes.shut_down().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_cluster_relieves_a_busy_node_by_itself_without_a_failed_write() {
+    let nodes = Nodes::start(9, 3).await;
+    nodes.spread(3).await;
+    nodes.led_as_preferred().await;
+    let host = nodes.members[0].host.clone().expect("runs");
+    let popular: BTreeSet<ShardId> = shards(&host).filter(|shard| leader(&host, *shard) == Some(1)).collect();
+    let busy = Popular { shards: popular.clone(), since: Instant::now() };
+    let (stop, stopped) = watch::channel(false);
+    let writer = nodes.write_on(stopped);
+    for host in nodes.hosts() {
+        host.set_answerer(busy.clone());
+        host.set_balancing(Balancing { after: Some(Duration::from_secs(2)), ..Balancing::default() });
+    }
+
+    let apart =
+        |_: &Nodes| popular.iter().filter_map(|shard| leader(&host, *shard)).collect::<BTreeSet<_>>().len() == 3;
+    nodes.until("each node leads one popular shard", apart).await;
+    let directory = nodes.directory();
+    let mut reasons = directory.operations.values().map(|operation| operation.reason.as_str());
+    assert!(reasons.any(|reason| reason.starts_with("for 2 s, node 1 had a leader work of ")), "{directory:?}");
+    stop.send_replace(true);
+    assert!(writer.await.expect("no write failed") > 0);
     nodes.shut_down().await;
 }

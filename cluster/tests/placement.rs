@@ -584,13 +584,14 @@ fn who_has_much_more_to_do_than_others_exchanges_shards_with_them() {
     };
     let level = |calls| plan(&with(calls), Goal::Balance).expect("there is always a way");
     assert_eq!(level([900, 0, 0, 0, 0, 0]), [], "not worth a change");
+    assert_eq!(level([70, 70, 0, 0, 0, 0]), [], "not worth a change");
     assert_eq!(level([9_000, 0, 0, 0, 0, 0]), [], "nobody can be helped");
     assert_eq!(level([5_500, 4_500, 4_000, 5_000, 4_000, 4_000]), [], "level enough");
     let steps = level([9_000, 8_000, 1_000, 1_000, 500, 500]);
-    assert!(steps.len() == 2 && steps.iter().all(|step| step.why == "balances load"), "{steps:?}");
+    assert!(steps.len() == 1 && steps.iter().all(|step| step.why == "balances load"), "{steps:?}");
     assert_eq!(copies(&steps), 0);
     let observed = with([9_000, 8_000, 1_000, 1_000, 500, 500]);
-    assert_eq!((most(&observed).0, most(&after(&observed, &steps)).0), (17_000, 9_500));
+    assert_eq!((most(&observed).0, most(&after(&observed, &steps)).0), (17_000, 9_000));
 }
 
 #[test]

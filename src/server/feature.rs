@@ -62,6 +62,7 @@
 //!
 //!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]). The
 //!   certificate authority can be replaced ([`NEW_AUTHORITY`]).
+//!   The directory also holds the settings for automatic balancing ([`BALANCING`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -186,6 +187,8 @@ pub const ROOM: u32 = 5;
 
 /// From this level on every node trusts a second certificate authority, so that the first one can be replaced.
 pub const NEW_AUTHORITY: u32 = 5;
+/// From this level on the directory holds `balance_after_ms` and `leader_zones`.
+pub const BALANCING: u32 = 5;
 
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =

@@ -32,7 +32,7 @@ pub const STEP_TIMEOUT_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 pub const LEADER_OWNER: &str = "andante";
 
 impl Operation {
-    /// Whether the directory's leader has begun it because nodes have joined, or shards lack replicas.
+    /// Whether the directory's leader has begun it because nodes have joined, shards lack replicas, or load is uneven.
     pub fn is_automatic_rebalance(&self) -> bool {
         self.kind() == OperationKind::Rebalance && self.owner == LEADER_OWNER
     }

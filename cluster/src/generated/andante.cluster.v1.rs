@@ -1246,6 +1246,9 @@ pub struct ReportResponse {
     /// One entry for each other node. Programs before feature level 4 send none.
     #[prost(message, repeated, tag = "4")]
     pub links: ::prost::alloc::vec::Vec<LinkReport>,
+    /// The highest feature level of the node's program, even if it holds an upgrade. Programs before level 5 send 0.
+    #[prost(uint32, tag = "5")]
+    pub supported_level: u32,
 }
 /// How a node reaches another one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -214,6 +214,7 @@ impl Shared {
             now_ms: self.env.clock.now_ms(),
             leaders: directory.replicas.keys().filter_map(|shard| Some((*shard, leader(shard.group())?))).collect(),
             gone: self.gone(directory),
+            leader_zones: self.balancing.borrow().leader_zones.clone(),
             away,
             ..Observation::default()
         }

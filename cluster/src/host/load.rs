@@ -8,18 +8,22 @@ use tokio::time::{Instant, sleep};
 use super::{meter::Sample, observe::leads, shared::Shared};
 use crate::GroupId;
 
-/// Sampling interval.
+/// Sampling interval. It is shorter if the balancer needs several samples in a short period.
 const POLL_EVERY: Duration = Duration::from_secs(10);
-/// The same while the load of a group is unknown: plans wait for it.
+const SAMPLES_PER_PERIOD: u32 = 10;
+/// The interval while the load of a group is unknown: plans wait for it.
 const FIRST_LOOKS: Duration = Duration::from_secs(1);
 
 /// Measures, for ever.
 pub(super) async fn measure(shared: Arc<Shared>) {
     let mut led_changes = shared.leaders.led_changes();
+    let mut balancing = shared.balancing.subscribe();
     let mut is_new = true;
     loop {
+        let every = balancing.borrow_and_update().after.map_or(POLL_EVERY, |period| period / SAMPLES_PER_PERIOD);
         tokio::select! {
-            () = sleep(if is_new { FIRST_LOOKS } else { POLL_EVERY }) => {}
+            () = sleep(if is_new { FIRST_LOOKS } else { every.clamp(FIRST_LOOKS, POLL_EVERY) }) => {}
+            Ok(()) = balancing.changed() => continue,
             Ok(()) = led_changes.changed(), if !is_new => {
                 is_new = true;
                 continue;

@@ -16,6 +16,7 @@
 mod address;
 mod answerer;
 mod ask;
+mod auto_balance;
 mod backup;
 mod balance;
 mod begin;
@@ -67,6 +68,7 @@ pub use crate::{
     security::{MutualTls, PeerSecurity},
 };
 pub use answerer::Answerer;
+pub use auto_balance::Balancing;
 pub use begin::{Begin, Plan};
 pub use config::{DEFAULT_SHARDS, HostConfig, Identity, MachineFactory, ShardStatus};
 pub use error::{ProposeError, SettingError, StartError};

@@ -162,8 +162,8 @@ impl Host {
     }
 
     /// Whether a plan that was made before is still valid.
-    fn judge(&self, directory: &Directory, plan: &Plan) -> Result<(), OperationError> {
-        let mut observed = self.observed(directory, plan.goal);
+    fn judge(&self, directory: &Directory, plan: &Plan, loads: &Loads) -> Result<(), OperationError> {
+        let mut observed = PlanInput { loads: loads.clone(), ..self.observed(directory, plan.goal) };
         observed.replicas.retain(|shard, _| !is_later(directory, plan.goal, *shard));
         check(&observed, plan.goal, &plan.steps)
             .map_err(|why| OperationError::Stale(format!("the plan is stale: {why}")))
@@ -187,12 +187,14 @@ impl Host {
         let loads = match begin {
             // Any node that has the data may lead, whatever its load.
             Begin::Cordon | Begin::Goal(Goal::Lead { .. }) => Default::default(),
+            Begin::Goal(Goal::Balance | Goal::Leaders) | Begin::Plan(Plan { goal: Goal::Balance, .. }) => {
+                survey_measured(&self.shared, SURVEY_TIMEOUT, deadline).await
+            }
             // The operator has chosen the nodes: only the sizes are needed, for display.
             Begin::Plan(_) | Begin::Goal(Goal::Move { .. }) => survey(&self.shared, soon(SIZES_TIMEOUT)).await,
             Begin::Goal(Goal::Empty(_) | Goal::Remove(_) | Goal::Replicate | Goal::Spread | Goal::Replicas(_)) => {
                 survey(&self.shared, soon(SURVEY_TIMEOUT)).await
             }
-            Begin::Goal(Goal::Balance) => survey_measured(&self.shared, SURVEY_TIMEOUT, deadline).await,
         };
         if !matches!(begin, Begin::Cordon) {
             self.let_rebalance_end(soon(REBALANCE_TIMEOUT)).await;
@@ -243,7 +245,7 @@ impl Host {
                 (plan.placement_generation, plan.steps)
             }
             Begin::Plan(plan) => {
-                self.judge(&directory, plan)?;
+                self.judge(&directory, plan, &loads)?;
                 (plan.placement_generation, plan.steps.clone())
             }
             Begin::Cordon => (directory.cluster.as_ref().map_or(0, |cluster| cluster.placement_generation), Vec::new()),

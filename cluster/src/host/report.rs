@@ -23,7 +23,13 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 pub(super) async fn report(shared: &Arc<Shared>, probes: bool, deadline: Instant) -> NodeReport {
     let groups = shared.groups.all();
     let groups = join_all(groups.iter().map(|group| report_group(shared, group, probes, deadline))).await;
-    NodeReport { node_id: shared.node_id, groups, disk_low: shared.disk.is_low(), links: shared.peers.link_reports() }
+    NodeReport {
+        node_id: shared.node_id,
+        groups,
+        disk_low: shared.disk.is_low(),
+        links: shared.peers.link_reports(),
+        supported_level: shared.feature_level,
+    }
 }
 
 async fn report_group(shared: &Shared, group: &Group, probes: bool, deadline: Instant) -> GroupReport {
@@ -103,6 +109,11 @@ pub(super) async fn survey_measured(shared: &Arc<Shared>, limit: Duration, deadl
     }
 }
 
+/// What plans need of a leader's report.
+pub(super) fn load_of(report: LoadReport) -> Load {
+    Load { work_per_s: report.work_per_s(), bytes: report.bytes }
+}
+
 fn measured(said: BTreeMap<ShardId, Option<Load>>) -> Loads {
     said.into_iter().filter_map(|(shard, load)| Some((shard, load?))).collect()
 }
@@ -113,8 +124,7 @@ async fn leaders_say(shared: &Arc<Shared>, deadline: Instant) -> BTreeMap<ShardI
     let mut led: Vec<GroupReport> = reports.flat_map(|report| report.groups).collect();
     // The leader of the latest term counts.
     led.sort_by_key(|group| group.term);
-    let load = |report: LoadReport| Load { work_per_s: report.work_per_s(), bytes: report.bytes };
-    let says = |group: GroupReport| Some((GroupId(group.group).shard()?, group.leader?.load.map(load)));
+    let says = |group: GroupReport| Some((GroupId(group.group).shard()?, group.leader?.load.map(load_of)));
     led.into_iter().filter_map(says).collect()
 }
 

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::{
     answerer::Answerer,
+    auto_balance::Balancing,
     config::MachineFactory,
     disk::DiskGuard,
     gate::Gate,
@@ -47,6 +48,8 @@ pub(super) struct Shared {
     pub(super) announced_level: watch::Sender<u32>,
     /// How long a node may be unreachable before its replicas are rebuilt elsewhere, milliseconds; 0: for ever.
     pub(super) heal_after_ms: AtomicU64,
+    /// How the operator wants the cluster to be balanced.
+    pub(super) balancing: watch::Sender<Balancing>,
     /// The failure domain of this node.
     pub(super) zone: String,
     /// Whether nodes authenticate each other with certificates.

@@ -28,7 +28,7 @@ const MOVES_AT_ONCE: u32 = 4;
 const HEAL_STEP_TIMEOUT_MS: u64 = 600_000;
 /// Time for one step of a rebalance: a shard that is being copied is not taken back. A node that is gone is not waited for
 /// that long.
-const REBALANCE_STEP_TIMEOUT_MS: u64 = 6 * 3_600_000;
+pub(super) const REBALANCE_STEP_TIMEOUT_MS: u64 = 6 * 3_600_000;
 /// Pause after a rebalance that failed: what stood in its way may be over then.
 const AFTER_FAILURE: Duration = Duration::from_secs(30);
 /// Pause after an operator has cancelled a rebalance, if shards still lack replicas. Otherwise none follows.
@@ -37,7 +37,12 @@ const AFTER_CANCEL: Duration = Duration::from_secs(300);
 pub(super) const REPLANS_MAX: u32 = 5;
 
 /// An operation of the directory's leader, which begins now.
-fn begin(directory: &Directory, seen: &Observation, kind: OperationKind, operation: Operation) -> BeginOperation {
+pub(super) fn begin(
+    directory: &Directory,
+    seen: &Observation,
+    kind: OperationKind,
+    operation: Operation,
+) -> BeginOperation {
     let mut operation = Operation { owner: LEADER_OWNER.into(), begun_ms: seen.now_ms, ..operation };
     operation.set_kind(kind);
     let placement_generation = directory.cluster.as_ref().map_or(0, |cluster| cluster.placement_generation);

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     observed::{Observation, PlanInput},
     plan::{Goal, Step},
+    work::WORK_LEAST,
 };
 use crate::{
     NodeId, ShardId,
@@ -98,7 +99,7 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
     let mut wanted = replicas.iter().map(|(shard, here)| (shard, &here.target));
     let reached = match goal {
         // The planner's property tests check the balance itself: a second plan must change nothing.
-        Goal::Balance | Goal::Replicate | Goal::Spread => {
+        Goal::Balance | Goal::Leaders | Goal::Replicate | Goal::Spread => {
             let is_crowded = |(shard, nodes): &(&ShardId, &Vec<NodeId>)| {
                 let before = observed.replicas[shard].target.iter().copied();
                 let before: Vec<NodeId> = before.filter(|node| !is_lost_standby(observed, **shard, *node)).collect();
@@ -111,9 +112,8 @@ pub fn check(observed: &PlanInput, goal: Goal, steps: &[Step]) -> Result<(), Str
                     shard.0
                 ));
             }
-            if let Some((node, led)) = leads_too_many(observed, &replicas) {
-                return Err(format!("node {node} would lead {led} shards, which is more than any node leads now"));
-            }
+            let copies = steps.iter().any(|step| step.added().next().is_some());
+            check_leaders(observed, &replicas, copies)?;
             true
         }
         Goal::Replicas(factor) => wanted.all(|(_, nodes)| nodes.len() == factor.min(observed.nodes.len())),
@@ -149,6 +149,46 @@ pub fn check_maintenance(directory: &Directory, seen: &Observation, node: NodeId
 fn is_lost_standby(observed: &PlanInput, shard: ShardId, node: NodeId) -> bool {
     let is_pair = observed.replicas.get(&shard).is_some_and(|here| here.target.len() == 2);
     observed.has_standbys && is_pair && observed.nodes.get(&node).is_some_and(|place| place.is_gone)
+}
+
+/// Whether the preferred leaders of a rebalance are no worse than the present ones. The operator's zones count first,
+/// then the work if there is any, and otherwise the number of leaderships.
+fn check_leaders(observed: &PlanInput, planned: &BTreeMap<ShardId, Replicas>, copies: bool) -> Result<(), String> {
+    let is_preferred = |node: &NodeId| observed.nodes.get(node).is_some_and(|place| place.is_preferred && place.leads);
+    if observed.nodes.values().any(|place| place.is_preferred) {
+        let leaves_zone = |(shard, here): &(&ShardId, &Replicas)| {
+            let is_pair = observed.has_standbys && here.target.len() == 2;
+            let is_outside = |node: &NodeId| observed.nodes.get(node).is_some_and(|place| !place.is_preferred);
+            observed.replicas[shard].target.first().is_some_and(is_preferred)
+                && here.target.first().is_some_and(is_outside)
+                && here.target.iter().any(is_preferred)
+                && !is_pair
+        };
+        return match planned.iter().find(leaves_zone) {
+            Some((shard, _)) => Err(format!("shard {}: its leader would leave the preferred zones", shard.0)),
+            None => Ok(()),
+        };
+    }
+    let work = |shard: &ShardId| observed.loads.get(shard).map(|load| load.work_per_s);
+    if planned.keys().map(work).sum::<Option<u64>>().is_none_or(|all| all < WORK_LEAST / 2) {
+        return leads_too_many(observed, planned).map_or(Ok(()), |(node, led)| {
+            Err(format!("node {node} would lead {led} shards, which is more than any node leads now"))
+        });
+    }
+    let busiest = |replicas: &BTreeMap<ShardId, Replicas>| {
+        let mut sums: BTreeMap<Option<NodeId>, u64> = BTreeMap::new();
+        for (shard, here) in replicas {
+            *sums.entry(here.target.first().copied()).or_default() += work(shard).unwrap_or(0);
+        }
+        sums.into_values().max().unwrap_or(0)
+    };
+    // The load may have changed since a saved plan was made. A leadership moves with a replica that has to move.
+    match (busiest(&observed.replicas), busiest(planned)) {
+        (now, then) if !copies && then > now + now / 2 + WORK_LEAST => {
+            Err(format!("the busiest node would have a leader work of {then} per second instead of {now}"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The node that would lead the most shards, and how many, if that is above its share and above the most that any node

@@ -5,13 +5,17 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
-use super::observed::{Place, PlanInput};
+use super::{
+    observed::{Place, PlanInput},
+    work::Busiest,
+};
 use crate::{
     NodeId, ShardId,
     directory::{REPLICATION, Replicas},
 };
 
 /// The targets of all shards, while a plan is made.
+#[derive(Clone)]
 pub(super) struct Draft<'a> {
     pub(super) targets: BTreeMap<ShardId, Vec<NodeId>>,
     pub(super) nodes: &'a BTreeMap<NodeId, Place>,
@@ -25,6 +29,8 @@ pub(super) struct Draft<'a> {
     replication: usize,
     /// Whether the newer of two replicas is a standby.
     has_standbys: bool,
+    /// The leader's work for each shard that has any. It is empty until [`Draft::weigh`].
+    pub(super) work: BTreeMap<ShardId, u64>,
 }
 
 impl<'a> Draft<'a> {
@@ -46,7 +52,7 @@ impl<'a> Draft<'a> {
             targets.insert(*shard, target);
         }
         let replication = observed.replication().min(nodes.len());
-        Self { targets, nodes, settled, stuck, counts, replication, has_standbys: *has_standbys }
+        Self { targets, nodes, settled, stuck, counts, replication, has_standbys: *has_standbys, work: BTreeMap::new() }
     }
 
     /// Whether these two nodes have a shard between them of which the newer one is a standby: the older one leads it.
@@ -117,9 +123,9 @@ impl<'a> Draft<'a> {
         for (shard, target) in self.targets.iter_mut().filter(|(_, target)| target.contains(&node)) {
             let was_first = target.first() == Some(&node);
             target.retain(|here| *here != node);
-            // The next leader has the data already; of these nodes the one that leads fewest.
+            // The next leader has the data already; of these nodes the one in a preferred zone that leads fewest.
             let heirs = target.iter().enumerate().filter(|(_, heir)| nodes[*heir].leads);
-            let heir = heirs.min_by_key(|(_, heir)| led[*heir]).map(|(at, _)| at);
+            let heir = heirs.min_by_key(|(_, heir)| (!nodes[*heir].is_preferred, led[*heir])).map(|(at, _)| at);
             if let Some(heir) = heir.filter(|_| was_first) {
                 let heir = target.remove(heir);
                 target.insert(0, heir);
@@ -132,8 +138,9 @@ impl<'a> Draft<'a> {
             let best = free.min_by_key(|(other, load)| (neighbours(nodes, target, **other), **load));
             match best.map(|(other, _)| *other) {
                 Some(successor) => {
-                    // If no node that has the data can lead, the new one does.
-                    let at = if was_first && heir.is_none() { 0 } else { target.len() };
+                    // The new node leads if no node that has the data can, or if only it is in a preferred zone.
+                    let is_better = nodes[&successor].is_preferred && !target.iter().any(|it| nodes[it].is_preferred);
+                    let at = if was_first && (heir.is_none() || is_better) { 0 } else { target.len() };
                     target.insert(at, successor);
                     *self.counts.entry(successor).or_default() += 1;
                 }
@@ -152,6 +159,7 @@ impl<'a> Draft<'a> {
         self.keep_zones_apart();
         self.balance_replicas();
         self.order_pairs();
+        self.prefer_zones(|_, _| true);
         self.balance_leaders();
     }
 
@@ -234,7 +242,7 @@ impl<'a> Draft<'a> {
     }
 
     /// How many shards each node is to lead.
-    fn led(&self) -> BTreeMap<NodeId, usize> {
+    pub(super) fn led(&self) -> BTreeMap<NodeId, usize> {
         let mut led: BTreeMap<NodeId, usize> = self.counts.keys().map(|node| (*node, 0)).collect();
         for first in self.targets.values().filter_map(|target| target.first()) {
             *led.entry(*first).or_default() += 1;
@@ -246,7 +254,8 @@ impl<'a> Draft<'a> {
     /// most.
     ///
     /// A node with too many and a node with too few may share no shard. Then the way leads over other nodes, each of
-    /// which gives one leadership and gets one. Since replicas are balanced, such a chain exists.
+    /// which gives one leadership and gets one. Since replicas are balanced, such a chain exists, unless
+    /// the preferred zones or the work of the shards rule it out.
     fn balance_leaders(&mut self) {
         let mut led = self.led();
         loop {
@@ -254,7 +263,10 @@ impl<'a> Draft<'a> {
             let mut often: Vec<NodeId> =
                 led.iter().filter(|(_, led)| **led >= rarest + 2).map(|(node, _)| *node).collect();
             often.sort_by_key(|node| Reverse(led[node]));
-            let Some(chain) = often.into_iter().find_map(|from| self.chain(from, &led)) else { return };
+            let sums = self.work_of_nodes();
+            let busiest = Busiest::among(&sums);
+            let limit = busiest.work.max(busiest.aim());
+            let Some(chain) = often.into_iter().find_map(|from| self.chain(from, &led, &sums, limit)) else { return };
             for (shard, from, to) in chain {
                 self.lead(shard, to);
                 *led.entry(from).or_default() -= 1;
@@ -263,22 +275,35 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The shortest chain of shards from a node to one that is preferred for at least two shards fewer.
-    fn chain(&self, from: NodeId, led: &BTreeMap<NodeId, usize>) -> Option<Vec<(ShardId, NodeId, NodeId)>> {
+    /// The shortest chain of shards from a node to one that is preferred for at least two shards fewer. It raises no
+    /// node's work from `sums` to more than `limit`.
+    fn chain(
+        &self,
+        from: NodeId,
+        led: &BTreeMap<NodeId, usize>,
+        sums: &BTreeMap<NodeId, u64>,
+        limit: u64,
+    ) -> Option<Vec<(ShardId, NodeId, NodeId)>> {
         let mut reached_by: BTreeMap<NodeId, (ShardId, NodeId)> = BTreeMap::new();
-        let mut queue = VecDeque::from([from]);
-        while let Some(at) = queue.pop_front() {
-            let may_pass = |target: &[NodeId]| target.first() == Some(&at) && !self.is_pair(target);
-            for (shard, target) in self.movable().filter(|(_, target)| may_pass(target)) {
-                for &next in target.iter().skip(1).filter(|next| **next != from && self.nodes[*next].leads) {
+        let mut queue = VecDeque::from([(from, sums[&from])]);
+        while let Some((at, work)) = queue.pop_front() {
+            let own = self.targets.iter().filter(|(_, target)| target.first() == Some(&at)).map(|(shard, _)| *shard);
+            let mut own: Vec<ShardId> =
+                own.filter(|shard| work <= limit || work - self.work_of(*shard) <= limit).collect();
+            if !self.work.is_empty() {
+                own.sort_by_key(|shard| self.work_of(*shard));
+            }
+            for shard in own {
+                for next in self.choices(shard).into_iter().filter(|next| *next != from) {
                     if reached_by.contains_key(&next) {
                         continue;
                     }
-                    reached_by.insert(next, (*shard, at));
-                    if led[&next] + 2 <= led[&from] {
+                    reached_by.insert(next, (shard, at));
+                    let work = sums[&next] + self.work_of(shard);
+                    if led[&next] + 2 <= led[&from] && work <= limit {
                         return Some(links(&reached_by, from, next));
                     }
-                    queue.push_back(next);
+                    queue.push_back((next, work));
                 }
             }
         }

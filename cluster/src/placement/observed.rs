@@ -26,6 +26,8 @@ pub struct Place {
     /// Whether it should lead nothing for now, because it is in maintenance or its disk is full. It can still be a
     /// preferred leader, and takes over afterwards.
     pub yields: bool,
+    /// Whether it is in a zone that the operator prefers for leaders.
+    pub is_preferred: bool,
 }
 
 impl Place {
@@ -106,6 +108,8 @@ pub struct Observation {
     pub full: BTreeSet<NodeId>,
     /// The nodes that should lead nothing, see [`Place::yields`].
     pub yielding: BTreeSet<NodeId>,
+    /// The zones that the operator prefers for leaders.
+    pub leader_zones: BTreeSet<String>,
     /// Whether shards have [shared zones](super::automatic::can_spread) for so long that the cluster spreads them.
     pub is_spread_due: bool,
     /// The directory's leader, if it is known.
@@ -134,6 +138,7 @@ impl Observation {
         let mut observed = PlanInput::of(directory, self.now_ms, &away, &self.full);
         for (node, place) in &mut observed.nodes {
             (place.is_gone, place.yields) = (self.gone.contains(node), self.yielding.contains(node));
+            place.is_preferred = self.leader_zones.contains(&place.zone);
         }
         observed
     }

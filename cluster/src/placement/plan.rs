@@ -1,8 +1,9 @@
 //! Plans of operations: the steps to a goal. [`super::check`] judges them by rules of its own.
 
+use std::collections::BTreeSet;
+
 use super::{
     draft::{Draft, order_pair},
-    load::Measure,
     observed::PlanInput,
 };
 use crate::{
@@ -15,6 +16,8 @@ use crate::{
 pub enum Goal {
     /// Replicas, leaders and loads are balanced, and replicas of a shard are in different zones.
     Balance,
+    /// Leaders are in the preferred zones, and their work is balanced as far as that needs no copy.
+    Leaders,
     /// Every shard has its number of replicas, if there are nodes for them; nothing else moves.
     Replicate,
     /// The same, and the replicas of a shard are in different zones as far as possible.
@@ -71,6 +74,11 @@ impl From<Step> for OperationStep {
     }
 }
 
+/// The reason for a step that relieves a busy node.
+pub(super) const FOR_WORK: &str = "balances load";
+/// The reason for a step that only follows the operator's choice of zones.
+pub(super) const FOR_ZONES: &str = "moves the leader into a preferred zone";
+
 /// Rounds of balancing counts and loads; mostly the second one changes nothing.
 const ROUNDS: usize = 8;
 
@@ -81,6 +89,7 @@ const ROUNDS: usize = 8;
 pub fn plan(observed: &PlanInput, goal: Goal) -> Result<Vec<Step>, String> {
     match goal {
         Goal::Balance => Ok(balance(observed)),
+        Goal::Leaders => Ok(choose_leaders(observed)),
         Goal::Replicate => Ok(replicate(observed)),
         Goal::Spread => Ok(spread(observed)),
         Goal::Replicas(factor) => change_replication(observed, factor),
@@ -122,25 +131,41 @@ fn spread(observed: &PlanInput) -> Vec<Step> {
     let mut draft = Draft::new(observed);
     draft.fill();
     draft.keep_zones_apart();
+    draft.prefer_zones(|shard, target| observed.replicas[&shard].target != target);
     steps(observed, draft, |shard, to| match to.len() > observed.replicas[&shard].target.len() {
         true => lacks_replicas(observed),
         false => "spreads replicas over zones".to_owned(),
     })
 }
 
+/// Whether a shard's new preferred leader is in a preferred zone, and the present one is not.
+fn enters_zone(observed: &PlanInput, shard: ShardId, to: &[NodeId]) -> bool {
+    let is_preferred =
+        |target: &[NodeId]| target.first().and_then(|node| observed.nodes.get(node)).is_some_and(|it| it.is_preferred);
+    is_preferred(to) && !is_preferred(&observed.replicas[&shard].target)
+}
+
+fn choose_leaders(observed: &PlanInput) -> Vec<Step> {
+    let mut draft = Draft::new(observed);
+    draft.weigh(&observed.loads);
+    draft.prefer_zones(|_, _| true);
+    draft.relieve();
+    steps(observed, draft, |shard, to| if enters_zone(observed, shard, to) { FOR_ZONES } else { FOR_WORK }.to_owned())
+}
+
 fn balance(observed: &PlanInput) -> Vec<Step> {
     let mut draft = Draft::new(observed);
     draft.fill();
+    let are_known = draft.weigh(&observed.loads);
     draft.balance();
-    let by_count = draft.targets.clone();
-    // A shard whose load is unknown would look idle.
-    let are_known = observed.replicas.keys().all(|shard| observed.loads.contains_key(shard));
+    let (by_count, mut for_work) = (draft.targets.clone(), BTreeSet::new());
     // An exchange may allow a move that the zones forbade before.
     for _ in 0..if are_known { ROUNDS } else { 0 } {
         let before = draft.targets.clone();
-        draft.balance_load(&observed.loads, Measure::Bytes);
+        draft.balance_bytes(&observed.loads);
         draft.balance();
-        draft.balance_load(&observed.loads, Measure::Calls);
+        draft.relieve();
+        for_work.extend(draft.relieve_by_copies(&observed.loads));
         if draft.targets == before {
             break;
         }
@@ -152,10 +177,11 @@ fn balance(observed: &PlanInput) -> Vec<Step> {
         }
         let is_new = |node: &NodeId| !before.contains(node);
         let why = match (by_count[&shard] == to, to.iter().any(is_new)) {
+            (_, false) if enters_zone(observed, shard, to) => FOR_ZONES,
             (true, true) => "balances replicas over nodes and zones",
             (true, false) => "balances leaderships",
-            (false, true) => "balances bytes",
-            (false, false) => "balances load",
+            (false, true) if !for_work.contains(&shard) => "balances bytes",
+            (false, _) => FOR_WORK,
         };
         why.to_owned()
     });
@@ -202,7 +228,8 @@ fn empty(observed: &PlanInput, node: NodeId, shrinks: bool) -> Result<Vec<Step>,
     // A node that is away leads nothing that it could hand over. A standby takes over only when the other node leaves.
     let is_pair = |step: &Step| observed.has_standbys && step.from.len() == 2;
     for step in moves.iter().filter(|step| place.leads && step.from.first() == Some(&node) && !is_pair(step)) {
-        let Some(heir) = step.to.first().filter(|heir| **heir != node && step.from.contains(heir)) else { continue };
+        let can_lead = |heir: &&NodeId| **heir != node && step.from.contains(heir) && observed.nodes[*heir].leads;
+        let Some(heir) = step.to.iter().find(can_lead) else { continue };
         let to = first(&step.from, *heir);
         plan.push(Step {
             shard: step.shard,

@@ -5774,6 +5774,14 @@ pub struct ClusterSettings {
     /// Whether promotion leaves the tracks of other running campaigns in their slates. In an update, not set means true.
     #[prost(bool, optional, tag = "12")]
     pub protect_rivals: ::core::option::Option<bool>,
+    /// How long an imbalance must last until the cluster starts a rebalance itself, in milliseconds, from 5,000 to
+    /// 86,400,000 (a day). The default is 0, which means never.
+    #[prost(uint64, tag = "13")]
+    pub balance_after_ms: u64,
+    /// The zones in which plans put the shards' leaders, where a shard has a replica there. A change is refused if it names
+    /// a zone without a node that can hold shards. If the list is empty, all nodes lead.
+    #[prost(string, repeated, tag = "14")]
+    pub leader_zones: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7431,7 +7439,8 @@ pub mod backup_service_client {
         }
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It then applies the backup's settings, except `heal_after_ms`. For `promoted_share` and `skip_margin`,
+        /// that number. It then applies the backup's settings, except those for healing and balancing.
+        /// For `promoted_share` and `skip_margin`,
         /// it keeps the cluster's own value if that is lower, and for `late_window_ms` if it is higher. Finally it locks all
         /// shards for everything but the restore.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
@@ -7587,7 +7596,8 @@ pub mod backup_service_server {
         ) -> std::result::Result<tonic::Response<Self::ReadShardStream>, tonic::Status>;
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It then applies the backup's settings, except `heal_after_ms`. For `promoted_share` and `skip_margin`,
+        /// that number. It then applies the backup's settings, except those for healing and balancing.
+        /// For `promoted_share` and `skip_margin`,
         /// it keeps the cluster's own value if that is lower, and for `late_window_ms` if it is higher. Finally it locks all
         /// shards for everything but the restore.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.

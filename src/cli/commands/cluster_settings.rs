@@ -51,6 +51,7 @@ fn pair(text: &str) -> Result<Change, String> {
         Kind::Share | Kind::ShareOrNone => typed::share(value).map(Value::Share),
         Kind::BySurface if is_none || value.is_empty() => Ok(Value::BySurface(BySurface::new())),
         Kind::BySurface => by_surface(value).map(Value::BySurface),
+        Kind::Zones => Ok(Value::Zones(if is_none { Vec::new() } else { andante_files::value::list(value) })),
         Kind::CountOrNone(_) if is_none => Ok(Value::Whole(0)),
         Kind::CountOrNone(_) => typed::count(value).map(|count| Value::Whole(count.into())),
         Kind::Switch => match value.to_lowercase().as_str() {
@@ -201,6 +202,8 @@ mod tests {
             ),
             ("surface_cost_limits=none", Value::BySurface(BySurface::new())),
             ("listener_cap=20", Value::Whole(20)),
+            ("leader_zones=east, west", Value::Zones(vec!["east".into(), "west".into()])),
+            ("leader_zones=none", Value::Zones(Vec::new())),
             ("protect_rivals=off", Value::Switch(false)),
         ] {
             assert_eq!(read(text).map(|(_, value)| value), Ok(value), "{text}");
@@ -261,7 +264,8 @@ mod tests {
         let expected = serde_json::json!({
             "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
             "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7",
-            "listener_cost_limit": 0.0, "surface_cost_limits": {"mix": 0.02}, "listener_cap": 0, "protect_rivals": true
+            "listener_cost_limit": 0.0, "surface_cost_limits": {"mix": 0.02}, "listener_cap": 0, "protect_rivals": true,
+            "balance_after_ms": 0, "leader_zones": []
         });
         assert_eq!(json, expected);
     }

@@ -217,6 +217,7 @@ pub(super) fn apply(
             let in_force = in_force.get();
             metrics.set_cluster_settings(&in_force);
             host.set_heal_after(in_force.heal_after());
+            host.set_balancing(in_force.balancing());
             // Due times depend on them.
             topology.shards.iter().for_each(|shard| shard.mark_due_dirty());
         }
@@ -241,11 +242,29 @@ pub(super) async fn change(
         let level = directory.cluster.as_ref().map_or(0, |cluster| cluster.feature_level);
         let there =
             find(directory, own.clone()).map_err(|error| SettingsChangeError::Unusable(format!("{error:#}")))?;
+        let former_zones = there.as_ref().map(|there| there.settings.leader_zones.clone());
         let changed = changed(there, level, &change, expected_revision)?;
+        // A zone whose nodes have left since must not prevent other changes.
+        if former_zones.as_ref() != Some(&changed.leader_zones) {
+            check_zones(directory, &changed.leader_zones).map_err(|wrong| SettingsChangeError::Invalid(vec![wrong]))?;
+        }
         Ok::<_, SettingsChangeError>((encode(changed.clone()), changed))
     });
     let (settings, revision) = changed.await?;
     Ok(VersionedSettings { settings, revision })
+}
+
+/// Refuses a preferred zone in which no node can hold shards.
+fn check_zones(directory: &Directory, preferred: &[String]) -> Result<(), SettingsError> {
+    let zones: BTreeSet<&str> = directory.nodes.values().map(|node| &*node.zone).filter(|it| !it.is_empty()).collect();
+    let Some(wrong) = preferred.iter().find(|zone| !zones.contains(zone.as_str())) else { return Ok(()) };
+    let help = if zones.is_empty() {
+        "The nodes have no zones. Restart them with --zone first".to_owned()
+    } else {
+        format!("The zones are {}", Vec::from_iter(zones).join(", "))
+    };
+    let reason = format!("no node that holds shards is in the zone \"{wrong:.80}\". {help}");
+    Err(SettingsError { field: "leader_zones", reason })
 }
 
 /// The settings after a change, at a cluster's feature level. Pure.
@@ -277,7 +296,7 @@ fn changed(
 
 #[cfg(test)]
 mod tests {
-    use andante_cluster::directory::Setting;
+    use andante_cluster::directory::{NodeInfo, Setting};
 
     use super::*;
 
@@ -295,6 +314,8 @@ mod tests {
             surface_cost_limits: crate::settings::BySurface::new(),
             listener_cap: 0,
             protect_rivals: true,
+            balance_after_ms: 0,
+            leader_zones: Vec::new(),
         },
         revision: 7,
     };
@@ -320,6 +341,8 @@ mod tests {
             surface_cost_limits: [("radio".into(), 0.02)].into(),
             listener_cap: 20,
             protect_rivals: false,
+            balance_after_ms: 600_000,
+            leader_zones: vec!["east".into()],
         };
         let versioned = VersionedSettings { settings: settings.clone(), revision: 7 };
         assert_eq!(find(&holding(encode(settings.clone())), DEFAULT.settings).expect("decodes"), Some(versioned));
@@ -392,6 +415,21 @@ mod tests {
             "{both}"
         );
         assert!(both.contains("--set skew_margin_ms=5000 --set close_grace_ms=1000`"), "{both}");
+    }
+
+    #[test]
+    fn a_preferred_zone_needs_a_node() {
+        let check = |zones: &[&str], preferred: &str| {
+            let node = |zone: &&str| NodeInfo { zone: (*zone).to_owned(), ..NodeInfo::default() };
+            let directory = Directory { nodes: (1..).zip(zones.iter().map(node)).collect(), ..Directory::default() };
+            check_zones(&directory, &[preferred.to_owned()]).map_err(|wrong| wrong.to_string())
+        };
+        assert_eq!(check(&["west", "east", ""], "east"), Ok(()));
+        assert_eq!(
+            check(&["west", "east", "west"], "East").expect_err("is misspelt"),
+            "settings.leader_zones: no node that holds shards is in the zone \"East\". The zones are east, west"
+        );
+        assert!(check(&[""], "").expect_err("is no zone").contains("The nodes have no zones"));
     }
 
     #[test]

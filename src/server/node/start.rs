@@ -87,6 +87,7 @@ impl Node {
         let (cluster_settings, keys, access) = loaded.map_err(StartError::Fatal)??;
         metrics.set_cluster_settings(&cluster_settings.get());
         host.set_heal_after(cluster_settings.get().heal_after());
+        host.set_balancing(cluster_settings.get().balancing());
 
         let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
         let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone());

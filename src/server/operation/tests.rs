@@ -34,7 +34,7 @@ fn reports(voters: &[NodeId], followers: &[(NodeId, u64, u64, u64)]) -> Reports 
         ..Default::default()
     };
     let group = GroupReport { group: 1, term: 3, applied: 0, last_log: 100_000, leader: Some(leader) };
-    let first = NodeReport { node_id: 1, groups: vec![group], disk_low: false, links: Vec::new() };
+    let first = NodeReport { node_id: 1, groups: vec![group], ..Default::default() };
     let others = (2..=4).map(|node_id| (node_id, Ok(NodeReport { node_id, ..Default::default() })));
     std::iter::once((1, Ok(first))).chain(others).collect()
 }

@@ -18,12 +18,13 @@ use self::setting::{Field, Restored, cluster_settings};
 use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
 use crate::{
     documented::meaning,
-    feature::{ALLOCATION, CLUSTER_SETTINGS, GUARDRAILS},
+    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, GUARDRAILS},
     records,
 };
 use andante_api::v1;
 pub use andante_campaign::limits::SKEW_MARGIN_MAX_MS;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
+use andante_cluster::host::Balancing;
 
 /// Shortest skew margin: with less, ordinary clock corrections would make a clock untrusted.
 const SKEW_MARGIN_MIN_MS: u64 = 100;
@@ -36,6 +37,8 @@ const RETRY_WINDOW_MAX_MS: u64 = DAY_MS;
 /// Shortest time before healing: a restart takes seconds.
 const HEAL_AFTER_MIN_MS: u64 = 5_000;
 const HEAL_AFTER_MAX_MS: u64 = 7 * DAY_MS;
+/// The shortest time before a rebalance. The balancer needs several measurements, and takes one a second at most.
+const BALANCE_AFTER_MIN_MS: u64 = 5_000;
 const LISTENER_CAP_MAX: u64 = 1_000_000;
 
 cluster_settings! {
@@ -60,6 +63,14 @@ cluster_settings! {
     heal_after_ms: u64 = 300_000,
         number: 4, kind: Kind::TimeOrNever(HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS), level: CLUSTER_SETTINGS,
         restored: Own, configured: heal_after_ms;
+
+    /// How long an imbalance must last until the cluster rebalances itself, such as 10m. 0 means never.
+    balance_after_ms: u64 = 0,
+        number: 13, kind: Kind::TimeOrNever(BALANCE_AFTER_MIN_MS, DAY_MS), level: BALANCING, restored: Own;
+
+    /// The zones in which a rebalance puts the shards' leaders, such as east-1,east-2. With none, all nodes lead.
+    leader_zones: Vec<String> = Vec::new(),
+        number: 14, kind: Kind::Zones, level: BALANCING, restored: Own;
 
     /// The largest share of a slate that may be promoted. With 0.2, a slate of 10 tracks gets at most 2 placements.
     /// If a request does not give the size of its slate, the share applies to its candidates.
@@ -109,6 +120,12 @@ impl ClusterSettings {
     /// [`ClusterSettings::heal_after_ms`]; `None`: never.
     pub fn heal_after(&self) -> Option<Duration> {
         Some(Duration::from_millis(self.heal_after_ms)).filter(|after| !after.is_zero())
+    }
+
+    /// [`ClusterSettings::balance_after_ms`] and [`ClusterSettings::leader_zones`].
+    pub fn balancing(&self) -> Balancing {
+        let after = Some(Duration::from_millis(self.balance_after_ms)).filter(|after| !after.is_zero());
+        Balancing { after, leader_zones: self.leader_zones.iter().cloned().collect() }
     }
 
     /// The limit on the listener cost of a surface, if it has one.
@@ -252,6 +269,7 @@ mod tests {
             ("close_grace_ms", 0, 600_000),
             ("retry_window_ms", 1_000, 24 * 3_600_000),
             ("heal_after_ms", 5_000, 7 * 24 * 3_600_000),
+            ("balance_after_ms", 5_000, 24 * 3_600_000),
         ];
         for ((field, min, max), setting) in limits.into_iter().zip(ClusterSettings::TABLE) {
             let with = |value: u64| {

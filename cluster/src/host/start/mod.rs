@@ -29,6 +29,7 @@ use self::{
 use super::{
     Host, Tasks,
     address::{find_peers, follow_addresses, keep_record_current, take_addresses},
+    auto_balance::auto_balance,
     balance::balance,
     config::{HostConfig, Identity, MachineFactory},
     coordinator::coordinate,
@@ -126,6 +127,7 @@ impl Host {
                 identity.format_version,
             )),
             heal_after_ms: AtomicU64::new(0),
+            balancing: watch::Sender::default(),
             zone: config.zone.clone(),
             is_secure: !config.plaintext_peers,
             member: Member { address },
@@ -243,6 +245,7 @@ impl Host {
         self.tasks.spawn(coordinate(shared.clone()));
         self.tasks.spawn(reconcile(shared.clone()));
         self.tasks.spawn(balance(shared.clone()));
+        self.tasks.spawn(auto_balance(shared.clone()));
         self.tasks.spawn(follow_throttle(shared.clone()));
         self.tasks.spawn(measure(shared.clone()));
         self.tasks.spawn(build_deferred_snapshots(shared));

@@ -1174,6 +1174,12 @@ pub struct ClusterSettings {
     /// Whether the tracks of other running campaigns are protected. Not set means true. Feature level 5.
     #[prost(bool, optional, tag = "12")]
     pub protect_rivals: ::core::option::Option<bool>,
+    /// How long an imbalance must last until the cluster rebalances itself, or 0. Feature level 5.
+    #[prost(uint64, tag = "13")]
+    pub balance_after_ms: u64,
+    /// The zones that are preferred for leaders. Feature level 5.
+    #[prost(string, repeated, tag = "14")]
+    pub leader_zones: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
 /// Feature level 4.

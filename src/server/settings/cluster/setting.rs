@@ -11,6 +11,7 @@ use crate::{
 };
 use andante_api::v1;
 use andante_campaign::spec::is_surface;
+use andante_cluster::directory::MAX_NODES;
 
 /// The most surfaces in one setting.
 const SURFACES_MAX: usize = 1_024;
@@ -117,6 +118,8 @@ pub enum Kind {
     CountOrNone(u64),
     /// True or false.
     Switch,
+    /// Names of zones.
+    Zones,
     /// A [`Currency`].
     Currency,
 }
@@ -199,6 +202,9 @@ impl ClusterSetting {
                     None => return Ok(()),
                 }
             }
+            (_, Value::Zones(zones)) if zones.len() > MAX_NODES => {
+                format!("must have at most {MAX_NODES} zones, but has {}", zones.len())
+            }
             _ => return Ok(()),
         };
         Err(SettingsError { field: self.name, reason })
@@ -230,6 +236,8 @@ pub enum Value {
     BySurface(BySurface),
     /// True or false.
     Switch(bool),
+    /// Names of zones.
+    Zones(Vec<String>),
     /// A currency.
     Currency(Currency),
 }
@@ -241,6 +249,8 @@ impl fmt::Display for Value {
             Self::BySurface(shares) => f.write_str(
                 &shares.iter().map(|(name, share)| format!("{name}:{share}")).collect::<Vec<_>>().join(", "),
             ),
+            Self::Zones(zones) if zones.is_empty() => f.write_str("none"),
+            Self::Zones(zones) => f.write_str(&zones.join(", ")),
             Self::Switch(is_on) => write!(f, "{is_on}"),
             Self::Whole(number) => write!(f, "{number}"),
             Self::Share(share) => write!(f, "{share}"),
@@ -301,7 +311,7 @@ macro_rules! fields {
     )+};
 }
 
-fields!(u64: Whole, f64: Share, BySurface: BySurface, bool: Switch, Currency: Currency);
+fields!(u64: Whole, f64: Share, BySurface: BySurface, bool: Switch, Vec<String>: Zones, Currency: Currency);
 
 impl Field for String {
     fn read(&self) -> Given {
