@@ -20,6 +20,12 @@ pub enum FatalReason {
          data directory. `andante backup create --from-directory DATA_DIR DIR` saves its campaigns and ledgers"
     )]
     HasLostWrites,
+    /// It is serve-only, and the cluster no longer lists it. The next start joins as a new node.
+    #[error(
+        "the cluster has forgotten this serve-only node, because it was unreachable or another one took its address. \
+         Start it again"
+    )]
+    Forgotten,
     /// Its data is a copy. Starting it again is useless.
     #[error(transparent)]
     Superseded(#[from] Superseded),

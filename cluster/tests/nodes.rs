@@ -52,9 +52,13 @@ impl Nodes {
     }
 
     pub(crate) async fn add(&mut self) {
+        self.try_add().await.expect("starts");
+    }
+
+    pub(crate) async fn try_add(&mut self) -> Result<(), StartError> {
         let dir = tempfile::tempdir().expect("a temporary folder");
         self.members.push(Member { dir, stores: MemoryStores::default(), host: None });
-        self.run(self.members.len() - 1).await;
+        self.try_run(self.members.len() - 1).await
     }
 
     pub(crate) async fn run(&mut self, at: usize) {
@@ -71,7 +75,9 @@ impl Nodes {
             ..HostConfig::new(member.dir.path())
         };
         (self.configure)(&mut config);
-        let host = Host::start(env(member.stores.clone()), config, factory(), Routes::default()).await?;
+        // Such a node deletes the folders of its stores, which stores in memory do not notice.
+        let stores = if config.serve_only { MemoryStores::default() } else { member.stores.clone() };
+        let host = Host::start(env(stores), config, factory(), Routes::default()).await?;
         self.members[at].host = Some(Arc::new(host));
         Ok(())
     }
@@ -112,7 +118,7 @@ impl Nodes {
                 let cluster = directory.cluster.as_ref();
                 directory.nodes.keys().next_back() <= cluster.map(|cluster| &cluster.balanced_node_id)
                     && directory.open_operations().next().is_none()
-                    && directory.nodes.len() == nodes.members.len()
+                    && directory.members().count() == nodes.members.len()
                     && directory.replicas.values().all(|here| here.settled() && here.nodes.len() == replicas)
             })
         })

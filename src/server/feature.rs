@@ -62,7 +62,8 @@
 //!
 //!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]). The
 //!   certificate authority can be replaced ([`NEW_AUTHORITY`]).
-//!   The directory also holds the settings for automatic balancing ([`BALANCING`]).
+//!   The directory also holds the settings for automatic balancing ([`BALANCING`]), and checks for itself that serve-only
+//!   nodes wait for this level.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node

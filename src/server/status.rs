@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_cluster::{
     GroupId, NodeId, ShardId,
-    directory::Directory,
+    directory::{Directory, NodeInfo},
     report::{GroupReport, LeaderReport, LinkReport, NodeReport},
 };
 
@@ -103,37 +103,8 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let shards: Vec<ShardStatus> = directory.replicas.keys().copied().map(shard_status).collect();
     let members = directory.nodes.len() as u32;
     let root = group_status(GroupId::DIRECTORY, Vec::new(), replication_factor.min(members), seen.reports, seen.stuck);
-    let nodes: Vec<NodeStatus> = directory
-        .nodes
-        .iter()
-        .map(|(id, info)| {
-            let error = match seen.reports.get(id) {
-                Some(Ok(_)) => String::new(),
-                Some(Err(error)) => error.clone(),
-                None => "not queried".to_owned(),
-            };
-            let catalog = seen.catalogs.get(id).filter(|_| error.is_empty()).copied().unwrap_or_default();
-            let flaws = Ailment::ALL.into_iter().filter(|ailment| ailment.is_of(seen, *id));
-            NodeStatus {
-                node_id: *id,
-                address: info.address.clone(),
-                error,
-                leads: count(&shards, |shard| shard.leader == *id),
-                replicas: count(&shards, |shard| is_on(shard, *id)),
-                feature_level: info.feature_level,
-                catalog_shards_behind: catalog.shards_behind,
-                catalog_lag_entries: catalog.entries,
-                zone: info.zone.clone(),
-                cordon: info.cordon.clone().filter(|_| info.is_cordoned(seen.now_ms)).map(cordon),
-                load: load_of(*id, &shards),
-                flaws: flaws.map(|ailment| ailment.name().to_owned()).collect(),
-                cpu_micros: seen.conditions.get(id).map_or(0, |condition| condition.cpu_micros),
-                links: seen.reports.get(id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
-                calls: seen.conditions.get(id).into_iter().flat_map(|own| &own.calls).map(recent_calls).collect(),
-                scores_per_second: seen.conditions.get(id).and_then(|own| own.scores_per_second),
-            }
-        })
-        .collect();
+    let mut nodes: Vec<NodeStatus> =
+        directory.nodes.iter().map(|(id, info)| node_status(seen, &shards, *id, info)).collect();
     let survives = shards.iter().chain([&root]).map(survives).min().unwrap_or(0);
     let (health, verdict) = verdict(seen, &nodes, &shards, &root, survives);
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
@@ -144,6 +115,8 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     notes.extend(listener_cost::advice(&listener_costs));
     let zones = zones::of(directory, &shards, &root);
     notes.extend(zones::notes(&zones));
+    // They are added last, because nothing that is wrong with them is a trouble of the cluster.
+    nodes.extend(directory.serve_only.iter().map(|(id, info)| node_status(seen, &shards, *id, info)));
     GetClusterStatusResponse {
         health: health.into(),
         verdict,
@@ -159,6 +132,38 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         collected_ms: seen.now_ms,
         listener_costs,
         zones,
+    }
+}
+
+fn node_status(seen: &Seen<'_>, shards: &[ShardStatus], id: NodeId, info: &NodeInfo) -> NodeStatus {
+    let (serve_only, condition) = (seen.directory.serve_only.contains_key(&id), seen.conditions.get(&id));
+    let error = match seen.reports.get(&id) {
+        Some(Ok(_)) => String::new(),
+        Some(Err(error)) => error.clone(),
+        None if serve_only && condition.is_some() => String::new(),
+        None if serve_only => "no answer".to_owned(),
+        None => "not queried".to_owned(),
+    };
+    let catalog = seen.catalogs.get(&id).filter(|_| error.is_empty()).copied().unwrap_or_default();
+    let flaws = Ailment::ALL.into_iter().filter(|ailment| ailment.is_of(seen, id));
+    NodeStatus {
+        node_id: id,
+        address: info.address.clone(),
+        error,
+        leads: count(shards, |shard| shard.leader == id),
+        replicas: count(shards, |shard| is_on(shard, id)),
+        feature_level: info.feature_level,
+        catalog_shards_behind: catalog.shards_behind,
+        catalog_lag_entries: catalog.entries,
+        zone: info.zone.clone(),
+        cordon: info.cordon.clone().filter(|_| info.is_cordoned(seen.now_ms)).map(cordon),
+        load: load_of(id, shards),
+        flaws: flaws.map(|ailment| ailment.name().to_owned()).collect(),
+        cpu_micros: condition.map_or(0, |condition| condition.cpu_micros),
+        links: seen.reports.get(&id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
+        calls: condition.into_iter().flat_map(|own| &own.calls).map(recent_calls).collect(),
+        scores_per_second: condition.and_then(|own| own.scores_per_second),
+        serve_only,
     }
 }
 

@@ -67,6 +67,13 @@ struct Member {
     stores: Arc<MemoryStores>,
     dir: tempfile::TempDir,
     node: Option<Arc<Node>>,
+    serve_only: bool,
+}
+
+impl Member {
+    fn new(serve_only: bool) -> Self {
+        Self { stores: Arc::default(), dir: tempfile::tempdir().expect("a temporary folder"), node: None, serve_only }
+    }
 }
 
 impl Trio {
@@ -104,9 +111,7 @@ impl Trio {
 
     async fn build(shards: u32, settings: Vec<Settings>, clock: Arc<dyn Clock>, level: u32, alone: bool) -> Self {
         let permit = Permit::acquire(NODES, alone);
-        let member =
-            |_| Member { stores: Arc::default(), dir: tempfile::tempdir().expect("a temporary folder"), node: None };
-        let members = (0..NODES).map(member).collect();
+        let members = (0..NODES).map(|_| Member::new(false)).collect();
         let mut trio = Self { wires: Arc::default(), members, settings, clock, shards, level, _permit: permit };
         for i in 0..NODES {
             trio.run(i).await;
@@ -135,8 +140,16 @@ impl Trio {
 
     /// Starts one more node, which joins.
     pub async fn add(&mut self) -> Position {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        self.members.push(Member { stores: Arc::default(), dir, node: None });
+        self.join(Member::new(false)).await
+    }
+
+    /// Starts a serve-only node.
+    pub async fn add_serve_only(&mut self) -> Position {
+        self.join(Member::new(true)).await
+    }
+
+    async fn join(&mut self, member: Member) -> Position {
+        self.members.push(member);
         self.run(self.members.len() - 1).await;
         self.members.len() - 1
     }
@@ -150,6 +163,7 @@ impl Trio {
         let config = NodeConfig {
             shards: Some(self.shards),
             feature_level: self.level,
+            serve_only: self.members[i].serve_only,
             settings: self.settings[i.min(self.settings.len() - 1)].clone(),
             peers: PeerConfig { join, plaintext: true, ..PeerConfig::default() },
             ..NodeConfig::new(self.members[i].dir.path())

@@ -75,7 +75,7 @@ impl DirectoryMachine {
             (0..u32::from(BUCKETS)).map(|bucket| (bucket * shard_count / u32::from(BUCKETS)) as u16).collect();
         let here = Replicas::formed_on(node.node_id);
         state.replicas = (0..shard_count).map(|shard| (ShardId(shard), here.clone())).collect();
-        let proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon } = node;
+        let proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon, .. } = node;
         let feature_level = feature_level.max(1);
         state.nodes.insert(node_id, NodeInfo { address, feature_level, join_nonce, zone, cordon });
         self.changed.extend(self.state.keys());
@@ -116,6 +116,10 @@ impl DirectoryMachine {
             directory_command::Command::Bootstrap(command) => self.bootstrap(command).map(|()| done(index)),
             directory_command::Command::PutSetting(command) => Ok(self.put_setting(index, command)),
             directory_command::Command::AddNode(command) => self.add_node(index, command),
+            directory_command::Command::AddServeOnlyNode(command) => self.add_serve_only(index, command),
+            directory_command::Command::RemoveServeOnlyNode(command) => {
+                Ok(self.remove_serve_only(index, command.node_id))
+            }
             directory_command::Command::UpdateNode(command) => self.update_node(index, command),
             directory_command::Command::SetTargets(command) => self.set_targets(index, command),
             directory_command::Command::ConfirmReplicas(command) => self.confirm_replicas(index, command),

@@ -8,6 +8,7 @@ mod machine;
 mod operate;
 mod operation;
 mod placed;
+mod serve_only;
 mod state;
 
 pub use machine::{DirectoryMachine, MAX_SETTING_BYTES, MAX_SETTING_NAME_BYTES, MAX_SETTINGS};
@@ -16,5 +17,6 @@ pub use operation::{
     MAX_REASON_BYTES, MAX_STEPS, Operation, OperationKind, OperationState, OperationStep, STEP_TIMEOUT_MS, StepState,
 };
 pub use placed::{MAX_NODES, REPLICATION, REPLICATION_FACTORS};
+pub(crate) use serve_only::NEEDS_LEVEL;
 pub(crate) use state::same_nodes;
 pub use state::{Cluster, Directory, MAX_SHARDS, NodeInfo, Replicas, Setting};

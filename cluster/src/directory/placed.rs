@@ -12,7 +12,7 @@ use crate::{
     proto::{self, AddNode, ConfirmReplicas, DirectoryDone, SetTargets, UpdateNode, directory_reply::Reply},
 };
 
-/// Most nodes: each of them has a replica of the directory.
+/// Most nodes: each of them has a replica of the directory. Serve-only nodes count only when another such node joins.
 pub const MAX_NODES: usize = 64;
 /// Longest address of a node.
 const MAX_ADDRESS_BYTES: usize = 255;
@@ -118,20 +118,25 @@ impl DirectoryMachine {
         known.map_err(|why| format!("{shard}: {why}"))
     }
 
-    pub(super) fn add_node(&mut self, index: u64, command: AddNode) -> Result<Reply, String> {
-        let AddNode { address, feature_level, join_nonce, zone } = command;
-        if join_nonce.len() != JOIN_NONCE_BYTES {
+    /// Checks what a node says about itself when it joins.
+    pub(super) fn check_new(&self, node: &AddNode) -> Result<(), String> {
+        if node.join_nonce.len() != JOIN_NONCE_BYTES {
             return Err(format!("the join nonce must have {JOIN_NONCE_BYTES} bytes"));
         }
+        check_address(&node.address)?;
+        check_zone(&node.zone)?;
+        self.check_level(node.feature_level)
+    }
+
+    pub(super) fn add_node(&mut self, index: u64, command: AddNode) -> Result<Reply, String> {
+        self.check_new(&command)?;
+        let AddNode { address, feature_level, join_nonce, zone } = command;
         let known = self.state.nodes.iter().find(|(_, node)| node.join_nonce == join_nonce).map(|(id, _)| *id);
         if let Some(node_id) = known {
             // The node did not receive the answer, and its address may have changed since.
             self.update_node(index, UpdateNode { node_id, address, feature_level, zone })?;
             return Ok(Reply::Done(DirectoryDone { revision: index, node_id, operation_id: 0 }));
         }
-        check_address(&address)?;
-        check_zone(&zone)?;
-        self.check_level(feature_level)?;
         if self.state.nodes.len() >= MAX_NODES {
             return Err(format!("there are {MAX_NODES} nodes already"));
         }
@@ -150,11 +155,11 @@ impl DirectoryMachine {
         check_address(&address)?;
         check_zone(&zone)?;
         self.check_level(feature_level)?;
-        self.check_known(node_id)?;
-        if let Some(node) = Arc::make_mut(&mut self.state).nodes.get_mut(&node_id) {
-            (node.address, node.feature_level, node.zone) = (address, feature_level, zone);
-            self.changed.insert(Key::Node(node_id));
-        }
+        let state = Arc::make_mut(&mut self.state);
+        let node = state.nodes.get_mut(&node_id).or_else(|| state.serve_only.get_mut(&node_id));
+        let node = node.ok_or_else(|| format!("there is no node {node_id}"))?;
+        (node.address, node.feature_level, node.zone) = (address, feature_level, zone);
+        self.changed.insert(Key::Node(node_id));
         Ok(done(index))
     }
 
@@ -244,7 +249,7 @@ impl DirectoryMachine {
         if level < now {
             return Err(format!("the cluster has feature level {now} already"));
         }
-        if let Some((id, node)) = self.state.nodes.iter().find(|(_, node)| node.feature_level < level) {
+        if let Some((id, node)) = self.state.members().find(|(_, node)| node.feature_level < level) {
             return Err(format!("node {id} supports only feature level {}", node.feature_level));
         }
         if let Some(cluster) = &mut Arc::make_mut(&mut self.state).cluster {

@@ -1,6 +1,10 @@
 //! The directory's state as a value, and its records.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use prost::Message;
@@ -138,8 +142,10 @@ pub struct Directory {
     pub generation: u64,
     /// The shard of each bucket; empty before the cluster was formed.
     pub buckets: Arc<[u16]>,
-    /// The nodes.
+    /// The nodes that can hold shards and vote.
     pub nodes: BTreeMap<NodeId, NodeInfo>,
+    /// The nodes that only serve requests. See [`Directory::members`].
+    pub serve_only: BTreeMap<NodeId, NodeInfo>,
     /// Where each shard is, and its target.
     pub replicas: BTreeMap<ShardId, Replicas>,
     /// Named settings.
@@ -158,14 +164,14 @@ impl Directory {
     /// does not look as if it had been removed.
     pub fn has_forgotten(&self, node: NodeId) -> bool {
         let newest = self.cluster.as_ref().map_or(0, |cluster| cluster.last_node_id);
-        node <= newest && !self.nodes.contains_key(&node)
+        node <= newest && self.member(node).is_none()
     }
 
     /// The keys of all records, in order.
     pub(super) fn keys(&self) -> Vec<Key> {
         let whole = self.cluster.iter().flat_map(|_| [Key::Cluster, Key::Buckets]);
         whole
-            .chain(self.nodes.keys().map(|id| Key::Node(*id)))
+            .chain(self.members().map(|(id, _)| Key::Node(*id)).collect::<BTreeSet<_>>())
             .chain(self.replicas.keys().map(|shard| Key::Replicas(*shard)))
             .chain(self.settings.keys().map(|name| Key::Setting(name.clone())))
             .chain(self.operations.keys().map(|id| Key::Operation(*id)))
@@ -197,9 +203,10 @@ impl Directory {
                 proto::BucketTable { generation: self.generation, runs: runs.collect() }.encode_to_vec()
             }
             Key::Node(node_id) => {
-                let NodeInfo { address, feature_level, join_nonce, zone, cordon } = self.nodes.get(node_id)?.clone();
-                let node_id = *node_id;
-                proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon }.encode_to_vec()
+                let NodeInfo { address, feature_level, join_nonce, zone, cordon } = self.member(*node_id)?.clone();
+                let (node_id, serve_only) = (*node_id, self.serve_only.contains_key(node_id));
+                proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon, serve_only }
+                    .encode_to_vec()
             }
             Key::Replicas(shard) => {
                 let here = self.replicas.get(shard)?.clone();
@@ -258,9 +265,10 @@ impl Directory {
             }
             Some(&NODE) => {
                 let node = proto::NodeRecord::decode(value).map_err(undecodable)?;
-                let proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon } = node;
+                let proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon, serve_only } = node;
                 let feature_level = feature_level.max(1);
-                self.nodes.insert(node_id, NodeInfo { address, feature_level, join_nonce, zone, cordon });
+                let nodes = if serve_only { &mut self.serve_only } else { &mut self.nodes };
+                nodes.insert(node_id, NodeInfo { address, feature_level, join_nonce, zone, cordon });
             }
             Some(&REPLICAS) => {
                 let replicas = proto::ReplicaRecord::decode(value).map_err(undecodable)?;

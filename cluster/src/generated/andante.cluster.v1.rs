@@ -102,6 +102,9 @@ pub struct NodeRecord {
     /// Absent if the node accepts new replicas.
     #[prost(message, optional, tag = "6")]
     pub cordon: ::core::option::Option<Cordon>,
+    /// The node never holds a shard and never votes. Feature level 5.
+    #[prost(bool, tag = "7")]
+    pub serve_only: bool,
 }
 /// A cordoned node keeps its replicas but is assigned no new ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -258,6 +261,12 @@ pub struct AddNode {
     pub join_nonce: ::prost::bytes::Bytes,
     #[prost(string, tag = "4")]
     pub zone: ::prost::alloc::string::String,
+}
+/// Removes a serve-only node if it is still listed. Feature level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveServeOnlyNode {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
 }
 /// Updates the address, feature level and zone of a member node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -498,7 +507,7 @@ pub struct RaiseIncarnation {
 pub struct DirectoryCommand {
     #[prost(
         oneof = "directory_command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17"
     )]
     pub command: ::core::option::Option<directory_command::Command>,
 }
@@ -534,6 +543,11 @@ pub mod directory_command {
         EndOperation(super::EndOperation),
         #[prost(message, tag = "15")]
         RaiseIncarnation(super::RaiseIncarnation),
+        /// It also removes a serve-only node that had the same address. Feature level 5.
+        #[prost(message, tag = "16")]
+        AddServeOnlyNode(super::AddNode),
+        #[prost(message, tag = "17")]
+        RemoveServeOnlyNode(super::RemoveServeOnlyNode),
     }
 }
 /// The command was applied.
@@ -764,6 +778,9 @@ pub struct NodeIdentity {
     /// The node has given up its data in order to join as a new node. The next start moves that data aside first.
     #[prost(bool, tag = "9")]
     pub gives_up_data: bool,
+    /// The node holds no shards, and joins as a new node at each start.
+    #[prost(bool, tag = "10")]
+    pub serve_only: bool,
 }
 /// The last mark that one start of a node wrote to the node's log. Marks distinguish the node's data from old copies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1091,6 +1108,10 @@ pub struct JoinRequest {
     /// The node's failure domain. Empty if the node shares none with other nodes.
     #[prost(string, tag = "6")]
     pub zone: ::prost::alloc::string::String,
+    /// The feature level of a serve-only node, or 0 for any other. A serve-only node sends 0 as its `feature_level`, so that
+    /// programs before level 5 refuse it instead of giving it shards.
+    #[prost(uint32, tag = "7")]
+    pub serve_only_level: u32,
 }
 /// The node is admitted.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -52,13 +52,17 @@ pub(super) async fn follow_addresses(shared: Arc<Shared>) {
 
 /// Knows exactly the nodes that this copy of the directory lists.
 pub(super) fn take_addresses(shared: &Shared, directory: &Directory) {
-    shared.leaders.set_listed(directory.nodes.keys().copied());
+    shared.leaders.set_listed(directory.members().map(|(node, _)| *node));
+    shared.leaders.forget(|node| node != shared.node_id && directory.has_forgotten(node));
     // A copy without this node is older than the addresses that the node received when it joined, because the
     // directory's log is replicated from its beginning.
     let newest = directory.cluster.as_ref().map_or(0, |cluster| cluster.last_node_id);
-    if directory.nodes.contains_key(&shared.node_id) {
-        let addresses = directory.nodes.iter().map(|(id, node)| (*id, node.address.clone())).collect();
+    if directory.member(shared.node_id).is_some() {
+        let addresses = directory.members().map(|(id, node)| (*id, node.address.clone())).collect();
         shared.peers.set_addresses(addresses, newest);
+        shared.peers.set_serve_only(|node| directory.serve_only.contains_key(&node));
+    } else if directory.has_forgotten(shared.node_id) && shared.serve_only {
+        shared.stop_forgotten();
     } else if directory.has_forgotten(shared.node_id) {
         // After a restart the peers may not answer this node any more.
         shared.gate.fatal.stop(FatalReason::TakenOut);
@@ -67,7 +71,7 @@ pub(super) fn take_addresses(shared: &Shared, directory: &Directory) {
 
 /// Whether the directory lists this node with another address, feature level or zone than it has now.
 fn is_outdated(shared: &Shared, directory: &Directory) -> bool {
-    directory.nodes.get(&shared.node_id).is_some_and(|node| {
+    directory.member(shared.node_id).is_some_and(|node| {
         let level = *shared.announced_level.borrow();
         node.address != shared.member.address || node.feature_level != level || node.zone != shared.zone
     })
@@ -114,7 +118,7 @@ pub(super) async fn find_peers(shared: Arc<Shared>, hints: Vec<String>) {
         if outdated || !shared.peers.unlinked().is_empty() {
             let (reported, failures) = announce_everywhere(&shared, &hints).await;
             // After a crash, the local copy of the directory may not list this node until a leader is found.
-            let is_listed = shared.directory.borrow().nodes.contains_key(&shared.node_id);
+            let is_listed = shared.directory.borrow().member(shared.node_id).is_some();
             // Otherwise the failures only repeat that a link is missing, which is reported elsewhere.
             for failure in failures.into_iter().filter(|_| outdated || !is_listed) {
                 if logged.len() < ERRORS_LOGGED_MAX && logged.insert(failure.clone()) {
@@ -215,7 +219,9 @@ async fn announce(shared: &Shared, channel: Channel) -> Result<Vec<PeerAddress>,
         Ok(answer) => Ok(answer.into_inner().peers),
         Err(status) => {
             // Node ids are never reused.
-            if status.code() == Code::NotFound {
+            if status.code() == Code::NotFound && shared.serve_only {
+                shared.stop_forgotten();
+            } else if status.code() == Code::NotFound {
                 shared.gate.fatal.stop(removal::reason(shared, status.details()).await);
             }
             Err(status.message().to_owned())

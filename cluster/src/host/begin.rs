@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    ShardId,
+    NodeId, ShardId,
     directory::{Directory, Operation, OperationKind, OperationState, OperationStep, StepState},
     placement::plan::{Goal, Step},
 };
@@ -51,13 +51,18 @@ pub(super) fn does(known: &Operation, asked: &Operation, begin: &Begin) -> bool 
     is_same && request(known) == request(asked)
 }
 
-/// The shard or node that a request names and that does not exist, in words.
-pub(super) fn absent(directory: &Directory, operation: &Operation, begin: &Begin) -> Option<String> {
-    let (shard, nodes) = match begin {
+/// The shard and the nodes that a request names.
+pub(super) fn named(operation: &Operation, begin: &Begin) -> (Option<ShardId>, Vec<NodeId>) {
+    match begin {
         Begin::Goal(Goal::Move { shard, from, to }) => (Some(*shard), vec![*from, *to]),
         Begin::Goal(Goal::Lead { shard, node }) => (Some(*shard), vec![*node]),
         _ => (None, Vec::from_iter(Some(operation.node_id).filter(|node| *node != 0))),
-    };
+    }
+}
+
+/// The shard or node that a request names and that does not exist, in words.
+pub(super) fn absent(directory: &Directory, operation: &Operation, begin: &Begin) -> Option<String> {
+    let (shard, nodes) = named(operation, begin);
     let shard = shard.filter(|shard| !directory.replicas.contains_key(shard)).map(|shard| format!("shard {}", shard.0));
     let mut nodes = nodes.into_iter().filter(|node| !directory.nodes.contains_key(node));
     shard.or_else(|| nodes.next().map(|node| format!("node {node}")))
@@ -93,10 +98,7 @@ pub(super) fn is_reached(directory: &Directory, operation: &Operation) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        NodeId,
-        directory::{Cordon, NodeInfo, Replicas},
-    };
+    use crate::directory::{Cordon, NodeInfo, Replicas};
 
     fn moving() -> Operation {
         let mut step =

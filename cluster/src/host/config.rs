@@ -31,6 +31,8 @@ pub struct HostConfig {
     pub zone: String,
     /// With a new data directory: the cluster to join. `None`: form one.
     pub join: Option<Join>,
+    /// The node never holds a shard and never votes. It joins as a new node at each start, and leaves at a shutdown.
+    pub serve_only: bool,
     /// How long a new node tries to join before it gives up.
     pub join_timeout: Duration,
     /// If the data directory holds an old copy of the node's data, and nothing runs with the latest, the node joins the
@@ -65,6 +67,7 @@ impl HostConfig {
             advertise: None,
             zone: String::new(),
             join: None,
+            serve_only: false,
             // The cluster may be electing, or still be starting itself.
             join_timeout: Duration::from_secs(60),
             take_over: false,

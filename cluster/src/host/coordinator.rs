@@ -12,6 +12,7 @@ use super::{
     Leadership,
     operations::{SIZES_TIMEOUT, note_sizes},
     report::survey,
+    serve_only::Missed,
     shared::Shared,
     upgrade::withheld_level,
 };
@@ -127,6 +128,8 @@ struct LeaderState {
     refused: BTreeMap<u64, Instant>,
     /// Since when shards could have been spread over more zones.
     crowded_since: Option<Instant>,
+    /// The serve-only nodes that do not answer.
+    missed: Missed,
 }
 
 /// The operation that a command is about.
@@ -224,7 +227,7 @@ impl Shared {
 /// The next command to the directory, if there is one.
 fn next(shared: &Shared, directory: &Directory, state: &mut LeaderState) -> Option<Command> {
     let cluster = directory.cluster.as_ref()?;
-    let levels = directory.nodes.values().map(|node| node.feature_level);
+    let levels = directory.members().map(|(_, node)| node.feature_level);
     let below_hold = withheld_level(directory).map(|level| level - 1);
     if let Some(feature_level) = feature::raise(cluster.feature_level, levels.chain(below_hold)) {
         tracing::info!(
@@ -238,6 +241,9 @@ fn next(shared: &Shared, directory: &Directory, state: &mut LeaderState) -> Opti
     // A leader that is no longer a voter does not plan: it could remove itself before a successor is elected.
     if !seen.votes(shared.node_id) {
         return None;
+    }
+    if let Some(removal) = state.missed.next(shared, directory) {
+        return Some(removal);
     }
     seen.under_way = state.under_way(directory, &seen);
     state.refused.retain(|_, at| at.elapsed() < SKIP_REFUSED_FOR);

@@ -82,6 +82,15 @@ pub enum StartError {
     /// The data directory belongs to a node that has not finished joining its cluster. Start it with `join` again.
     #[error("this node has not joined its cluster yet. Start it again with --join")]
     NotJoined,
+    /// A node that can hold shards was started as a serve-only node.
+    #[error(
+        "this is the data of node {0}, which holds shards and votes. Start it without --serve-only, or decommission it \
+         and empty its data directory first"
+    )]
+    HoldsShards(NodeId),
+    /// A serve-only node was started as one that can hold shards.
+    #[error("this is the data of a serve-only node. Start it with --serve-only, or empty its data directory first")]
+    WasServeOnly,
     /// The join token is invalid, the cluster refuses this node, or it can't be reached. The request's nonce was
     /// written, so that the next try is the same request.
     #[error("joining the cluster: {0}")]

@@ -17,12 +17,13 @@ use tonic::{Code, Status};
 use super::{call::read_index_here, error::ProposeError, failover, group::Leadership, removal, report, shared::Shared};
 use crate::{
     GroupId, NodeId,
-    directory::Directory,
+    directory::{Directory, NEEDS_LEVEL},
     peer::PeerHandler,
     proto::{
         AddNode, AnnounceRequest, AnnounceResponse, JoinRequest, JoinResponse, LeadsNotice, LedGroup, NotLeader,
         PeerAddress, ProposeApplied, ProposeOverloaded, ProposeRequest, ProposeResponse, ReadIndexRequest,
-        ReadIndexResponse, ReportResponse, directory_command, directory_reply, propose_response, read_index_response,
+        ReadIndexResponse, ReportResponse, directory_command::Command, directory_reply, propose_response,
+        read_index_response,
     },
     raft::types::{LogId, Raft},
     security::{Authority, JoinRefused, JoinSecrets},
@@ -86,8 +87,7 @@ impl PeerHandler for Handler {
         }
         let directory = shared.directory.borrow().clone();
         // A node above the newest one that this copy of the directory knows has joined since.
-        let newest = directory.cluster.as_ref().map_or(0, |cluster| cluster.last_node_id);
-        if from.node_id <= newest && !directory.nodes.contains_key(&from.node_id) {
+        if directory.has_forgotten(from.node_id) {
             let recovery = removal::recovery_of(&directory, from.node_id).map(|recovery| recovery.encode_to_vec());
             let details = recovery.unwrap_or_default().into();
             return Err(Status::with_details(Code::NotFound, "this node was removed from the cluster", details));
@@ -180,15 +180,25 @@ impl Shared {
         if self.is_secure {
             self.check_secret(&directory, &request.secret, deadline).await?;
         }
+        let serve_only = request.serve_only_level != 0;
+        // The details tell a serve-only node that the refusal comes from a program which knows such nodes.
+        let refused = |why: String| Status::with_details(Code::FailedPrecondition, why, vec![1].into());
+        if serve_only && !directory.admits_serve_only() {
+            self.read_index(GroupId::DIRECTORY, deadline).await.map_err(|e| Status::unavailable(e.to_string()))?;
+            if !self.directory.borrow().admits_serve_only() {
+                return Err(refused(NEEDS_LEVEL.to_owned()));
+            }
+        }
         let add = AddNode {
             address: request.address,
-            feature_level: request.feature_level,
+            feature_level: request.feature_level.max(request.serve_only_level),
             join_nonce: request.nonce,
             zone: request.zone,
         };
-        let node_id = match self.tell_directory(directory_command::Command::AddNode(add), deadline).await {
+        let add = if serve_only { Command::AddServeOnlyNode(add) } else { Command::AddNode(add) };
+        let node_id = match self.tell_directory(add, deadline).await {
             Ok(directory_reply::Reply::Done(done)) => done.node_id,
-            Ok(directory_reply::Reply::Refused(why)) => return Err(Status::failed_precondition(why)),
+            Ok(directory_reply::Reply::Refused(why)) => return Err(refused(why)),
             Ok(directory_reply::Reply::Mismatch(_)) => {
                 return Err(Status::internal("the directory gave an unexpected answer"));
             }

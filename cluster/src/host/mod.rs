@@ -41,6 +41,7 @@ mod removal;
 mod replay;
 mod replicas;
 mod report;
+mod serve_only;
 mod shared;
 mod size;
 mod standing;
@@ -238,7 +239,7 @@ impl Host {
         report::report(&self.shared, true, deadline).await
     }
 
-    /// The reports of all nodes of the cluster, or why a node sent none.
+    /// The reports of all nodes that can hold shards, or why a node sent none.
     #[boxed]
     pub async fn reports(&self, deadline: Instant) -> BTreeMap<NodeId, Result<NodeReport, String>> {
         report::reports(&self.shared, true, deadline).await
@@ -350,7 +351,12 @@ impl Host {
         self.shared.standing.get()
     }
 
-    /// The number of peers that this node reaches only through a third node.
+    /// The number of peers to which this node has a link. Serve-only peers do not count.
+    pub fn linked_peers(&self) -> usize {
+        self.shared.peers.link_reports().iter().filter(|link| link.up).count()
+    }
+
+    /// How many of these peers it reaches only through a third node.
     pub fn relayed_peers(&self) -> usize {
         self.shared.peers.link_reports().iter().filter(|link| link.via != 0).count()
     }
@@ -425,7 +431,8 @@ impl Host {
     }
 
     /// Refuses new proposals, waits for those in flight (10 s at most), makes all records durable and closes the
-    /// stores. The next start has nothing to apply again. A second call does nothing.
+    /// stores. The next start has nothing to apply again. A serve-only node leaves its cluster first. A second call
+    /// does nothing.
     ///
     /// # Errors
     /// The disk's, or why the node had failed before. Nothing acknowledged is lost.
@@ -435,6 +442,7 @@ impl Host {
         if std::mem::replace(&mut *closed, true) {
             return Ok(());
         }
+        self.shared.leave().await;
         self.shared.gate.stop();
         let groups = self.shared.groups.all();
         if !self.shared.gate.fatal.is_set() {

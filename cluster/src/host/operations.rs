@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{
     Host, ProposeError,
-    begin::{Begin, Plan, absent, does, is_reached, under_way},
+    begin::{Begin, Plan, absent, does, is_reached, named, under_way},
     report::{survey, survey_measured},
     shared::Shared,
 };
@@ -205,6 +205,10 @@ impl Host {
         let mut known = directory.operations.values().filter(|known| !known.request_id.is_empty());
         if let Some(known) = known.find(|known| known.request_id == operation.request_id) {
             return again(known.clone(), operation, begin).map(Next::Known);
+        }
+        if let Some(node) = named(operation, begin).1.into_iter().find(|node| directory.serve_only.contains_key(node)) {
+            let why = format!("node {node} is serve-only, so it never holds a shard. To remove it, stop its process");
+            return Err(OperationError::Refused(why));
         }
         // The directory is no shard, and the planner knows which nodes there are.
         let is_shard = !matches!(begin, Begin::Goal(goal) if is_about_directory(*goal));

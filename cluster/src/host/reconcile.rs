@@ -278,7 +278,7 @@ async fn change(
 
 /// Members are dialled at the directory's addresses; those in the membership are for display.
 fn members(nodes: &BTreeSet<NodeId>, directory: &Directory) -> BTreeMap<NodeId, Member> {
-    let address = |node: &NodeId| directory.nodes.get(node).map(|info| info.address.clone()).unwrap_or_default();
+    let address = |node: &NodeId| directory.member(*node).map(|info| info.address.clone()).unwrap_or_default();
     nodes.iter().map(|node| (*node, Member { address: address(node) })).collect()
 }
 

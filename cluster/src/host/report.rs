@@ -44,14 +44,17 @@ async fn report_leader(shared: &Shared, group: &Group, probes: bool, deadline: I
     let probe = if probes { Some(group.probe(&shared.env.clock, deadline).await) } else { None };
     let metrics = group.raft.metrics().borrow_watched().clone();
     let heard = metrics.heartbeat.unwrap_or_default();
-    let followers = metrics.replication.unwrap_or_default().into_iter().filter(|(id, _)| *id != shared.node_id);
+    // The copy of the directory on a serve-only node is not a replica that anything relies on.
+    let directory = shared.directory.borrow().clone();
+    let counts = |node: &NodeId| *node != shared.node_id && !directory.serve_only.contains_key(node);
+    let followers = metrics.replication.unwrap_or_default().into_iter().filter(|(id, _)| counts(id));
     let members = &metrics.membership_config;
     let load = shared.meter.load(group.id()).map(|load| LoadReport { bytes: shared.sizes.bytes(group.id()), ..load });
     LeaderReport {
         probe_micros: probe.as_ref().map_or(0, |probe| probe.micros),
         probe_error: probe.map(|probe| probe.error).unwrap_or_default(),
         voters: members.voter_ids().collect(),
-        learners: members.membership().learner_ids().collect(),
+        learners: members.membership().learner_ids().filter(|id| !directory.serve_only.contains_key(id)).collect(),
         load,
         followers: followers
             .map(|(node_id, matched)| {
@@ -72,7 +75,7 @@ async fn report_leader(shared: &Shared, group: &Group, probes: bool, deadline: I
     }
 }
 
-/// The report of every node of the cluster, or why there is none.
+/// The report of every node that can hold shards, or why there is none.
 pub(super) async fn reports(
     shared: &Arc<Shared>,
     probes: bool,

@@ -39,6 +39,8 @@ pub(super) struct Shared {
     pub(super) env: Env,
     pub(super) node_id: NodeId,
     pub(super) member: Member,
+    /// Whether this node is serve-only.
+    pub(super) serve_only: bool,
     pub(super) snapshot_every: u64,
     pub(super) factory: MachineFactory,
     pub(super) cluster_id: [u8; 16],

@@ -489,13 +489,19 @@ impl Peers {
         self.inner.links.read().values().filter(|link| !link.is_up()).map(|link| link.peer).collect()
     }
 
-    /// How this node reaches each peer.
+    /// Records which of the known peers are serve-only.
+    pub(crate) fn set_serve_only(&self, is_serve_only: impl Fn(NodeId) -> bool) {
+        self.inner.connector.paths.set_serve_only(is_serve_only);
+    }
+
+    /// How this node reaches each peer that is not serve-only.
     pub(crate) fn link_reports(&self) -> Vec<LinkReport> {
+        let serve_only = self.inner.connector.paths.serve_only();
         let report = |link: &Arc<Link>| {
             let via = self.inner.connector.paths.via(link.peer).filter(|_| link.is_up());
             LinkReport { node_id: link.peer, up: link.is_up(), via: via.unwrap_or(0) }
         };
-        self.inner.links.read().values().map(report).collect()
+        self.inner.links.read().values().filter(|link| !serve_only.contains(&link.peer)).map(report).collect()
     }
 
     /// The linked peers to which this node connects directly. Other nodes can reach them through this one.

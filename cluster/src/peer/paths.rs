@@ -26,6 +26,8 @@ struct Detour {
 #[derive(Default)]
 struct Path {
     is_linked: bool,
+    /// The peer is serve-only, so it is no part of any majority.
+    is_serve_only: bool,
     /// The nodes that the peer reaches directly, according to its latest notice.
     reaches: BTreeSet<NodeId>,
     detour: Option<Detour>,
@@ -47,6 +49,16 @@ impl Paths {
         let mut paths = self.0.lock();
         let mut known = std::mem::take(&mut *paths);
         paths.extend(peers.map(|peer| (peer, known.remove(&peer).unwrap_or_default())));
+    }
+
+    /// Records which peers are serve-only.
+    pub(super) fn set_serve_only(&self, is_serve_only: impl Fn(NodeId) -> bool) {
+        self.0.lock().iter_mut().for_each(|(peer, path)| path.is_serve_only = is_serve_only(*peer));
+    }
+
+    /// The peers that are serve-only.
+    pub(super) fn serve_only(&self) -> BTreeSet<NodeId> {
+        self.peers_with(|path| path.is_serve_only)
     }
 
     fn change(&self, peer: NodeId, change: impl FnOnce(&mut Path)) {
@@ -72,8 +84,9 @@ impl Paths {
         let mut paths = self.0.lock();
         let Some(path) = paths.get_mut(&peer) else { return };
         path.reaches = reaches;
-        let linked = || paths.values().filter(|path| path.is_linked);
-        if 2 * (linked().count() + 1) > paths.len() + 1 {
+        let counted = || paths.values().filter(|path| !path.is_serve_only);
+        let linked = || counted().filter(|path| path.is_linked);
+        if 2 * (linked().count() + 1) > counted().count() + 1 {
             let reached: BTreeSet<NodeId> = linked().flat_map(|path| &path.reaches).copied().collect();
             for (node, path) in paths.iter_mut() {
                 path.is_missed_by_most = !path.is_linked && !reached.contains(node);

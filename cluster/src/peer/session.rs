@@ -77,7 +77,6 @@ impl Session {
         mut frames: impl Stream<Item = Result<Vec<Frame>, Status>> + Unpin,
     ) -> Option<Status> {
         self.link.notify_changed(&*self.handler);
-        add(&self.stats.links_up, 1);
         let leads = self.handler.leads();
         self.link.send(Some(self.id), Frame { group: 0, call: 0, body: Some(Body::Leads(leads)) });
         let mut calls = Calls::default();
@@ -105,7 +104,6 @@ impl Session {
                 }
             }
         };
-        self.stats.links_up.fetch_sub(1, std::sync::atomic::Ordering::Relaxed);
         add(&self.stats.links_broken, 1);
         self.link.end(self.id);
         self.link.notify_changed(&*self.handler);

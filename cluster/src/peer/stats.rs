@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters of a node's transport since its start; they only grow, except [`links_up`](Self::links_up).
+/// Counters of a node's transport since its start. They only grow.
 #[derive(Debug, Default)]
 pub struct PeerStats {
     /// Raft frames sent.
@@ -21,8 +21,6 @@ pub struct PeerStats {
     pub calls_refused: AtomicU64,
     /// Frames dropped because the queue to a peer was full.
     pub frames_dropped: AtomicU64,
-    /// Links with a session now.
-    pub links_up: AtomicU64,
     /// Links that broke.
     pub links_broken: AtomicU64,
     /// Incoming connections refused.

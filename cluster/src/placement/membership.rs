@@ -47,8 +47,10 @@ pub struct Group {
 /// The nodes of the cluster, among which the directory's voters are chosen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Electorate {
-    /// All nodes.
+    /// The nodes that may vote.
     pub nodes: BTreeSet<NodeId>,
+    /// The nodes that only get a copy.
+    pub serve_only: BTreeSet<NodeId>,
     /// Those that are being removed.
     pub leaving: BTreeSet<NodeId>,
     /// Those that have been away for so long that nothing waits for them.
@@ -68,7 +70,8 @@ impl Electorate {
         let zoned = directory.nodes.iter().filter(|(_, info)| !info.zone.is_empty());
         let zones = zoned.map(|(node, info)| (*node, info.zone.clone())).collect();
         let (requested, replication) = (requested_voters(directory, &gone), directory.replication());
-        Self { nodes, leaving: directory.leaving(), gone, requested, zones, replication }
+        let serve_only = directory.serve_only.keys().copied().collect();
+        Self { nodes, serve_only, leaving: directory.leaving(), gone, requested, zones, replication }
     }
 
     /// Reorders sorted candidates, so that each next one comes from a zone that has the fewest so far.
@@ -175,7 +178,7 @@ impl Members {
             None if waits => now,
             None => chosen,
         };
-        let learners = nodes.difference(&voters).copied().collect();
+        let learners = nodes.difference(&voters).chain(&electorate.serve_only).copied().collect();
         Self { voters, learners, needs_learners: false, leader: None }
     }
 

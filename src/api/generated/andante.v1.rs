@@ -5568,6 +5568,10 @@ pub struct NodeStatus {
     /// move with a shard. Not set if the node did not answer or runs a program below feature level 5.
     #[prost(uint64, optional, tag = "16")]
     pub scores_per_second: ::core::option::Option<u64>,
+    /// True if the node only serves requests. It holds no shard, does not vote, reports no links, and does not count for the
+    /// cluster's health.
+    #[prost(bool, tag = "17")]
+    pub serve_only: bool,
 }
 /// The calls of one method that a node has answered recently.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -285,7 +285,8 @@ pub(super) async fn remove(kind: OperationKind, args: Remove) -> anyhow::Result<
     let Remove { on, yes } = args;
     let output = Output::new(on.how.common.json);
     if !yes && !on.how.dry_run && output.can_ask() {
-        let nodes = on.how.common.client()?.cluster_status().await?.nodes;
+        let mut nodes = on.how.common.client()?.cluster_status().await?.nodes;
+        nodes.retain(|node| !node.serve_only);
         if nodes.len() == 3 && nodes.iter().any(|node| node.node_id == on.node) {
             let question = format!(
                 "Without node {}, only one node votes and the other is a standby. The cluster then stops if that one node \

@@ -79,6 +79,7 @@ impl From<OfflineError> for Failure {
             OfflineError::Failed { .. } => FAILED,
             OfflineError::Running(_)
             | OfflineError::NotJoined(_)
+            | OfflineError::ServeOnly(_)
             | OfflineError::OtherCluster(_)
             | OfflineError::SameNode { .. }
             | OfflineError::NotGiven(_)

@@ -11,7 +11,7 @@ use crate::shared::{
     json,
     look::{mb, table},
     output::Output,
-    status::{Reach, catalog, cordoned, leader, probe, remarks, replicas},
+    status::{Reach, catalog, cordoned, leader, probe, remarks, replicas, with_shards},
     typed,
 };
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark};
@@ -85,17 +85,20 @@ pub(super) async fn ask_all(clients: &[Client]) -> Result<GetClusterStatusRespon
 /// links. It suggests no recovery if a majority has answered to anybody.
 fn merged(statuses: Vec<GetClusterStatusResponse>) -> Option<GetClusterStatusResponse> {
     let answering =
-        |status: &GetClusterStatusResponse| status.nodes.iter().filter(|node| node.error.is_empty()).count();
+        |status: &GetClusterStatusResponse| with_shards(&status.nodes).filter(|node| node.error.is_empty()).count();
     let mut best = statuses.iter().max_by_key(|status| answering(status))?.clone();
-    let others: Vec<&NodeStatus> =
-        statuses.iter().flat_map(|status| &status.nodes).filter(|node| node.error.is_empty()).collect();
+    let others: Vec<&NodeStatus> = statuses
+        .iter()
+        .flat_map(|status| &status.nodes)
+        .filter(|node| node.error.is_empty() && !node.serve_only)
+        .collect();
     for node in best.nodes.iter_mut().filter(|node| !node.error.is_empty()) {
         if let Some(own) = others.iter().find(|own| own.node_id == node.node_id) {
             node.links.clone_from(&own.links);
             node.error = "it answers you, but not the other nodes".to_owned();
         }
     }
-    if 2 * others.iter().map(|node| node.node_id).collect::<BTreeSet<_>>().len() > best.nodes.len() {
+    if 2 * others.iter().map(|node| node.node_id).collect::<BTreeSet<_>>().len() > with_shards(&best.nodes).count() {
         let text =
             "most nodes are running, but they cannot reach each other. Repair the network between them".to_owned();
         for trouble in best.troubles.iter_mut().filter(|trouble| trouble.command == RECOVER) {
@@ -141,9 +144,9 @@ fn describe(status: &GetClusterStatusResponse) -> String {
 /// Shows who reaches whom. Returns `None` if all links that the nodes report are direct.
 fn link_table(nodes: &[NodeStatus]) -> Option<Table> {
     nodes.iter().flat_map(|node| &node.links).find(|link| !link.up || link.via_node_id != 0)?;
-    let header = nodes.iter().map(|node| format!("reaches {}", node.node_id));
+    let header = with_shards(nodes).map(|node| format!("reaches {}", node.node_id));
     let mut table = table(std::iter::once("node".to_owned()).chain(header).collect::<Vec<_>>());
-    for from in nodes {
+    for from in with_shards(nodes) {
         let cell = |to: &NodeStatus| match Reach::of(from, to) {
             Reach::Itself => "-".to_owned(),
             Reach::Unknown => "unknown".to_owned(),
@@ -151,7 +154,7 @@ fn link_table(nodes: &[NodeStatus]) -> Option<Table> {
             Reach::Through(node) => format!("through {node}"),
             Reach::Direct => "yes".to_owned(),
         };
-        table.add_row(std::iter::once(from.node_id.to_string()).chain(nodes.iter().map(cell)));
+        table.add_row(std::iter::once(from.node_id.to_string()).chain(with_shards(nodes).map(cell)));
     }
     Some(table)
 }
@@ -192,6 +195,9 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
     let mut table = table(row(header, "zone", NODE_LOAD.to_owned()));
     for node in nodes {
         let mut status = if node.error.is_empty() { "up".to_owned() } else { format!("DOWN: {}", node.error) };
+        if node.serve_only {
+            status.push_str(", serve-only");
+        }
         for flaw in &node.flaws {
             status = format!("{status}, {flaw}");
         }

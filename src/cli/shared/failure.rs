@@ -204,7 +204,7 @@ impl From<anyhow::Error> for Failure {
         let exit = match error.chain().find_map(inner) {
             Some(FatalReason::TakenOut) => FORGOTTEN,
             Some(FatalReason::HasLostWrites) => HAS_LOST_WRITES,
-            Some(FatalReason::Superseded(_) | FatalReason::Broken(_)) => FATAL,
+            Some(FatalReason::Forgotten | FatalReason::Superseded(_) | FatalReason::Broken(_)) => FATAL,
             // As if it had become full a moment later.
             None if error.chain().any(is_full) => FATAL,
             None if error.downcast_ref::<ConfigError>().is_some() => USAGE,

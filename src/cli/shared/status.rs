@@ -29,6 +29,11 @@ impl Reach {
     }
 }
 
+/// The nodes that can hold shards.
+pub(crate) fn with_shards(nodes: &[NodeStatus]) -> impl Iterator<Item = &NodeStatus> {
+    nodes.iter().filter(|node| !node.serve_only)
+}
+
 pub(crate) fn catalog(node: &NodeStatus) -> String {
     match node.catalog_shards_behind {
         _ if !node.error.is_empty() => "unknown".to_owned(),

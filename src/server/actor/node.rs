@@ -115,7 +115,9 @@ impl NodeState {
     }
 
     async fn tick(&mut self, myself: &ActorRef<NodeMessage>) {
-        let voters = self.host.directory().borrow().nodes.len();
+        // The clock of a serve-only node counts only for that node itself.
+        let me = self.host.identity().node_id;
+        let voters = 1 + self.host.directory().borrow().nodes.keys().filter(|node| **node != me).count();
         if self.clock.check(voters) {
             if self.clock.trusted() {
                 tracing::info!("the wall clock is trusted again: allowances are closed as usual");

@@ -143,7 +143,7 @@ impl Campaigns {
     ) -> Result<(), ReadError> {
         let mut backoff = RETRY;
         loop {
-            let nodes: Vec<NodeId> = self.topology.host.directory().borrow().nodes.keys().copied().collect();
+            let nodes: Vec<NodeId> = self.topology.host.nodes_to_ask();
             let behind = join_all(nodes.into_iter().map(|node| async move {
                 let known = if node == self.topology.me {
                     own()

@@ -68,6 +68,9 @@ documented! {
         /// With an empty data directory, form a new cluster if no node in `join` answers within five seconds. This is for
         /// trials, and needs `insecure`.
         pub form_if_alone: bool,
+        /// Join only to serve requests. The node holds no shards and does not vote. It joins as a new node at each start,
+        /// and leaves when it stops.
+        pub serve_only: bool,
         /// After an upgrade, keep the data readable for the previous program until you run `andante cluster finalize`.
         pub hold_upgrade: bool,
         /// The join token that `andante access join-token` prints.
@@ -161,6 +164,7 @@ impl Default for Config {
             join: None,
             form: false,
             form_if_alone: false,
+            serve_only: false,
             hold_upgrade: false,
             join_token: None,
             join_token_file: None,
@@ -251,6 +255,12 @@ impl Config {
         }
         if self.form_if_alone && (self.form || joins.is_empty() || !self.insecure) {
             return invalid("form_if_alone", "needs `join` and `insecure`, and must not be set together with `form`");
+        }
+        if self.serve_only && (self.form || self.form_if_alone || joins.is_empty()) {
+            return invalid(
+                "serve_only",
+                "needs `join`, and cannot be used with `form` or `form_if_alone`, because such a node holds no shards",
+            );
         }
         if self.join_token.is_some() && self.join_token_file.is_some() {
             return invalid("join_token_file", "must not be set together with join_token");

@@ -251,7 +251,9 @@ metrics! {
     pub failed_operations: Gauge = "failed", "operations",
         "Operations on shards and nodes that failed within the last hour";
     pub known_nodes: Gauge = "known", "nodes",
-        "Nodes that belong to the cluster, including those that are down";
+        "Nodes that belong to the cluster, including those that are down, but no serve-only nodes";
+    pub serve_only_nodes: Gauge = "serve_only", "nodes",
+        "Serve-only nodes that have joined, and have neither left nor been forgotten";
     pub cordoned_nodes: Gauge = "cordoned", "nodes",
         "Nodes that are cordoned and so receive no new replicas";
     pub leading_shards: Gauge = "leading", "shards",

@@ -142,6 +142,11 @@ impl PeerMetrics {
         self.in_flight.get_or_create(&[("node", node)]).clone()
     }
 
+    /// Removes the series of a node that has left the cluster.
+    pub(crate) fn forget(&self, node: u64) {
+        self.in_flight.remove(&[("node", node)]);
+    }
+
     /// A call begins. It ends with [`PeerGuard::finish`]; a guard that is dropped counts as cancelled.
     pub fn begin<'a>(&'a self, in_flight: &'a Gauge, call: PeerCall) -> PeerGuard<'a> {
         in_flight.inc();

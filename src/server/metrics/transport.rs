@@ -46,15 +46,19 @@ impl TransportMetrics {
     pub(super) fn register(registrar: &mut Registrar) -> Self {
         Self {
             counted: COUNTED.map(|(name, unit, help, _)| registrar.add(name, unit, help)),
-            links: registrar.add("transport_working", "links", "Working connections to other nodes"),
+            links: registrar.add(
+                "transport_working",
+                "links",
+                "Working connections to other nodes, except serve-only ones",
+            ),
         }
     }
 
-    /// Copies the transport's own counters, which only grow.
-    pub fn follow(&self, stats: &PeerStats) {
+    /// Copies the transport's own counters, which only grow, and sets the number of links.
+    pub fn follow(&self, stats: &PeerStats, links: usize) {
         for (counter, (.., of)) in self.counted.iter().zip(COUNTED) {
             counter.inc_by(of(stats).load(Ordering::Relaxed).saturating_sub(counter.get()));
         }
-        self.links.set(stats.links_up.load(Ordering::Relaxed) as i64);
+        self.links.set(links as i64);
     }
 }

@@ -61,8 +61,7 @@ impl OwnCondition {
 
     /// The conditions of all nodes that answer in time, this one included.
     pub(super) async fn and_others(&self, host: &Host, deadline: Instant) -> BTreeMap<NodeId, Condition> {
-        let nodes: Vec<NodeId> = host.directory().borrow().nodes.keys().copied().collect();
-        let asked = nodes.into_iter().map(|node| async move {
+        let asked = host.nodes_to_ask().into_iter().map(|node| async move {
             if node == host.identity().node_id {
                 return Some((node, self.now()));
             }

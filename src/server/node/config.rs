@@ -34,6 +34,8 @@ pub struct NodeConfig {
     pub feature_level: u32,
     /// The Git commit from which the program was built. It is empty if it is not known.
     pub commit: &'static str,
+    /// The node holds no shards and does not vote. It joins as a new node at each start, and leaves when it stops.
+    pub serve_only: bool,
     /// If `data_dir` has an old copy of the node's data, and the latest is lost: join as a new node in its place.
     pub take_over: bool,
     /// An operator confirms that the node no longer runs at its former address.
@@ -60,6 +62,7 @@ impl NodeConfig {
             peers: PeerConfig::default(),
             feature_level: FEATURE_LEVEL,
             commit: "",
+            serve_only: false,
             take_over: false,
             has_moved: false,
             hold_upgrade: false,
@@ -76,6 +79,7 @@ impl NodeConfig {
         host.advertise.clone_from(&self.peers.advertise);
         host.zone.clone_from(&self.peers.zone);
         host.join.clone_from(&self.peers.join);
+        host.serve_only = self.serve_only;
         host.take_over = self.take_over;
         host.has_moved = self.has_moved;
         host.hold_upgrade = self.hold_upgrade;

@@ -200,8 +200,8 @@ impl WeekRecorder {
     /// How long this node waits until the nodes before it have written.
     fn turn(&self) -> Duration {
         let directory = self.host.directory().borrow().clone();
-        let before = directory.nodes.range(..self.writer.node_id).count();
-        TURNS * before as u32 / directory.nodes.len().max(1) as u32
+        let before = directory.members().filter(|(node, _)| **node < self.writer.node_id).count();
+        TURNS * before as u32 / directory.members().count().max(1) as u32
     }
 
     /// Adds the counts to the directory. Keeps what can't be written.

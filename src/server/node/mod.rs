@@ -275,7 +275,7 @@ impl Node {
         if self.is_leaving() {
             return Err("the node is stopping".into());
         }
-        if !self.host.directory().borrow().nodes.contains_key(&self.info.node_id) {
+        if self.host.directory().borrow().member(self.info.node_id).is_none() {
             return Err("the node is joining its cluster".into());
         }
         let has_leader = |shard: &Shard| {

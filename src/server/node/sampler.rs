@@ -124,7 +124,7 @@ async fn sample(sampled: &Sampled) {
         let space = Space { memory: condition.memory_bytes(), disk_used, disk_free };
         metrics.set_space(space);
         sampled.recorder.sample(topology, sampled.cluster_settings.versioned(), space, clock_untrusted);
-        metrics.transport.follow(&host.peer_stats());
+        metrics.transport.follow(&host.peer_stats(), host.linked_peers());
         metrics.disk_low.set(host.disk_low().into());
         metrics.disk_full.set(host.disk_full().into());
         metrics.leading_shards.set(topology.shards.iter().filter(|shard| shard.role() == Role::Leading).count() as i64);
@@ -156,6 +156,7 @@ fn operations(directory: &Directory, now_ms: u64, metrics: &Metrics) {
     metrics.open_operations.set(directory.open_operations().count() as i64);
     metrics.cordoned_nodes.set(directory.nodes.values().filter(|node| node.is_cordoned(now_ms)).count() as i64);
     metrics.known_nodes.set(directory.nodes.len() as i64);
+    metrics.serve_only_nodes.set(directory.serve_only.len() as i64);
     metrics.arriving_shards.set(directory.replicas.values().filter(|here| !here.settled()).count() as i64);
 }
 

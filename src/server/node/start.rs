@@ -132,9 +132,11 @@ impl Node {
             shared_status: Default::default(),
             leaving: AtomicBool::new(false),
         };
-        node.start_tasks(config, env.blocking);
         // A node that was killed just after it joined may have an old directory that lists only the first node.
-        if node.host.directory().borrow().nodes.keys().all(|member| *member == node.info.node_id) {
+        let is_only_voter =
+            !config.serve_only && node.host.directory().borrow().nodes.keys().all(|voter| *voter == node_id);
+        node.start_tasks(config, env.blocking);
+        if is_only_voter {
             node.host.unless_fatal(node.wait_until_leading(deadline)).await.map_err(StartError::Fatal)??;
         }
         Ok(node)

@@ -27,7 +27,7 @@ pub(super) fn fills(topology: &Topology, access: &Access, max_campaigns: u64) ->
         ("blocked_tracks", blocked_tracks),
         ("campaigns", share(topology.catalog.campaigns(), max_campaigns as usize)),
         ("feed_readers", fullest(|book| book.backlog().readers.len(), FEED_READERS_MAX)),
-        ("nodes", share(directory.nodes.len(), MAX_NODES)),
+        ("nodes", share(directory.members().count(), MAX_NODES)),
         ("operator_tokens", operator_tokens),
         ("owner_blocks", owner_blocks),
         ("owners", owners::fill(&directory)),

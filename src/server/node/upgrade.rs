@@ -30,11 +30,13 @@ impl Node {
         let (former_feature_level, feature_level) = (feature::level(&now), self.host.supported_level());
         let levels = v1::FinalizeUpgradeResponse { former_feature_level, feature_level };
         let conditions = self.condition.and_others(&self.host, deadline.min(Instant::now() + NODE_TIMEOUT)).await;
-        for node in now.nodes.keys() {
+        for (node, _) in now.members() {
             let why = match conditions.get(node).map(|condition| condition.supported_level) {
                 Some(level) if level == feature_level => continue,
                 Some(level) if level > feature_level => "runs a newer program than the node that answered",
                 Some(_) => "still runs an older program",
+                // The cluster forgets it soon.
+                None if now.serve_only.contains_key(node) => continue,
                 None => "does not answer, or still runs an older program",
             };
             return Err(OperationError::Refused(format!("node {node} {why}. Upgrade and start every node first")));

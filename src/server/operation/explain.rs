@@ -212,6 +212,14 @@ pub fn explain_node(
     absence: Option<&Absence>,
     now_ms: u64,
 ) -> Option<Vec<String>> {
+    if directory.serve_only.contains_key(&node) {
+        let role =
+            format!("node {node} is serve-only. It holds no shards, does not vote, and can be stopped at any time");
+        let away = absence.map(|absence| {
+            format!("it has been unreachable for {} s, and the cluster will forget it", absence.lasts.as_secs())
+        });
+        return Some([role].into_iter().chain(away).collect());
+    }
     let info = directory.nodes.get(&node)?;
     let holds = directory.replicas.values().filter(|here| here.nodes.contains(&node)).count();
     let leads = |shard: &&ShardId| leader(shard.group(), reports).is_some_and(|(id, ..)| id == node);

@@ -322,11 +322,19 @@ impl Links {
         result
     }
 
+    /// Drops the state and the metrics of the nodes that were removed from the cluster.
+    pub(crate) fn forget(&self, is_removed: impl Fn(NodeId) -> bool) {
+        let removed: Vec<NodeId> = self.peers.read().keys().copied().filter(|node| is_removed(*node)).collect();
+        for node in removed {
+            self.peers.write().remove(&node);
+            self.metrics.peer.forget(node);
+        }
+    }
+
     fn peer(&self, node: NodeId) -> Arc<Peer> {
         if let Some(peer) = self.peers.read().get(&node) {
             return peer.clone();
         }
-        // Never removed: there is one entry per node id.
         let new = || Peer {
             permits: PeerCall::ALL.map(|call| Semaphore::new(in_flight_max(call))),
             in_flight: self.metrics.peer.in_flight(node),

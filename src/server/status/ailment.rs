@@ -34,11 +34,15 @@ impl Ailment {
 
     /// Whether a node has it.
     pub(super) fn is_of(self, seen: &Seen<'_>, node: NodeId) -> bool {
-        let Some(Ok(report)) = seen.reports.get(&node) else { return false };
+        let report = seen.reports.get(&node).and_then(|report| report.as_ref().ok());
+        // A serve-only node sends only its condition.
+        if report.is_none() && !seen.directory.serve_only.contains_key(&node) {
+            return false;
+        }
         let has = |is_so: fn(&Condition) -> bool| seen.conditions.get(&node).is_some_and(is_so);
         match self {
             Self::DiskFull => has(|condition| condition.disk_full),
-            Self::DiskLow => report.disk_low && !Self::DiskFull.is_of(seen, node),
+            Self::DiskLow => report.is_some_and(|report| report.disk_low) && !Self::DiskFull.is_of(seen, node),
             Self::DiskSlow => has(|condition| condition.sync_micros >= SYNC_MICROS_MAX),
             Self::StoreHangs => has(|condition| condition.records_wait_ms >= RECORDS_WAIT_MAX_MS),
             Self::ClockUntrusted => has(|condition| condition.clock_untrusted),

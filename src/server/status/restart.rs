@@ -8,9 +8,12 @@ use super::is_in_step;
 /// Returns why `node` must not stop now, or `None` if it may. Without a node, the answer holds for any one node.
 /// Problems that a restart does not make worse, such as an overdue backup, do not count.
 pub fn why_not_stop(status: &GetClusterStatusResponse, node: Option<NodeId>) -> Option<String> {
+    if status.nodes.iter().any(|known| known.serve_only && Some(known.node_id) == node) {
+        return None;
+    }
     let shards = status.shards.iter().map(|shard| (format!("shard {}", shard.shard), shard));
     let mut groups = shards.chain(status.directory.iter().map(|directory| ("the directory".to_owned(), directory)));
-    let mut others = status.nodes.iter().filter(|other| Some(other.node_id) != node);
+    let mut others = status.nodes.iter().filter(|other| Some(other.node_id) != node && !other.serve_only);
     groups.find_map(|(name, group)| Some(format!("{name} {}", obstacle(group, node)?))).or_else(|| {
         others.find_map(|other| match other.links.iter().find(|link| link.via_node_id != 0) {
             Some(link) if node.is_none_or(|node| node == link.via_node_id) => Some(format!(

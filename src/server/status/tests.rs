@@ -460,3 +460,24 @@ fn the_status_says_what_the_loss_of_each_zone_would_stop() {
         "{notes}"
     );
 }
+
+#[test]
+fn serve_only_nodes_are_listed_but_never_count() {
+    for nodes in 1..=3 {
+        let mut view = View::of(nodes);
+        let without = view.judged();
+        view.directory.serve_only = (7..=12).map(|node| (node, NodeInfo::default())).collect();
+        view.condition(7).clock_untrusted = true;
+        view.catalogs.insert(7, CatalogLag { shards_behind: 2, entries: 9 });
+        let mut status = view.judged();
+        assert_eq!(why_not_stop(&status, None), why_not_stop(&without, None));
+        assert_eq!(why_not_stop(&status, Some(7)), None);
+        let listed = status.nodes.split_off(nodes as usize);
+        assert_eq!(status, without);
+        assert!(listed.len() == 6 && listed.iter().all(|node| node.serve_only));
+        assert_eq!(
+            (&*listed[0].error, &*listed[0].flaws[0], &*listed[1].error),
+            ("", "clock not trusted", "no answer")
+        );
+    }
+}

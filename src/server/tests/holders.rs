@@ -357,3 +357,37 @@ async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
         assert!(closed_ms <= due_ms + 3_000, "{} ms late", closed_ms - due_ms);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_serve_only_node_issues_tokens_and_leaves_nothing_behind_when_it_stops() {
+    let trio = Trio::with(SHARDS, Settings { tick_ms: 1_000, ..Settings::default() }).await;
+    let (mut trio, leader) =
+        with_campaign(trio, |spec| (spec.hold_ms, spec.budget_micros) = (600_000, AMPLE_MICROS)).await;
+    let added = trio.add_serve_only().await;
+    let id = trio.node(added).info().node_id;
+    trio.until("it is ready", |trio| trio.node(added).ready().is_ok()).await;
+    until_it_holds_some(&trio, added).await;
+    let token = place(&trio, added).await.expect("a placement").token;
+    let status = trio.node(leader).cluster_status(trio.deadline()).await;
+    let listed = status.nodes.last().expect("has nodes");
+    assert_eq!((listed.node_id, listed.serve_only, listed.replicas, &*listed.error), (id, true, 0, ""));
+    let has_series = |trio: &Trio| trio.node(leader).metrics().encode().contains(&format!("{{node=\"{id}\"}}"));
+    assert!(has_series(&trio));
+
+    let key = campaign_key(CAMPAIGN);
+    let held = |trio: &Trio| -> u64 {
+        let shard = trio.node(leader).shard(trio.node(leader).host().shard_of(key)).expect("exists");
+        let book = shard.book();
+        let open = book.campaign(key).expect("exists").open.values();
+        open.filter(|allowance| allowance.holder.node_id == id)
+            .map(|allowance| u64::from(allowance.outstanding()))
+            .sum()
+    };
+    let before = held(&trio);
+    trio.stop(added).await;
+    trio.until("it has left", |trio| trio.node(leader).host().directory().borrow().has_forgotten(id)).await;
+    trio.until("its unissued tokens are back", |trio| held(trio) < before).await;
+    trio.until("its metrics are gone", |trio| !has_series(trio)).await;
+    let results = trio.node(leader).router().report(&streamed(&token), trio.deadline()).await;
+    assert_eq!(results[0].status(), OutcomeStatus::Billed, "its tokens outlive it");
+}

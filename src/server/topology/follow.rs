@@ -50,11 +50,13 @@ pub(crate) fn start(
     tasks
 }
 
-/// Reads the other nodes' clocks, for this one to compare with.
+/// Reads the clocks of the other nodes that can hold shards, for this one to compare with. Also drops what is kept for
+/// nodes that have left.
 async fn follow_clocks(topology: Arc<Topology>) {
     loop {
-        let nodes = topology.host.directory().borrow().nodes.keys().copied().collect::<BTreeSet<_>>();
-        let others: BTreeSet<_> = nodes.into_iter().filter(|node| *node != topology.me).collect();
+        let directory = topology.host.directory().borrow().clone();
+        topology.links.forget(|node| directory.has_forgotten(node));
+        let others: BTreeSet<_> = directory.nodes.keys().copied().filter(|node| *node != topology.me).collect();
         topology.clock.set_others(&others);
         join_all(others.into_iter().map(|node| {
             let topology = &topology;

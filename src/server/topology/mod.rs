@@ -114,7 +114,7 @@ impl Topology {
 
     /// How far the catalogs of all nodes are behind, without nodes that do not reply.
     pub(crate) async fn catalog_lags(&self, deadline: Instant) -> BTreeMap<NodeId, CatalogLag> {
-        let nodes: Vec<NodeId> = self.host.directory().borrow().nodes.keys().copied().collect();
+        let nodes = self.host.nodes_to_ask();
         let lag = |node: NodeId| async move {
             if node == self.me {
                 return Some((node, self.own_lag()));

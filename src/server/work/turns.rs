@@ -50,7 +50,10 @@ impl Lane {
     /// The permits for reads from this node.
     pub(super) fn reads(&self, node: NodeId) -> Arc<Semaphore> {
         let new = || Arc::new(Semaphore::new(queue_capacity(READS_IN_FLIGHT)));
-        Arc::clone(self.reads.lock().entry(node).or_insert_with(new))
+        let mut reads = self.reads.lock();
+        // Permits and waiters hold a reference. Without this, nodes that have left would stay.
+        reads.retain(|other, permits| *other == node || Arc::strong_count(permits) > 1);
+        Arc::clone(reads.entry(node).or_insert_with(new))
     }
 }
 

@@ -187,6 +187,14 @@ impl LeaderTable {
         *listed_at = nodes.map(|node| (node, listed_at.get(&node).copied().unwrap_or(now))).collect();
     }
 
+    /// Drops what is known about the nodes that were removed from the cluster.
+    pub(crate) fn forget(&self, is_removed: impl Fn(NodeId) -> bool) {
+        for nodes in [&self.down, &self.leaving, &self.full, &self.no_room] {
+            nodes.write().retain(|node| !is_removed(*node));
+        }
+        self.changed_at.write().retain(|node, _| !is_removed(*node));
+    }
+
     /// How long a node has been disconnected (one that never was connected: since the directory lists it). `None`: it
     /// is connected.
     pub(crate) fn away(&self, node: NodeId) -> Option<Duration> {

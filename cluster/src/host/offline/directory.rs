@@ -83,7 +83,8 @@ pub(super) fn with_one_node(
 
 /// The highest node id that counts as removed by a recovery.
 pub(super) fn last_removed(last_node_id: NodeId) -> NodeId {
-    (last_node_id / NODE_IDS + 1) * NODE_IDS
+    // A cluster with serve-only nodes uses ids quickly, so the gap grows with the ids.
+    ((last_node_id + last_node_id / 4) / NODE_IDS + 1) * NODE_IDS
 }
 
 /// Stores the latest of these recoveries among the directory's records, which stay in the order of their keys.

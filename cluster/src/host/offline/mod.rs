@@ -54,6 +54,9 @@ pub enum OfflineError {
     /// The node has no data yet.
     #[error("the node in {} has no data, because it has not joined a cluster yet", .0.display())]
     NotJoined(PathBuf),
+    /// The node never had a shard.
+    #[error("the node in {} is serve-only, so it has no campaigns. Use the data directory of another node", .0.display())]
+    ServeOnly(PathBuf),
     /// The data directories are of different clusters.
     #[error("the node in {} belongs to a different cluster than the node in --data-dir", .0.display())]
     OtherCluster(PathBuf),

@@ -43,6 +43,9 @@ impl StoppedNode {
         copy::copy(dir, copy_to).map_err(OfflineError::at(dir))?;
         let copy = StoppedStores::open(env, copy_to).map_err(OfflineError::at(dir))?;
         let copy = copy.ok_or_else(|| OfflineError::NoNode(dir.to_owned()))?;
+        if copy.identity.serve_only {
+            return Err(OfflineError::ServeOnly(dir.to_owned()));
+        }
         if !copy.identity.formed {
             return Err(OfflineError::NotJoined(dir.to_owned()));
         }

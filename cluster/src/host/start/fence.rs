@@ -101,10 +101,11 @@ impl Fence {
         BTreeSet::from_iter(known.filter(|node| *node != self.shared.node_id)).into_iter().collect()
     }
 
-    /// Whether these nodes are most of the other nodes. If so, a second process with this node's id cannot have a
-    /// majority.
+    /// Whether these nodes are most of the other nodes that may vote. If so, a second process with this node's id cannot
+    /// have a majority.
     fn are_most(&self, nodes: &[NodeId]) -> bool {
-        2 * nodes.len() >= self.shared.directory.borrow().nodes.len()
+        let directory = self.shared.directory.borrow();
+        2 * nodes.iter().filter(|node| !directory.serve_only.contains_key(node)).count() >= directory.nodes.len()
     }
 
     /// Waits until a tentative start can be confirmed.

@@ -59,7 +59,7 @@ pub(super) async fn form(shared: &Shared, directory: &Group, identity: &NodeIden
 /// node meanwhile, the directory never arrives, but the peers answer so.
 pub(super) async fn await_membership(shared: &Arc<Shared>) -> Result<Cluster, StartError> {
     let joined = tokio::select! {
-        joined = await_directory(shared, deadline(), |directory| directory.nodes.contains_key(&shared.node_id)) => joined.ok(),
+        joined = await_directory(shared, deadline(), |directory| directory.member(shared.node_id).is_some()) => joined.ok(),
         // Ends when this node fails or was removed; the start then returns that reason.
         () = find_peers(shared.clone(), Vec::new()) => None,
     };

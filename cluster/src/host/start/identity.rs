@@ -141,6 +141,7 @@ pub(crate) fn new_identity(
         joined: false,
         join_nonce: Bytes::new(),
         gives_up_data: false,
+        serve_only: false,
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     NodeId,
-    directory::{MAX_SHARDS, Setting},
+    directory::{MAX_SHARDS, NEEDS_LEVEL, Setting},
     env::Env,
     host::{config::HostConfig, error::StartError, upgrade::level_at_start},
     peer::{self, JoinError},
@@ -56,11 +56,21 @@ pub(super) async fn join(
     let deadline = Instant::now() + config.join_timeout;
     // A node that holds an upgrade takes the cluster's level, which is the lowest one that the cluster admits.
     let answer = loop {
-        match peer::join(env, join, token, request.clone(), deadline).await {
+        let sent = match identity.serve_only {
+            true => JoinRequest { feature_level: 0, serve_only_level: request.feature_level, ..request.clone() },
+            false => request.clone(),
+        };
+        match peer::join(env, join, token, sent, deadline).await {
             Err(JoinError::Refused(status))
                 if status.code() == Code::FailedPrecondition && request.feature_level < config.feature_level =>
             {
                 request.feature_level += 1;
+            }
+            // An older program does not know what it has refused. Newer ones add details.
+            Err(JoinError::Refused(status))
+                if status.code() == Code::FailedPrecondition && identity.serve_only && status.details().is_empty() =>
+            {
+                return Err(refused(&NEEDS_LEVEL));
             }
             answer => break answer.map_err(|e| refused(&e))?,
         }

@@ -131,6 +131,7 @@ impl Host {
             zone: config.zone.clone(),
             is_secure: !config.plaintext_peers,
             member: Member { address },
+            serve_only: identity.serve_only,
             snapshot_every: config.snapshot_every,
             factory,
             transport: peers.transport(),

@@ -15,6 +15,7 @@ use crate::{
     host::{
         config::{DEFAULT_SHARDS, HostConfig},
         error::StartError,
+        serve_only,
         upgrade::level_at_start,
     },
     proto::NodeIdentity,
@@ -43,7 +44,8 @@ pub(super) fn boot(config: &HostConfig, random_id: [u8; 16]) -> Result<(DataDir,
         return Err(StartError::BadShardCount { asked, max: MAX_SHARDS });
     }
     let data = DataDir::lock(&config.data_dir)?;
-    let mut identity = match (data.read_identity(config.feature_level)?, &config.join) {
+    let found = serve_only::identity_for(config, &data, data.read_identity(config.feature_level)?, random_id)?;
+    let mut identity = match (found, &config.join) {
         (Some(found), _) => found,
         (None, None) => new_identity(FIRST_NODE, random_id, shards.unwrap_or(DEFAULT_SHARDS), config.feature_level),
         (None, Some(_)) => joining_identity(random_id),

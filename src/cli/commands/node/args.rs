@@ -45,6 +45,10 @@ pub(crate) struct Args {
     /// forms a second cluster just because its volume is not mounted.
     #[arg(long)]
     form: bool,
+    /// Join only to serve requests, as under an autoscaler. The node holds no shards and does not vote. It joins as a new
+    /// node at each start, and leaves when it stops.
+    #[arg(long)]
+    serve_only: bool,
     /// After an upgrade, keep the data readable for the previous program until you run `andante cluster finalize`.
     #[arg(long)]
     hold_upgrade: bool,
@@ -141,6 +145,7 @@ impl Args {
             ("zone", "--zone", self.zone.clone()),
             ("join", "--join", self.join.clone()),
             ("form", "--form", self.form.then(|| "true".to_owned())),
+            ("serve_only", "--serve-only", self.serve_only.then(|| "true".to_owned())),
             ("hold_upgrade", "--hold-upgrade", self.hold_upgrade.then(|| "true".to_owned())),
             ("join_token", "--join-token", self.join_token.clone()),
             ("join_token_file", "--join-token-file", self.join_token_file.clone()),

@@ -168,6 +168,7 @@ async fn serve(
         peers: peer_config(&config, forms)?,
         feature_level: args.feature_level,
         commit,
+        serve_only: config.serve_only,
         take_over: args.take_over,
         has_moved: args.moved,
         hold_upgrade: config.hold_upgrade,

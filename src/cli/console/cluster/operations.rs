@@ -47,7 +47,8 @@ pub(super) async fn list(visit: Visit) -> Answer {
     }
     let mut missing = Missing::default();
     let operations = missing.note_unless_refused("the operations", operations)?;
-    let nodes = missing.note_unless_refused("the nodes", status)?.unwrap_or_default().nodes;
+    let mut nodes = missing.note_unless_refused("the nodes", status)?.unwrap_or_default().nodes;
+    nodes.retain(|node| !node.serve_only);
     let missing = missing.into_messages();
     let (open, ended): (Vec<_>, Vec<_>) = operations.iter().flatten().partition(|operation| operation.is_open());
     let page = ListPage {

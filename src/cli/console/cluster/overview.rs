@@ -138,6 +138,7 @@ impl<'a> NodeRow<'a> {
     fn new(node: &'a NodeStatus, all: &[NodeStatus]) -> Self {
         let is_up = node.error.is_empty();
         let mut states = vec![if is_up { Badge::new("ok", "up") } else { Badge::new("bad", "no answer") }];
+        states.extend(node.serve_only.then(|| Badge::new("info", "serve-only")));
         states.extend(node.flaws.iter().map(|flaw| Badge::new("warn", flaw)));
         let cordon = node.cordon.as_ref();
         states.extend(
@@ -157,7 +158,7 @@ impl<'a> NodeRow<'a> {
             details: details.map(|detail| sentence(&detail)).collect(),
             catalog: status::catalog(node),
             load: load(node.scores_per_second, node.load.filter(|_| is_up)),
-            links: all.iter().map(link).collect(),
+            links: status::with_shards(all).map(link).collect(),
         }
     }
 }

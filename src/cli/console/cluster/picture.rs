@@ -7,7 +7,7 @@ use andante_cluster::placement::leaders::SUCCESSOR_LAG;
 
 use crate::{
     console::text::count,
-    shared::{look::mb, operation::plan::PlannedStep},
+    shared::{look::mb, operation::plan::PlannedStep, status::with_shards},
 };
 
 /// The number of lengths that the bar of a shard's load can have.
@@ -39,7 +39,7 @@ pub(super) fn present(status: &GetClusterStatusResponse) -> Vec<NodeShards> {
         };
         NodeShards { node_id: node.node_id, summary, tiles }
     };
-    status.nodes.iter().map(of_node).collect()
+    with_shards(&status.nodes).map(of_node).collect()
 }
 
 /// `undecided` is the number of further shards that the node may come to lead.
@@ -118,7 +118,7 @@ pub(super) fn before_and_after(
         shards.insert(shard.shard, [before, Placed { nodes, leader }]);
     }
     let sides = |node| [false, true].map(|is_after| planned(node, &shards, is_after, &resting));
-    status.nodes.iter().map(|node| sides(node.node_id)).collect()
+    with_shards(&status.nodes).map(|node| sides(node.node_id)).collect()
 }
 
 fn planned(node_id: u64, shards: &BTreeMap<u32, [Placed<'_>; 2]>, is_after: bool, resting: &[u64]) -> NodeShards {

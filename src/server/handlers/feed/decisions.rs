@@ -37,7 +37,8 @@ async fn watch(api: Arc<Api>, take: TakeDecisions, sender: Sender<WatchDecisions
     let (mut unreachable, mut greeting) = (BTreeSet::new(), Some(WatchDecisionsResponse::default()));
     loop {
         let begun = Instant::now();
-        let nodes: Vec<u64> = api.node.host().directory().borrow().nodes.keys().copied().collect();
+        let nodes: Vec<u64> = api.node.host().directory().borrow().members().map(|(node, _)| *node).collect();
+        unreachable.retain(|node| nodes.contains(node));
         let calls: Vec<_> =
             nodes.iter().map(|node| api.node.campaigns().decisions(*node, &take, begun + TIMEOUT)).collect();
         let mut messages = Vec::from_iter(greeting.take());
