@@ -67,6 +67,7 @@ impl Plan {
         // A cluster that shrinks to two nodes does not survive that a disk is lost.
         let may_shrink = !loses_disk || plan.nodes > 4;
         plan.load.forgets_nodes = Dice::new(seed, "forgets nodes").one_in(2) && may_shrink;
+        plan.load.balances = Dice::new(seed, "balances").one_in(2);
         // Faults last up to twenty seconds: some nodes come back in time, others don't.
         let heals: &[u64] = &[5_000, 10_000, 0, 300_000];
         // Shards on their way to a node that is gone for good wait as long: operations there have no time for that.
@@ -186,6 +187,7 @@ fn load(dice: &Dice) -> Load {
         edit_pause_ms: dice.within(200..=2_000),
         operations: true,
         forgets_nodes: false,
+        balances: false,
         restores: false,
     }
 }

@@ -83,6 +83,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("lost-replica-rebuilt", "a replica of a node that stayed away was rebuilt elsewhere"),
     ("zone-outage-survived", "all shards and the directory served while the machines of one zone were down"),
     ("zones-spread-again", "every shard had a replica in each zone again after a zone had returned"),
+    ("balancer-moved", "the cluster began a rebalance because of a lasting imbalance"),
     ("node-drained", "an operation moved everything away from a node"),
     ("executor-crashed-as-a-step-began", "the node that executes operations stopped right after a step had begun"),
     ("executor-crashed-as-a-step-arrived", "the node that executes operations stopped right after a step was done"),

@@ -97,6 +97,9 @@ pub struct Load {
     /// Operations take nodes out of the cluster, too.
     #[serde(default)]
     pub forgets_nodes: bool,
+    /// The cluster balances itself.
+    #[serde(default)]
+    pub balances: bool,
     /// The cluster begins with the backup of another one, which is restored while faults come.
     #[serde(default)]
     pub restores: bool,

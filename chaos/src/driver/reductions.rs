@@ -34,6 +34,7 @@ pub(super) fn of(plan: &Plan) -> Vec<Plan> {
     add(edited(plan, |plan| plan.queue_places = 0));
     add(edited(plan, |plan| plan.load.operations = false));
     add(edited(plan, |plan| plan.load.forgets_nodes = false));
+    add(edited(plan, |plan| plan.load.balances = false));
     add(edited(plan, |plan| plan.load.restores = false));
     add(edited(plan, |plan| plan.load.offers = 0.0));
     add(edited(plan, |plan| plan.load.late_window_ms = 0));
@@ -135,6 +136,7 @@ mod tests {
             edit_pause_ms: 1_000,
             operations: false,
             forgets_nodes: false,
+            balances: false,
             restores: false,
         };
         Plan {

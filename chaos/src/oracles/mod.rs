@@ -1,6 +1,7 @@
 //! Oracles find broken promises. Each has its own file; a new oracle is a file and a line in [`all`].
 
 mod backups;
+mod balancer;
 mod caps;
 mod claims;
 mod credit;
@@ -405,6 +406,7 @@ pub fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(reservations::Reservations::new(markers.clone())),
         Box::new(deadlines::Deadlines::new(plan)),
         Box::new(operations::Operations::new(markers.clone())),
+        Box::new(balancer::Balancer::new(plan, markers.clone())),
         Box::new(backups::Backups::new(markers.clone())),
         Box::new(restores::Restores::new(plan, markers.clone())),
         Box::new(digests::Digests::default()),

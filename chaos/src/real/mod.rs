@@ -98,6 +98,13 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         () = operator.keep_moving(seed) => {}
         () = operator.keep_creating_campaigns() => {}
     }
+    tokio::select! {
+        moved = operator.let_balancer_move_leaders() => {
+            course.broken.extend(moved.err().map(|error| format!("balancing: {error}")));
+        }
+        () = probes.run() => {}
+    }
+    course.end_period(&[], None);
     load.stop().await;
     let Course { zero, periods, mut broken, .. } = course;
 
@@ -164,7 +171,6 @@ impl Course<'_> {
                 break;
             }
         }
-        self.end_period(&[], None);
         Ok(())
     }
 

@@ -23,6 +23,9 @@ const OPERATION_PAUSE: Duration = Duration::from_secs(2);
 /// A move that a fault has stopped is undone after this time.
 const STEP_TIMEOUT_MS: u64 = 30_000;
 
+/// The shortest time that the product allows.
+const BALANCE_AFTER_MS: u64 = 5_000;
+
 /// Repeats an attempt until it succeeds. Returns the last error after [`PATIENCE`].
 async fn until<T>(mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + PATIENCE;
@@ -76,6 +79,7 @@ impl Operator {
             until(async || operator.carry_out(spec.clone()).await).await?;
             operator.until_healthy().await?;
         }
+        until(async || operator.balance_towards(None).await).await?;
         Ok(operator)
     }
 
@@ -86,6 +90,35 @@ impl Operator {
             let troubles: Vec<&str> = status.troubles.iter().map(|trouble| trouble.text.as_str()).collect();
             anyhow::ensure!(status.health() == ClusterHealth::Healthy, "{} {troubles:?}", status.verdict);
             anyhow::ensure!(status.zones.iter().all(|zone| zone.survives_loss), "{:?}", status.zones);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Turns automatic balancing on, with a preferred zone for leaders or without one.
+    async fn balance_towards(&self, zone: Option<&str>) -> anyhow::Result<()> {
+        let leader_zones = zone.into_iter().map(Into::into).collect();
+        let settings = v1::ClusterSettings { balance_after_ms: BALANCE_AFTER_MS, leader_zones, ..Default::default() };
+        let mut request = v1::UpdateClusterSettingsRequest { settings: Some(settings), ..Default::default() };
+        request.update_mask.get_or_insert_default().paths = vec!["balance_after_ms".into(), "leader_zones".into()];
+        self.client.update_cluster_settings(request).await?;
+        Ok(())
+    }
+
+    /// Prefers the zone with the fewest leaders, and waits until the balancer has moved all leaders there.
+    pub(super) async fn let_balancer_move_leaders(&self) -> anyhow::Result<()> {
+        let leaders_in = |status: &v1::GetClusterStatusResponse, zone: &str| {
+            let is_inside = |id: u64| status.nodes.iter().any(|node| node.node_id == id && node.zone == zone);
+            status.shards.iter().filter(|shard| is_inside(shard.leader)).count()
+        };
+        let status = until(async || Ok(self.client.cluster_status().await?)).await?;
+        let zones = status.zones.iter().map(|zone| zone.zone.as_str());
+        let zone = zones.min_by_key(|zone| leaders_in(&status, zone)).context("the nodes have no zones")?;
+        until(async || self.balance_towards(Some(zone)).await).await?;
+        until(async || {
+            let status = self.client.cluster_status().await?;
+            let moved = leaders_in(&status, zone);
+            anyhow::ensure!(moved == status.shards.len(), "only {moved} shards are led in {zone}");
             Ok(())
         })
         .await

@@ -1,6 +1,7 @@
 //! What clients do. One file each; a new one is a file and a line in [`run`].
 
 mod backups;
+mod balancing;
 mod bookings;
 mod call;
 pub mod campaigns;
@@ -21,7 +22,7 @@ mod scarce;
 
 use std::sync::Arc;
 
-pub use self::edits::is_fully_observed;
+pub use self::{balancing::BALANCE_AFTER_MS, edits::is_fully_observed};
 use crate::world::client::Client;
 
 /// A client's process: all workloads at once, for ever.
@@ -46,6 +47,7 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
         listeners::score(client.clone()),
         forger::forge(client.clone()),
         operations::operate(client.clone()),
+        balancing::turn_on(client.clone()),
         orderly::operate(client.clone()),
         backups::back_up(client.clone()),
         feed::read(client.clone()),

@@ -32,6 +32,7 @@ pub(super) fn plan() -> Plan {
         edit_pause_ms: 1_000,
         operations: false,
         forgets_nodes: false,
+        balances: false,
         restores: false,
     };
     let fault = |fault: &str, at_ms| Injection { fault: fault.to_owned(), at_ms, for_ms: 800, on: vec![0], amount: 1 };

@@ -37,6 +37,11 @@ impl Operation {
         self.kind() == OperationKind::Rebalance && self.owner == LEADER_OWNER
     }
 
+    /// Whether the [balancer](crate::placement::balancer) has begun it. Only its reasons begin with a duration.
+    pub fn is_by_balancer(&self) -> bool {
+        self.is_automatic_rebalance() && self.reason.starts_with("for ")
+    }
+
     /// Whether it is not over yet.
     pub fn is_open(&self) -> bool {
         matches!(self.state(), OperationState::Running | OperationState::Paused | OperationState::Cancelling)
