@@ -73,6 +73,35 @@ fn the_authority_is_replaced_under_load_while_nodes_stop_and_join() {
     load.finish();
 }
 
+#[test]
+fn a_serve_only_node_takes_part_in_a_replacement_and_shows_in_the_last_hour() {
+    let mut cluster = Cluster::start(Setup::new(ANDANTE, 2, 2));
+    cluster.until_balanced();
+    let server = cluster.add();
+    cluster.members[server].args.push("--serve-only".into());
+    cluster.restart(server);
+    let id = cluster.node_id(&cluster.until_status("the new node", |status| status.nodes.len() == 3), server);
+    let answers = || {
+        let activity = cluster.json(0, &["cluster", "activity"]);
+        activity["nodes"].as_array()?.iter().any(|node| node["node_id"] == id && node["error"] == "").then_some(())
+    };
+    until("its activity", answers);
+
+    // It cannot confirm the new authority while it is frozen, and the cluster forgets it only after a minute.
+    cluster.members[server].signal("STOP");
+    let start = andante(&cluster, &["access", "replace-ca", "start", "--wait", "1s"]);
+    assert_fails(start, NOT_COMPLETE, &id.to_string());
+    cluster.members[server].signal("CONT");
+    step(&cluster, "switch");
+    assert_eq!(step(&cluster, "finish")["done"], true);
+    assert!(cluster.terminate(1).success());
+    cluster.restart(1);
+    until("its link to the restarted node", || {
+        let activity = cluster.json(1, &["cluster", "activity"]);
+        activity["nodes"].as_array()?.iter().all(|node| node["error"] == "").then_some(())
+    });
+}
+
 /// A command in the background, with the file that gets its output.
 struct Running(Killed, PathBuf);
 

@@ -31,7 +31,7 @@ pub(crate) struct View {
     pub(crate) clock_untrusted: bool,
 }
 
-/// Remembers the previous view.
+/// Remembers the previous view. It ignores other serve-only nodes, whose coming and going would displace all other events.
 #[derive(Default)]
 pub(super) struct Watcher {
     before: Option<View>,

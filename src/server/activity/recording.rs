@@ -60,10 +60,10 @@ impl Recording {
 
     /// Adds what has happened since the previous sample to the current period.
     pub(crate) fn add(&mut self, Sample { now_ms, calls, cpu_micros, space, view }: Sample) {
-        let (start_ms, members) = (period_start_ms(now_ms), view.directory.nodes.len() as u32);
+        let (start_ms, members) = (period_start_ms(now_ms), view.directory.members().count() as u32);
         let activity = &mut self.activity;
         let current = activity.periods.pop_if(|latest| latest.start_ms == start_ms);
-        let newest_node_id = view.directory.nodes.keys().next_back().copied().unwrap_or(0);
+        let newest_node_id = view.directory.members().map(|(node, _)| *node).max().unwrap_or(0);
         let current = current.unwrap_or(Period { members, newest_node_id, ..Period::default() });
         activity.periods.push(Period {
             start_ms,

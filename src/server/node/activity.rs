@@ -216,7 +216,7 @@ impl Node {
             };
             (node, record.map(|record| record.on_clock(self.wall_ms())))
         };
-        let reads: Vec<_> = directory.nodes.keys().map(read).collect();
+        let reads: Vec<_> = directory.members().map(|(node, _)| node).map(read).collect();
         let nodes = join_all(reads).await.into_iter().collect();
         activity::merge(&directory, &nodes, self.wall_ms())
     }
@@ -224,7 +224,7 @@ impl Node {
     /// The configuration, log and metrics of a node, or `None` if it is not a member.
     #[boxed]
     pub async fn diagnostics(&self, node: NodeId, deadline: Instant) -> Option<v1::GetDiagnosticsResponse> {
-        let is_member = self.host.directory().borrow().nodes.contains_key(&node);
+        let is_member = self.host.directory().borrow().member(node).is_some();
         let read = if node == self.info.node_id {
             Ok(self.recorder.diagnostics())
         } else if is_member {

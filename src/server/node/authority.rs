@@ -47,7 +47,7 @@ impl Node {
         self.host.put_setting(Authority::SETTING, value, Some(setting.revision), deadline).await?;
         let (stage, signer) = (authorities.stage(), fingerprint(authorities.signer()));
         tracing::info!(?step, ?stage, signer, by, "the replacement of the certificate authority has taken a step");
-        progress(&authorities, false, directory.nodes.keys().copied().collect())
+        progress(&authorities, false, directory.members().map(|(node, _)| *node).collect())
     }
 
     /// The nodes that do not confirm this revision of the authorities.
@@ -56,7 +56,7 @@ impl Node {
         let answered = now + NODE_TIMEOUT.min(deadline.duration_since(now) / 2);
         let conditions = self.condition.and_others(&self.host, answered).await;
         let lacks = |node: &NodeId| conditions.get(node).is_none_or(|own| own.authority_revision < revision);
-        directory.nodes.keys().copied().filter(lacks).collect()
+        directory.members().map(|(node, _)| *node).filter(lacks).collect()
     }
 }
 

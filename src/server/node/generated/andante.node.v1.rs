@@ -574,11 +574,14 @@ pub struct ReadConditionResponse {
     /// The surfaces for which the node has recently scored slates. Empty before level 5.
     #[prost(message, repeated, tag = "13")]
     pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
+    /// The recent rate of Score calls from clients. Not set before level 5.
+    #[prost(uint64, optional, tag = "14")]
+    pub scores_per_second: ::core::option::Option<u64>,
     /// The revision of the setting "cluster_authority" that the node has saved and uses on all its ports. 0 before level 5.
-    #[prost(uint64, tag = "19")]
+    #[prost(uint64, tag = "15")]
     pub authority_revision: u64,
     /// The certificates on which the node depends. Empty before level 5.
-    #[prost(message, repeated, tag = "20")]
+    #[prost(message, repeated, tag = "16")]
     pub certificates: ::prost::alloc::vec::Vec<CertificateLife>,
 }
 /// The time in which a certificate is valid.
