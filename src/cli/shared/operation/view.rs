@@ -242,7 +242,7 @@ pub(crate) fn describe_list(listed: &[OperationView]) -> String {
             json::name(operation.state),
             format!("{}/{}", operation.steps_ended, operation.steps.len()),
             time::show(operation.begun_ms),
-            operation.owner.clone(),
+            format!("{}{}", operation.owner, because(&operation.reason)),
             operation.result.clone(),
         ]);
     }
@@ -334,6 +334,11 @@ mod tests {
                  evening"
             ]
         );
+    }
+
+    #[test]
+    fn the_list_says_who_started_an_operation_and_why() {
+        assert!(describe_list(&[moving()]).contains("anna: new disks"));
     }
 
     #[test]
