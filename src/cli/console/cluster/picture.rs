@@ -157,12 +157,12 @@ mod tests {
     /// Four nodes and two shards, which are on the first three nodes.
     fn status() -> GetClusterStatusResponse {
         let replica = |node_id| ReplicaStatus { node_id, voter: true, follows: true, ..Default::default() };
-        let shard = |shard, target: [u64; 3], writes_per_second| ShardStatus {
+        let shard = |shard, target: [u64; 3], leader_work_per_second| ShardStatus {
             shard,
             leader: target[0],
             replicas: target.map(replica).into(),
             target: target.into(),
-            load: Some(Load { writes_per_second, ..Default::default() }),
+            load: Some(Load { leader_work_per_second, ..Default::default() }),
             ..Default::default()
         };
         GetClusterStatusResponse {
