@@ -45,6 +45,8 @@ use andante_campaign::{
 const CELLS_MAX: usize = 4_096;
 /// The timeout of a call. It is well below the time for which cells issue tokens without an answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
+/// A stopping node begins no further call after this time. Closings return the money that it could not.
+const GIVE_BACK_FOR: Duration = Duration::from_secs(3);
 /// The time between two calls of an idle node.
 const IDLE_EVERY_MS: u64 = 1_000;
 /// The ticks between two calls of a node that has traffic but nothing to report.
@@ -111,9 +113,16 @@ impl Exchange {
     pub(crate) async fn give_back(&self) {
         self.stopping.store(true, Ordering::Release);
         self.wake_expired(u64::MAX);
-        let calls = self.leaders().into_iter().map(|(node, shards)| {
-            let reports = self.reports(&shards);
-            self.call(node, shards, reports)
+        let deadline = Instant::now() + GIVE_BACK_FOR;
+        let calls = self.leaders().into_iter().map(|(node, shards)| async move {
+            loop {
+                let reports = self.reports(&shards);
+                let is_last = reports.len() < CELLS_MAX;
+                self.call(node, shards.clone(), reports).await;
+                if is_last || Instant::now() >= deadline {
+                    return;
+                }
+            }
         });
         join_all(calls).await;
     }
