@@ -83,7 +83,7 @@ fn a_serve_only_node_takes_part_in_a_replacement_and_shows_in_the_last_hour() {
     let id = cluster.node_id(&cluster.until_status("the new node", |status| status.nodes.len() == 3), server);
     let answers = || {
         let activity = cluster.json(0, &["cluster", "activity"]);
-        activity["nodes"].as_array()?.iter().any(|node| node["node_id"] == id && node["error"] == "").then_some(())
+        activity["nodes"].as_array()?.iter().any(|node| node["node"] == id && node["error"] == "").then_some(())
     };
     until("its activity", answers);
 
