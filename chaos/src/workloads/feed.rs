@@ -103,7 +103,7 @@ impl Reader<'_> {
     }
 
     fn service(&self) -> FeedServiceClient<Channel> {
-        FeedServiceClient::new(self.client.channel(self.client.any_node()))
+        FeedServiceClient::new(self.client.feed_channel(self.client.any_node()))
     }
 
     /// Sets the limit first, so that it applies to all rows.

@@ -117,6 +117,7 @@ pub struct Client {
     nodes: Vec<Arc<str>>,
     traffic: Arc<Traffic>,
     channels: Mutex<Vec<Option<Channel>>>,
+    feed_channels: Mutex<BTreeMap<usize, Channel>>,
 }
 
 impl Client {
@@ -143,6 +144,7 @@ impl Client {
             under_way: Arc::default(),
             calls: AtomicU64::new(0),
             channels: Mutex::new(vec![None; nodes.len()]),
+            feed_channels: Mutex::default(),
             nodes,
             traffic,
         }
@@ -198,6 +200,12 @@ impl Client {
     pub fn channel(&self, node: usize) -> Channel {
         let mut channels = self.channels.lock();
         channels[node].get_or_insert_with(|| self.connect(node)).clone()
+    }
+
+    /// The connection for the feed. The simulated network never sends a lost segment again, so only keepalive ends a
+    /// connection that has lost a request. A stream of rows would keep it from noticing.
+    pub fn feed_channel(&self, node: usize) -> Channel {
+        self.feed_channels.lock().entry(node).or_insert_with(|| self.connect(node)).clone()
     }
 
     fn connect(&self, node: usize) -> Channel {
