@@ -57,7 +57,7 @@ async fn a_hold_covers_nodes_that_restart_or_join_without_the_option() {
 async fn a_hold_outlasts_the_last_node_whose_data_is_unmarked() {
     let mut nodes = Nodes::start_with(1, 2, OLD).await;
     nodes.spread(2).await;
-    // The first node marks its data before there is a hold.
+    // The first node upgrades its data format before any node holds the upgrade.
     restart(&mut nodes, 0, NEW).await;
     restart(&mut nodes, 1, HOLDING).await;
     nodes.until("the hold is recorded", |nodes| withheld_level(&nodes.directory()) == Some(5)).await;

@@ -26,7 +26,7 @@ const LISTED_MAX: usize = 16;
 /// The record of each member, or the reason why there is none.
 type Records = BTreeMap<NodeId, Result<Activity, String>>;
 
-/// The records must be on the clock that reads `now_ms`.
+/// Merges the nodes' records. The caller must first convert their times to its own clock, which now reads `now_ms`.
 pub(crate) fn merge(directory: &Directory, nodes: &Records, now_ms: u64) -> v1::GetActivityResponse {
     let records = || nodes.values().flatten();
     let mut periods: BTreeMap<u64, BTreeMap<NodeId, &Period>> = BTreeMap::new();

@@ -180,7 +180,8 @@ fn released_level(metadata: &MetadataMap) -> Option<u32> {
     levels.into_iter().find(|(prefix, _)| agent.starts_with(prefix)).map(|(_, level)| level)
 }
 
-/// Refuses a program that saves no final ledgers, if the cluster can have them. They carry all data of later levels.
+/// Refuses a backup by a program below level 4 if the cluster has level 4 or higher. Such a program does not save the
+/// final ledgers, and the data of all later levels is stored among them.
 fn check_saves_all(program_level: Option<u32>, level: u32) -> Result<(), ApiError> {
     if program_level.is_some_and(|program_level| program_level < MANIFEST_LEVEL) && level >= MANIFEST_LEVEL {
         return Err(ApiError::Impossible(format!(

@@ -14,7 +14,7 @@ use tokio::time::{Duration, Instant};
 const GAP: Duration = Duration::from_millis(20);
 /// This many outcomes are worth an entry of their own.
 const ENOUGH_OUTCOMES: usize = 256;
-/// A report does not wait if its deadline is this close.
+/// A report with less than this time left until its deadline ends the gap at once.
 const CLOSE_DEADLINE: Duration = Duration::from_millis(200);
 /// A gap that pays adds one to the credit, and any other that delays a report takes one away.
 const CREDIT_AT_FIRST: u32 = 2;

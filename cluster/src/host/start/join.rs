@@ -66,7 +66,7 @@ pub(super) async fn join(
             {
                 request.feature_level += 1;
             }
-            // An older program does not know what it has refused. Newer ones add details.
+            // A refusal without details comes from a program below level 5, which does not know serve-only nodes.
             Err(JoinError::Refused(status))
                 if status.code() == Code::FailedPrecondition && identity.serve_only && status.details().is_empty() =>
             {

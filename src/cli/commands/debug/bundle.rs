@@ -54,7 +54,7 @@ struct Written {
     missing: Vec<String>,
 }
 
-/// One of the given addresses at which a node answers.
+/// A node that answers at one of the addresses that the user gave.
 struct Reached {
     address: String,
     client: Client,
