@@ -48,6 +48,7 @@ pub(crate) fn to_book(spec: &v1::CampaignSpec, now_ms: u64) -> proto::Spec {
         frequency_cap: spec.frequency_cap,
         frequency_window_ms: window_ms,
         expected_billable_share: or(spec.expected_billable_share, BILLABLE_SHARE_DEFAULT),
+        opt_in: None,
     };
     normalise(&mut spec);
     spec

@@ -94,6 +94,17 @@ pub struct Spec {
     /// its grant. Feature level 4.
     #[prost(uint64, tag = "24")]
     pub late_window_ms: u64,
+    /// Set if the campaign carries a part of its owner's opt-in. It then counts plays, and has neither a goal nor a plan.
+    /// Feature level 5.
+    #[prost(message, optional, tag = "25")]
+    pub opt_in: ::core::option::Option<OptIn>,
+}
+/// What a campaign knows about the opt-in of which it carries a part. Feature level 5.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptIn {
+    /// The artist of its tracks, or empty if that is not known.
+    #[prost(string, tag = "1")]
+    pub artist: ::prost::alloc::string::String,
 }
 /// A calendar day in a campaign's time zone. Feature level 4.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
