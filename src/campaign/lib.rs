@@ -10,13 +10,14 @@
 //! - Money: the [`book`] holds the [`ledger`], the [`allowance`]s and the [`history`] of each campaign of a shard.
 //!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
-//!   [`statement`] decides when a period is final.
+//!   [`statement`] decides when a period is final, and [`audience`] estimates how many listeners it had.
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   [`pacing`] spreads the budget over the expected [`traffic`], and [`explain`] finds what blocks a campaign.
 //! - The [`controller`] holds the rules of a campaign's actor. It runs the pacer and plans the grants.
 //! - What campaigns expect before they have seen traffic: the [`week`] of their [`markets`].
 
+pub mod audience;
 pub mod backup;
 pub mod book;
 pub mod controller;

@@ -1,6 +1,7 @@
 //! What the commands and the console share: sheets, imports, parsers, formatters and wording. It imports neither.
 
 pub(crate) mod activity;
+pub(crate) mod audience;
 pub(crate) mod campaign;
 pub(crate) mod connect;
 pub mod exit_code;

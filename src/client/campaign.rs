@@ -107,7 +107,8 @@ impl Client {
             }
             Ok(tonic::Response::new(report))
         };
-        self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await
+        let report = self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await?;
+        unsupported::reject_plain_report(&request, &report).map(|()| report)
     }
 
     /// Estimates the streams that promotion has added. The cluster must use feature level 4 or later.

@@ -37,9 +37,14 @@ pub fn not_used(token: &[u8]) -> OutcomeEvent {
     event(token, OutcomeKind::NotUsed, Duration::ZERO)
 }
 
+/// Marks the listener of a play as new to the track's artist. Pass it [`playing`], [`played`] or [`skipped`].
+pub fn by_new_listener(play: OutcomeEvent) -> OutcomeEvent {
+    OutcomeEvent { new_listener: true, ..play }
+}
+
 fn event(token: &[u8], kind: OutcomeKind, length: Duration) -> OutcomeEvent {
     let stream_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-    OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: false }
+    OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: false, new_listener: false }
 }
 
 #[cfg(test)]
@@ -60,6 +65,7 @@ mod tests {
         ] {
             assert_eq!((event.kind(), event.stream_ms, event.last), expected);
             assert_eq!(event.token, token);
+            assert!(!event.new_listener && by_new_listener(event).new_listener);
         }
     }
 }

@@ -35,6 +35,21 @@ pub(super) fn explain_score(request: &v1::ScoreRequest, error: CallError) -> Cal
     }
 }
 
+/// Refuses a report that has ignored the request's label or left out its audience.
+pub(super) fn reject_plain_report(
+    request: &v1::GetReportRequest,
+    reply: &v1::GetReportResponse,
+) -> Result<(), CallError> {
+    let summary = reply.summary.clone().unwrap_or_default();
+    if summary.label != request.label {
+        return Err(too_old("reports by label"));
+    }
+    if request.audience && summary.audience.is_none() {
+        return Err(too_old("audience figures"));
+    }
+    Ok(())
+}
+
 /// Refuses an ordinary rotation that came in place of dropping the old keys, because a leaked key would stay valid.
 pub(super) fn reject_kept_keys(
     request: &v1::RotateTokenKeysRequest,

@@ -12,7 +12,7 @@ use andante_campaign::{
 };
 use jiff::{
     Span, Timestamp,
-    civil::Date,
+    civil::{Date, ISOWeekDate, Weekday},
     tz::{TimeZone, TimeZoneDatabase},
 };
 
@@ -95,8 +95,8 @@ pub fn period(text: &str, today: u32) -> Result<RangeInclusive<u32>, String> {
     let (from, until) = lower.split_once("..").unwrap_or((&lower, &lower));
     let Some(((first, _), (_, last))) = dates(from, date(today)).zip(dates(until, date(today))) else {
         return Err(format!(
-            "{shown:?} is not a period. Write today, yesterday, this-month, last-month, a day like 2027-03-14, a month \
-             like 2027-03, a year, or a range like 2027-03-01..2027-03-15"
+            "{shown:?} is not a period. Write today, yesterday, this-week, last-week, this-month, last-month, a day like \
+             2027-03-14, a week like 2027-W11, a month like 2027-03, a year, or a range like 2027-03-01..2027-03-15"
         ));
     };
     if first > last {
@@ -105,14 +105,24 @@ pub fn period(text: &str, today: u32) -> Result<RangeInclusive<u32>, String> {
     Ok(number(first)..=number(last))
 }
 
-/// The first and the last date of a word, a day, a month or a year.
+/// The first and the last date of a word, a day, an ISO week, a month or a year.
 fn dates(text: &str, today: Date) -> Option<(Date, Date)> {
     let month = |date: Date| (date.first_of_month(), date.last_of_month());
+    let week = |date: Date| {
+        let monday = date.checked_sub(Span::new().days(date.weekday().to_monday_zero_offset())).ok()?;
+        Some((monday, monday.checked_add(Span::new().days(6)).ok()?))
+    };
     let dates = match text.trim().replace([' ', '_'], "-").as_str() {
         "today" => (today, today),
         "yesterday" => today.yesterday().map(|date| (date, date)).ok()?,
+        "this-week" => week(today)?,
+        "last-week" => week(today.checked_sub(Span::new().weeks(1)).ok()?)?,
         "this-month" => month(today),
         "last-month" => month(today.first_of_month().yesterday().ok()?),
+        text if text.contains('w') => {
+            let (year, number) = text.split_once("-w").or_else(|| text.split_once('w'))?;
+            week(ISOWeekDate::new(year.parse().ok()?, number.parse().ok()?, Weekday::Monday).ok()?.date())?
+        }
         text => match text.split('-').map(str::parse).collect::<Result<Vec<i16>, _>>().ok()?[..] {
             [year] => Date::new(year, 1, 1).map(|date| (date, date.last_of_year())).ok()?,
             [year, number] => month(Date::new(year, number.try_into().ok()?, 1).ok()?),
@@ -164,6 +174,17 @@ mod tests {
     }
 
     #[test]
+    fn the_book_has_the_same_months_and_weeks() {
+        let is_whole = |first: u32, last: u32| andante_campaign::history::Spans::of_days(first..=last).is_some();
+        for today in (7..day("2402-01-01")).step_by(27) {
+            for text in ["this-month", "this-week"] {
+                let (first, last) = period(text, today).expect("a period").into_inner();
+                assert!(is_whole(first, last) && !is_whole(first + 1, last) && !is_whole(first, last - 1), "{today}");
+            }
+        }
+    }
+
+    #[test]
     fn periods_are_read_as_dates() {
         for (text, first, last) in [
             ("today", "2028-03-01", "2028-03-01"),
@@ -171,6 +192,10 @@ mod tests {
             ("this-month", "2028-03-01", "2028-03-31"),
             ("last month", "2028-02-01", "2028-02-29"),
             ("2027-03", "2027-03-01", "2027-03-31"),
+            ("this-week", "2028-02-28", "2028-03-05"),
+            ("Last week", "2028-02-21", "2028-02-27"),
+            ("2027-W11", "2027-03-15", "2027-03-21"),
+            ("2026w53..2027-W01", "2026-12-28", "2027-01-10"),
             ("2027-3-4", "2027-03-04", "2027-03-04"),
             ("2027", "2027-01-01", "2027-12-31"),
             ("2027-11..yesterday", "2027-11-01", "2028-02-29"),
@@ -178,6 +203,9 @@ mod tests {
             assert_eq!(period(text, day("2028-03-01")), Ok(day(first)..=day(last)), "{text}");
         }
         for text in ["march", "03-2027", "2027-13", "2027-02-30", "27", "2027-03..", "2027-04..2027-03", "1-2-3-4"] {
+            assert!(period(text, day("2028-03-01")).is_err(), "{text}");
+        }
+        for text in ["w11", "2027-W53", "2027-W0", "2027-W11-3", "next-week", "9999-W52"] {
             assert!(period(text, day("2028-03-01")).is_err(), "{text}");
         }
         assert!(start_ms(&TimeZone::UTC, *period("9999", 0).expect("a year").end() + 1) > 0);

@@ -58,6 +58,8 @@
 //!   - Kept terms ([`KEPT_TERMS`]): a token keeps its owner and its daily cap, cuts and deletions respect late plays,
 //!     and the feed's opening rows are split by owner.
 //!   - The journal ([`JOURNAL`]), with adjustments and the times that a restore or a recovery has lost.
+//!   - Audiences ([`AUDIENCES`]): a history counts tracks and listeners by month and by week, and keeps the labels of a
+//!     removed campaign. Every leader can report by artist and by label.
 //!   - Pages of plays ([`PAGED_PLAYS`]): a frequency cap needs fewer records, and forgets plays when their window ends.
 //!
 //!   In the directory, unused surfaces give way to new ones, and access tokens have further settings ([`ROOM`]). The
@@ -180,6 +182,9 @@ pub const KEPT_TERMS: u32 = 5;
 /// From this level on the book keeps adjustments and lost times, and the allowances of a recovery lapse.
 pub const JOURNAL: u32 = 5;
 
+/// From this level on histories count tracks and listeners by month and by week.
+pub const AUDIENCES: u32 = 5;
+
 /// From this level on the book keeps the plays of frequency caps in pages, and forgets each when its window ends.
 pub const PAGED_PLAYS: u32 = 5;
 
@@ -212,6 +217,7 @@ pub fn needed_by(spec: &Spec, level: u32) -> Option<&'static Setting> {
 /// An outcome as the leaders in a cluster of this level understand it.
 pub fn outcome(level: u32, mut outcome: Outcome) -> Outcome {
     outcome.on_time_only &= level >= LATE_OUTCOMES;
+    outcome.new_listener &= level >= AUDIENCES;
     if level < LAST_REPORTS && std::mem::take(&mut outcome.last) {
         // Older programs read a length only from a stream, and a long play must bill even if a skip has ended it.
         if outcome.kind() == OutcomeKind::Skip && outcome.stream_ms > 0 {
@@ -245,7 +251,16 @@ pub(crate) fn settle(level: u32, mut outcomes: Vec<Outcome>, now_ms: u64, surfac
         }
     }
     let (one_play, overflows, pages_plays) = (level >= ONE_PLAY, level >= OVERFLOW, level >= PAGED_PLAYS);
-    Settle { outcomes, one_play, now_ms, overflows, archives, surfaces: used, pages_plays }
+    Settle {
+        outcomes,
+        one_play,
+        now_ms,
+        overflows,
+        archives,
+        surfaces: used,
+        pages_plays,
+        by_period: level >= AUDIENCES,
+    }
 }
 
 /// The command for a change of settings in a cluster of this level.
@@ -412,6 +427,8 @@ mod tests {
         let skip = Outcome { kind: OutcomeKind::Skip.into(), stream_ms: 187_000, last: true, ..Outcome::default() };
         let stream = Outcome { kind: OutcomeKind::Stream.into(), last: false, ..skip };
         assert_eq!([3, 4].map(|level| outcome(level, skip)), [stream, skip]);
+        let flagged = Outcome { new_listener: true, ..skip };
+        assert_eq!([4, 5].map(|level| outcome(level, flagged)), [skip, flagged]);
     }
 
     #[test]
@@ -426,6 +443,6 @@ mod tests {
         let surfaces = [(2, "radio".into())].into();
         let archived = Settle { overflows: true, archives: true, surfaces, ..newest };
         assert_eq!(command(4), Kind::Settle(archived.clone()));
-        assert_eq!(command(5), Kind::Settle(Settle { pages_plays: true, ..archived }));
+        assert_eq!(command(5), Kind::Settle(Settle { pages_plays: true, by_period: true, ..archived }));
     }
 }

@@ -24,13 +24,15 @@ struct Bench {
     keys: Vec<u64>,
     number: u32,
     sequence: u32,
+    /// Whether the histories count tracks and listeners by month and by week.
+    by_period: bool,
 }
 
 impl Bench {
-    fn new(campaigns: usize) -> Self {
+    fn new(campaigns: usize, by_period: bool) -> Self {
         let mut book = Book::new();
         let keys = (0..campaigns).map(|i| create(&mut book, format!("campaign-{i}"))).collect();
-        let mut bench = Self { book, keys, number: 0, sequence: 0 };
+        let mut bench = Self { book, keys, number: 0, sequence: 0, by_period };
         bench.grant();
         bench
     }
@@ -69,7 +71,7 @@ impl Bench {
                 sequence: self.sequence + i / self.keys.len() as u32,
                 kind: Kind::Stream as i32,
                 stream_ms: MIN_STREAM_DEFAULT_MS,
-                listener: i.into(),
+                listener: (self.sequence * BATCH + i).into(),
                 ..Outcome::default()
             }
         });
@@ -79,6 +81,7 @@ impl Bench {
             now_ms: 1,
             overflows: true,
             pages_plays: true,
+            by_period: self.by_period,
             archives: true,
             surfaces: Default::default(),
         };
@@ -113,10 +116,10 @@ fn create(book: &mut Book, name: String) -> u64 {
 fn settle(c: &mut Criterion) {
     let mut group = c.benchmark_group("book/settle");
     group.throughput(Throughput::Elements(BATCH.into()));
-    for campaigns in [1, 10_000] {
-        let mut bench = Bench::new(campaigns);
+    for (campaigns, by_period) in [(1, true), (10_000, true), (1, false), (10_000, false)] {
+        let (mut bench, level) = (Bench::new(campaigns, by_period), if by_period { "" } else { "_without_audience" });
         // Only applying is timed: the next command depends on the book.
-        group.bench_function(format!("{campaigns}_campaigns"), |b| {
+        group.bench_function(format!("{campaigns}_campaigns{level}"), |b| {
             b.iter_custom(|iterations| {
                 let mut spent = Duration::ZERO;
                 for _ in 0..iterations {

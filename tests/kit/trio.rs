@@ -309,6 +309,12 @@ pub fn not_used(token: &[u8]) -> v1::ReportRequest {
 fn reported(token: &[u8], kind: v1::OutcomeKind) -> v1::ReportRequest {
     let stream_ms = if kind == v1::OutcomeKind::Stream { 60_000 } else { 0 };
     v1::ReportRequest {
-        events: vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: false }],
+        events: vec![v1::OutcomeEvent {
+            token: token.to_vec(),
+            kind: kind.into(),
+            stream_ms,
+            last: false,
+            new_listener: false,
+        }],
     }
 }

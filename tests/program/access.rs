@@ -372,8 +372,13 @@ async fn those_who_never_finish_a_handshake_hold_up_nobody() {
 }
 
 async fn report(served: &Served, token: &[u8]) -> OutcomeStatus {
-    let event =
-        v1::OutcomeEvent { last: false, token: token.to_vec(), kind: OutcomeKind::Stream as i32, stream_ms: 45_000 };
+    let event = v1::OutcomeEvent {
+        last: false,
+        token: token.to_vec(),
+        kind: OutcomeKind::Stream as i32,
+        stream_ms: 45_000,
+        new_listener: false,
+    };
     let answer = served.outcome().report(v1::ReportRequest { events: vec![event] }).await.expect("is answered");
     answer.into_inner().results[0].status()
 }

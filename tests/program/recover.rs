@@ -108,6 +108,7 @@ async fn work(client: Client, acknowledged: Acknowledged, worker: usize) {
             token: placement.token.clone(),
             kind: v1::OutcomeKind::Stream.into(),
             stream_ms: 60_000,
+            new_listener: false,
         };
         let Ok(reported) = client.report(reply.placements.iter().map(event).collect()).await else { continue };
         let mut acknowledged = acknowledged.lock().expect("no panic");

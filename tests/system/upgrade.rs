@@ -244,7 +244,13 @@ impl Ranker {
     /// Sends the last report of a play. A DUPLICATE that stems from a retry of this call counts as `expected`.
     #[track_caller]
     fn end_play(&self, node: usize, token: &[u8], (kind, stream_ms): Play, expected: OutcomeStatus) -> Reported {
-        let events = vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: true }];
+        let events = vec![v1::OutcomeEvent {
+            token: token.to_vec(),
+            kind: kind.into(),
+            stream_ms,
+            last: true,
+            new_listener: false,
+        }];
         let reported = self.runtime.block_on(self.clients[node].report(events)).expect("reports").remove(0);
         let was_retried = reported.status == OutcomeStatus::Duplicate && reported.maybe_applied;
         assert!(reported.status == expected || was_retried, "expected {expected:?}, but got {reported:?}");

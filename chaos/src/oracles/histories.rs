@@ -1,13 +1,15 @@
-//! Invariant 8: the history of a campaign adds up to its ledger, by day and by every other dimension.
+//! Invariant 8: the history of a campaign adds up to its ledger, by day, by month and by every other dimension.
 
 use andante_campaign::{
     book::Book,
-    history::{Dimension, History},
+    history::{Dimension, History, Spans},
 };
 use andante_cluster::ShardId;
 
 use super::{Found, Oracle};
 use crate::world::World;
+
+const LAST_DAY_OF_2199: u32 = 84_005;
 
 /// Histories equal ledgers, also those of removed campaigns.
 pub(super) struct Histories;
@@ -28,6 +30,15 @@ fn check(history: &History) -> Found {
         let sum = tallies.iter().fold((0, 0), |(micros, billed), tally| (micros + tally.micros, billed + tally.billed));
         if (sum.0.cast_unsigned(), sum.1.cast_unsigned()) != ledger {
             return Err(format!("its micros and billings are {sum:?} by {dimension:?}, but {ledger:?} in its ledger"));
+        }
+    }
+    // A run begins at the newest feature level, so all months together and all time have every billing.
+    let months = Spans::of_days(0..=LAST_DAY_OF_2199).expect("these are whole months");
+    for part in [months, Spans::ALL_TIME].iter().flat_map(|spans| history.parts(spans)) {
+        let listeners = part.audience.figures().listeners;
+        let streams: i64 = history.tracks_in(&part).iter().map(|(_, tally)| tally.streams).sum();
+        if !part.unrecorded.is_empty() || streams > 0 && listeners == 0 {
+            return Err(format!("its periods lack {:?}, and have {listeners} listeners", part.unrecorded));
         }
     }
     Ok(())

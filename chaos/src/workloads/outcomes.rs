@@ -33,7 +33,7 @@ pub(super) const SHORT_MS: u64 = campaigns::MIN_STREAM_MS - 1;
 
 /// An event that is not marked as the last one of its play.
 pub(super) fn event(token: &[u8], kind: OutcomeKind, stream_ms: u64) -> v1::OutcomeEvent {
-    v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: false }
+    v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: false, new_listener: false }
 }
 
 /// A stream that is long enough to bill.

@@ -122,6 +122,7 @@ const MODULES: &[Module] = &[
 /// Messages of `andante.v1` that can be printed as JSON.
 const PRINTED: &[&str] = &[
     // Campaigns.
+    "Audience",
     "BlockTrackResponse",
     "BlockedTrack",
     "Campaign",
@@ -283,6 +284,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("OwnerTerms.billable", r#"skip_serializing_if = "crate::json::is_unspecified""#),
     ("OutcomeEvent.stream_ms", "default"),
     ("OutcomeEvent.last", "default"),
+    ("OutcomeEvent.new_listener", "default"),
     ("AccessToken.roles", r#"serialize_with = "crate::json::by_name::serialize_all::<Role, _>""#),
     ("CreateTokenResponse.access_token", r#"serialize_with = "crate::json::message""#),
     ("RevokeTokenResponse.access_token", r#"rename = "revoked", serialize_with = "crate::json::message""#),

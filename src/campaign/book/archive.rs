@@ -17,11 +17,11 @@ use prost::Message;
 
 use crate::{
     book::{
-        history::recent::Recent,
+        history::{recent::Recent, span::Span},
         key_hash::KeyState,
         records::{FEED, HISTORY, JOURNAL, TAIL},
     },
-    proto::{ArchiveRecord, RecentHistory},
+    proto::{ArchiveRecord, Campaign, RecentHistory},
 };
 
 /// The recent histories that a book keeps decoded. Each takes about 2 KB.
@@ -35,16 +35,29 @@ pub(super) type CampaignId = (u64, u32);
 /// The records that the archive has for a campaign. See [`history`](crate::history).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Section {
-    Past = 1,
-    Recent = 2,
-    Changes = 3,
+    Past,
+    Recent,
+    Changes,
+    Period(Span),
 }
 
 impl Section {
-    const ALL: [Self; 3] = [Self::Past, Self::Recent, Self::Changes];
+    /// The sections of which a campaign has one.
+    const SINGLE: [Self; 3] = [Self::Past, Self::Recent, Self::Changes];
+    const LAST: Self = Self::Period(Span::LAST);
+    const PERIOD: u8 = 4;
 
-    pub(super) fn from_number(number: u32) -> Option<Self> {
-        Self::ALL.into_iter().find(|section| *section as u32 == number)
+    fn number(self) -> u8 {
+        match self {
+            Self::Past => 1,
+            Self::Recent => 2,
+            Self::Changes => 3,
+            Self::Period(_) => Self::PERIOD,
+        }
+    }
+
+    fn single(number: u32) -> Option<Self> {
+        Self::SINGLE.into_iter().find(|section| u32::from(section.number()) == number)
     }
 }
 
@@ -80,20 +93,29 @@ impl Value {
 
 /// The records of one campaign at one moment.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Records([Option<Value>; Section::ALL.len()]);
+pub(super) struct Records {
+    single: [Option<Value>; Section::SINGLE.len()],
+    /// The encoded `PeriodHistory` records, sorted by span.
+    pub(super) periods: Vec<(Span, Arc<[u8]>)>,
+}
 
 impl Records {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.iter().all(Option::is_none)
+        self.single.iter().all(Option::is_none)
     }
 
     pub(super) fn has(&self, section: Section) -> bool {
-        self.0[section as usize - 1].is_some()
+        self.get(section).is_some()
+    }
+
+    /// The record of a section that is not a period.
+    fn get(&self, section: Section) -> Option<&Value> {
+        self.single[usize::from(section.number()) - 1].as_ref()
     }
 
     /// Decodes a record. A missing record is an empty message.
     pub(super) fn decode<M: Message + Default>(&self, section: Section) -> Result<M, String> {
-        let decoded = match &self.0[section as usize - 1] {
+        let decoded = match self.get(section) {
             Some(Value::Encoded(bytes)) => M::decode(&**bytes),
             Some(decoded) => M::decode(&decoded.to_bytes()[..]),
             None => Ok(M::default()),
@@ -102,27 +124,40 @@ impl Records {
     }
 
     pub(super) fn recent(&self) -> Result<Option<Arc<Recent>>, String> {
-        match &self.0[Section::Recent as usize - 1] {
+        match self.get(Section::Recent) {
             Some(Value::Decoded(recent)) => Ok(Some(recent.clone())),
             Some(_) => Ok(Some(Arc::new(Recent::from_proto(self.decode::<RecentHistory>(Section::Recent)?)?))),
             None => Ok(None),
         }
     }
 
-    pub(super) fn to_backup(&self) -> Vec<ArchiveRecord> {
-        let record = |(value, section): (&Option<Value>, Section)| {
-            Some(ArchiveRecord { part: section as u32, value: value.as_ref()?.to_bytes() })
+    /// Adds the records to a campaign's entry in a backup.
+    pub(super) fn to_backup(&self, entry: Campaign) -> Campaign {
+        let record = |section: Section| {
+            Some(ArchiveRecord { part: section.number().into(), value: self.get(section)?.to_bytes() })
         };
-        self.0.iter().zip(Section::ALL).filter_map(record).collect()
+        let period = |(span, bytes): &(Span, Arc<[u8]>)| ArchiveRecord { part: span.number(), value: bytes.to_vec() };
+        Campaign {
+            archive: Section::SINGLE.into_iter().filter_map(record).collect(),
+            periods: self.periods.iter().map(period).collect(),
+            ..entry
+        }
     }
 
-    pub(super) fn from_backup(backup: &[ArchiveRecord]) -> Result<Self, String> {
+    pub(super) fn from_backup(entry: &Campaign) -> Result<Self, String> {
         let mut records = Self::default();
-        for ArchiveRecord { part, value } in backup {
-            let section = Section::from_number(*part).ok_or("its history has an unknown part")?;
-            if records.0[section as usize - 1].replace(Value::Encoded(value[..].into())).is_some() {
+        for ArchiveRecord { part, value } in &entry.archive {
+            let section = Section::single(*part).ok_or("its history has an unknown part")?;
+            if records.single[usize::from(section.number()) - 1].replace(Value::Encoded(value[..].into())).is_some() {
                 return Err("its history has a part twice".into());
             }
+        }
+        for ArchiveRecord { part, value } in &entry.periods {
+            let span = Span::from_number(*part).ok_or("its history has an unknown period")?;
+            if records.periods.last().is_some_and(|(last, _)| *last >= span) || !records.has(Section::Recent) {
+                return Err("a period of its history is out of place".into());
+            }
+            records.periods.push((span, value[..].into()));
         }
         Ok(records)
     }
@@ -170,9 +205,13 @@ impl Archive {
     /// The history of a campaign.
     pub(super) fn records(&self, (campaign, incarnation): CampaignId) -> Records {
         let (mut records, key) = (Records::default(), |section| Key::History(campaign, incarnation, section));
-        for (key, bytes) in self.range(key(Section::Past)..=key(Section::Changes)) {
-            if let Key::History(.., section) = key {
-                records.0[section as usize - 1] = Some(self.value(key, bytes));
+        for (key, bytes) in self.range(key(Section::Past)..=key(Section::LAST)) {
+            match key {
+                Key::History(.., Section::Period(span)) => records.periods.push((span, bytes.clone())),
+                Key::History(.., section) => {
+                    records.single[usize::from(section.number()) - 1] = Some(self.value(key, bytes));
+                }
+                _ => {}
             }
         }
         records
@@ -193,10 +232,13 @@ impl Archive {
 
     /// Writes the history of a campaign that has none yet.
     pub(super) fn put_all(&mut self, (campaign, incarnation): CampaignId, records: &Records) {
-        for (value, section) in records.0.iter().zip(Section::ALL) {
+        for (value, section) in records.single.iter().zip(Section::SINGLE) {
             if let Some(value) = value {
                 self.write(Key::History(campaign, incarnation, section), &value.to_bytes());
             }
+        }
+        for (span, bytes) in &records.periods {
+            self.write(Key::History(campaign, incarnation, Section::Period(*span)), bytes);
         }
     }
 
@@ -205,9 +247,9 @@ impl Archive {
         if self.decoded.get(&campaign).is_some_and(|decoded| decoded.incarnation == incarnation) {
             self.decoded.remove(&campaign);
         }
-        for section in Section::ALL {
-            self.take(Key::History(campaign, incarnation, section));
-        }
+        let key = |section| Key::History(campaign, incarnation, section);
+        let removed = self.encoded.extract_if(key(Section::Past)..=key(Section::LAST), |_, _| true);
+        self.changed.extend(removed.map(|(key, _)| key));
     }
 
     /// Returns a campaign's recent history for a change, or `None` if it has none.
@@ -290,7 +332,12 @@ pub(super) fn stored(record: &Record) -> Option<Stored> {
     let (first, rest) = id.split_first_chunk()?;
     let first = u64::from_be_bytes(*first);
     let key = match (*kind, rest.split_first_chunk().map(|(bytes, rest)| (u32::from_be_bytes(*bytes), rest))) {
-        (HISTORY, Some((incarnation, &[part]))) => Key::History(first, incarnation, Section::from_number(part.into())?),
+        (HISTORY, Some((incarnation, &[part]))) => Key::History(first, incarnation, Section::single(part.into())?),
+        (HISTORY, Some((incarnation, [Section::PERIOD, span @ ..]))) => Key::History(
+            first,
+            incarnation,
+            Section::Period(Span::from_number(u32::from_be_bytes(span.try_into().ok()?))?),
+        ),
         (TAIL, Some((incarnation, number))) => {
             Key::Tail(first, incarnation, u32::from_be_bytes(number.try_into().ok()?))
         }
@@ -304,7 +351,12 @@ pub(super) fn stored(record: &Record) -> Option<Stored> {
 fn record_key(key: Key) -> Vec<u8> {
     match key {
         Key::History(campaign, incarnation, section) => {
-            [&[HISTORY], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &[section as u8]].concat()
+            let mut key =
+                [&[HISTORY], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &[section.number()]].concat();
+            if let Section::Period(span) = section {
+                key.extend(span.number().to_be_bytes());
+            }
+            key
         }
         Key::Tail(campaign, incarnation, number) => {
             [&[TAIL], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &number.to_be_bytes()].concat()

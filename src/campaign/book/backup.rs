@@ -64,11 +64,10 @@ impl ShardBackup {
     /// The entries of the removed campaigns and of the journal, as `RestoreCampaigns.final_ledgers` has them.
     pub fn removed(&self) -> impl Iterator<Item = proto::Campaign> + Send + use<> {
         let archive = self.archive.clone();
-        let removed = self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| proto::Campaign {
-            key,
-            incarnation,
-            archive: archive.records((key, incarnation)).to_backup(),
-            ..final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default()
+        let removed = self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| {
+            let entry =
+                proto::Campaign { key, incarnation, ..final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default() };
+            archive.records((key, incarnation)).to_backup(entry)
         });
         removed.chain(journal::to_backup(&self.archive))
     }
@@ -76,7 +75,6 @@ impl ShardBackup {
 
 impl CampaignState {
     fn to_backup(&self, archive: &Archive) -> CampaignBackup {
-        let archive = archive.records(self.id()).to_backup();
         let control = self.control.as_deref().cloned();
         // No old token is valid in the new cluster, so none can come late.
         let open = |allowance: &Arc<Allowance>| proto::Allowance {
@@ -87,14 +85,13 @@ impl CampaignState {
             ..allowance.to_proto(0, 0)
         };
         CampaignBackup {
-            campaign: Some(proto::Campaign {
+            campaign: Some(archive.records(self.id()).to_backup(proto::Campaign {
                 incarnation: 0,
                 control,
-                archive,
                 token_terms: self.terms_for_backup(),
                 cut_reserves: Vec::new(),
                 ..self.to_proto()
-            }),
+            })),
             open: self.open.values().map(open).collect(),
         }
     }
@@ -106,7 +103,7 @@ impl CampaignState {
     pub fn from_backup(backup: &CampaignBackup) -> Result<Self, String> {
         let mut record = backup.campaign.clone().ok_or("it is empty")?;
         let spec = record.spec.take().ok_or("it has no settings")?;
-        let (control, history) = (record.control.take(), Records::from_backup(&record.archive)?);
+        let (control, history) = (record.control.take(), Records::from_backup(&record)?);
         if let Some(control) = &control
             && (!control.mu.is_finite() || control.estimates.len() > ESTIMATES_BYTES_MAX)
         {
@@ -273,7 +270,8 @@ impl Book {
             return self.restore_journal_entry(removed.key, entry);
         }
         if removed.spec.is_some() {
-            self.final_ledgers.add(proto::Campaign { archive: Vec::new(), ..removed.clone() }, &mut self.changes);
+            let ledger = proto::Campaign { archive: Vec::new(), periods: Vec::new(), ..removed.clone() };
+            self.final_ledgers.add(ledger, &mut self.changes);
         }
         let (id, history) = ((removed.key, removed.incarnation), history_of(removed));
         if !history.is_empty() && self.archive.records(id).is_empty() {
@@ -305,16 +303,16 @@ pub fn is_final_ledger(removed: &proto::Campaign) -> bool {
     if let Some(entry) = &removed.journal {
         return entry.is_valid(removed.key);
     }
-    let history = || removed_history((removed.key, removed.incarnation), &Records::from_backup(&removed.archive)?);
+    let history = || removed_history((removed.key, removed.incarnation), &Records::from_backup(removed)?);
     match (removed.spec.is_some(), removed.archive.is_empty()) {
         (has_ledger, false) => (!has_ledger || removed.is_valid()) && history().is_ok(),
-        (_, true) => removed.is_valid(),
+        (_, true) => removed.is_valid() && removed.periods.is_empty(),
     }
 }
 
 /// The history in an entry that has been checked.
 fn history_of(entry: &proto::Campaign) -> Records {
-    Records::from_backup(&entry.archive).expect(VALID)
+    Records::from_backup(entry).expect(VALID)
 }
 
 /// Holds back the money that campaigns may have spent after their backup, which was made at `backup_ms`. As after a

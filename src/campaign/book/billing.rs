@@ -4,9 +4,10 @@
 //! 2. `decide` returns the status, and one `change` that describes all effects. It is a pure function.
 //! 3. `record` enters that change in the token, the ledger, the history, the lift and the feed.
 //!
-//! `facts` first splits an outcome into what it states, and `measure` counts its placement and its stream for lift. This
-//! is a hot path, so memory is seldom allocated.
+//! `facts` first splits an outcome into what it states, `measure` counts its placement and its stream for lift, and
+//! `audience` counts its listener. This is a hot path, so memory is seldom allocated.
 
+mod audience;
 mod change;
 mod decide;
 mod facts;
@@ -34,6 +35,8 @@ struct Rules<'a> {
     recording: Recording,
     /// Whether a campaign without a history begins one.
     archives: bool,
+    /// Whether histories count tracks and listeners by month and by week.
+    by_period: bool,
     /// The names of the surfaces by number.
     surfaces: &'a BTreeMap<u32, String>,
     /// The command, if it is a reversal.
@@ -46,6 +49,9 @@ impl Book {
             return refused(Refusal::Invalid, "too many outcomes in one command");
         }
         let rules = self.rules(settle, None);
+        if rules.by_period {
+            self.keep_labels();
+        }
         let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
         for outcome in &settle.outcomes {
             let status = self.settle_outcome(outcome, &rules, &mut reply.billed_micros);
@@ -73,13 +79,14 @@ impl Book {
     }
 
     fn rules<'a>(&self, settle: &'a Settle, reversal: Option<&'a Reverse>) -> Rules<'a> {
-        let Settle { one_play, overflows, pages_plays, archives, now_ms, ref surfaces, .. } = *settle;
+        let Settle { one_play, overflows, pages_plays, archives, by_period, now_ms, ref surfaces, .. } = *settle;
         Rules {
             now_ms: self.time(now_ms),
             one_play,
             counts_listeners: now_ms > 0,
             recording: Recording { overflows, pages_plays },
             archives,
+            by_period: by_period && archives,
             surfaces,
             reversal,
         }
@@ -127,7 +134,12 @@ impl Book {
             Ok(token) => token,
             Err(missing) => return decide::without_token(missing, fact),
         };
-        match decide::decide(&token, outcome, fact, rules, || self.can_fund(&token, outcome.number)) {
+        let decision = decide::decide(&token, outcome, fact, rules, || self.can_fund(&token, outcome.number));
+        if rules.by_period {
+            let status = decision.as_ref().map_or_else(|unchanged| *unchanged, |change| change.status);
+            self.count_listener(&token, outcome, fact, status, rules.now_ms);
+        }
+        match decision {
             Ok(change) => {
                 self.record(&mut token, outcome, &change, rules, amounts);
                 change.status

@@ -262,6 +262,7 @@ impl CampaignState {
             tracks: Vec::new(),
             creator: self.creator.as_deref().cloned(),
             archive: Vec::new(),
+            periods: Vec::new(),
             longest_late_window_ms: self.longest_late_window_ms,
             late_reserve_micros: self.late_reserve.flight_micros,
             daily_late_reserve_micros: self.late_reserve.day_micros,

@@ -59,6 +59,9 @@ impl Book {
                 Refused::unless_accepted(book.loss_by_removal(book.state(at)), accepted_micros)?;
                 book.change_indexed(at, |state| state.awaits_late_plays = false);
             }
+            if *keeps_terms {
+                book.keep_labels();
+            }
             if book.state(at).state != State::Deleting {
                 book.change_indexed(at, |state| {
                     if *keeps_terms && accepted_loss_micros.is_none() && !state.spec.counts_plays {

@@ -1,6 +1,6 @@
 //! Enters outcomes, changes and removals in the histories of campaigns, and reads those histories.
 
-use std::{ops::Bound, sync::Arc};
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use andante_machine::mutant;
 use prost::Message as _;
@@ -12,11 +12,12 @@ use crate::{
         history::{
             Dimension, History, Tally,
             buckets::Count,
+            period,
             recent::{Entry, Recent, add_to_past},
             rows::{RowKey, Rows},
         },
         keys::{TRACK_MASK, campaign_key, track_key},
-        limits::{CHANGE_LOG_BYTES_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
+        limits::{CHANGE_LOG_BYTES_MAX, PERIOD_TRACK_IDS_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
     },
     proto::{Caller, Campaign, Change, ChangeLog, FieldChange, Outcome, PastHistory, Plan, RecentHistory, Spec, State},
 };
@@ -60,7 +61,7 @@ pub(super) fn read(state: Option<&CampaignState>, records: &Records) -> Result<H
         _ => return Err("its history must have its final state exactly if it was removed".into()),
     };
     let ChangeLog { changes } = records.decode(Section::Changes)?;
-    History::new(campaign, past, records.recent()?, changes)
+    History::new(campaign, past, records.recent()?, changes, records.periods.clone())
 }
 
 /// The last state of a removed campaign.
@@ -162,16 +163,19 @@ impl Book {
     ) {
         let state = self.slots[at as usize].as_ref().expect("indexes point at campaigns").unpacked();
         let (id, owner) = (state.id(), other_owner.unwrap_or(&state.spec.owner));
-        match (self.archive.recent_mut(id).map(|recent| recent.add(owner, entry)), begins_ms) {
-            (Some(Some(older)), _) => {
-                self.change_past(id, |past| add_to_past(past, &older, entry.hour).expect(CHECKED))
+        let added = self.archive.recent_mut(id).map(|recent| (recent.add(owner, entry), recent.pending.is_full()));
+        match (added, begins_ms) {
+            (Some((Some(older), _)), _) => {
+                self.change_past(id, |past| add_to_past(past, &older, entry.hour).expect(CHECKED));
+                self.enter_pending(id);
             }
+            (Some((None, true)), _) => self.enter_pending(id),
             (None, Some(now_ms)) => {
                 let state = state.clone();
                 self.begin_history(&state, state.tally() - entry.tally, now_ms);
                 self.record_outcome(at, other_owner, entry, None);
             }
-            (Some(None), _) | (None, None) => {}
+            (Some((None, false)), _) | (None, None) => {}
         }
     }
 
@@ -186,7 +190,7 @@ impl Book {
     }
 
     /// Begins a campaign's history with this opening row, unless it has one.
-    fn begin_history(&mut self, state: &CampaignState, opening: Tally, now_ms: u64) {
+    pub(super) fn begin_history(&mut self, state: &CampaignState, opening: Tally, now_ms: u64) {
         if self.archive.records(state.id()).has(Section::Recent) {
             return;
         }
@@ -238,15 +242,20 @@ impl Book {
         if !before.tracks.iter().any(is_dropped) {
             return;
         }
-        let recent = self.archive.records(id).recent().expect(CHECKED).unwrap_or_default();
+        let records = self.archive.records(id);
+        let recent = records.recent().expect(CHECKED).unwrap_or_default();
         self.change_past(id, |past| {
             let former = &mut past.former_tracks;
             former.retain(is_dropped);
             former.extend(before.tracks.iter().filter(|track| is_dropped(track)).cloned());
+            if former.len() <= 2 * TRACKS_REMEMBERED {
+                return;
+            }
+            let in_periods = only_in_periods(&records, &recent, former.iter());
             // There are at most this many rows, so only names without a row are given up.
-            let mut surplus = former.len().saturating_sub(2 * TRACKS_REMEMBERED);
+            let mut surplus = former.len().saturating_sub(2 * TRACKS_REMEMBERED + in_periods.len());
             former.retain(|track| {
-                let is_kept = surplus == 0 || has_row(&recent, track);
+                let is_kept = surplus == 0 || has_row(&recent, track) || in_periods.contains(&row_id(track));
                 surplus -= usize::from(!is_kept);
                 is_kept
             });
@@ -260,17 +269,34 @@ impl Book {
             return;
         }
         let recent = records.recent().expect(CHECKED).unwrap_or_default();
-        let mut spec = Spec { labels: Default::default(), ..(*state.spec).clone() };
-        spec.tracks.retain(|track| has_row(&recent, track));
+        let former = records.decode::<PastHistory>(Section::Past).expect(CHECKED).former_tracks;
+        let in_periods = only_in_periods(&records, &recent, former.iter().chain(&state.spec.tracks));
+        let is_needed = |track: &String| has_row(&recent, track) || in_periods.contains(&row_id(track));
+        let mut spec = (*state.spec).clone();
+        spec.tracks.retain(is_needed);
+        // A restored book does not know the feature level yet, but such a history shows it.
+        if !self.keeps_labels && records.periods.is_empty() && recent.pending.is_empty() {
+            spec.labels.clear();
+        }
+        if !recent.pending.is_empty() {
+            self.enter_pending(state.id());
+        }
+        self.drop_old_periods(state.id());
         // Shard time does not advance while nothing is due, so the delete request may be later.
         let deleted_ms = state.updated_ms.max(self.shard_time_ms).clamp(1, TIME_MAX_MS);
         let removed = Campaign { spec: Some(spec), deleted_ms, requests: Vec::new(), ..state.to_proto() };
         let forgotten = self.removed.add(&removed, &mut self.archive);
         self.unlist_unused(forgotten);
         self.change_past(state.id(), |past| {
-            past.former_tracks.retain(|track| has_row(&recent, track));
+            past.former_tracks.retain(is_needed);
             past.removed = Some(removed);
         });
+    }
+
+    /// Lets the campaigns that are removed from now on keep their labels, so that reports can filter by them.
+    #[inline]
+    pub(super) fn keep_labels(&mut self) {
+        self.changes.meta |= !std::mem::replace(&mut self.keeps_labels, true);
     }
 }
 
@@ -288,5 +314,20 @@ pub(super) fn changed_fields(
 }
 
 fn has_row(recent: &Recent, track: &str) -> bool {
-    recent.rows.contains(RowKey::new(Dimension::Track, track_key(track) & TRACK_MASK))
+    recent.rows.contains(RowKey::new(Dimension::Track, row_id(track)))
+}
+
+fn row_id(track: &str) -> u64 {
+    track_key(track) & TRACK_MASK
+}
+
+/// The row ids of the last of these tracks that have a row in a month or a week, but none among the totals.
+fn only_in_periods<'a>(
+    records: &Records,
+    recent: &Recent,
+    tracks: impl DoubleEndedIterator<Item = &'a String>,
+) -> BTreeSet<u64> {
+    let with_rows = period::track_ids(&records.periods, &recent.pending);
+    let ids = tracks.rev().filter(|track| !has_row(recent, track)).map(|track| row_id(track));
+    ids.filter(|id| with_rows.contains(id)).take(PERIOD_TRACK_IDS_MAX).collect()
 }

@@ -3,29 +3,40 @@
 //! The totals are kept for one dimension at a time. The days, and the rows of each other dimension except the hours,
 //! add up to the ledger together with the opening row. That row has the outcomes from before feature level 4.
 //!
-//! A history consists of three records in the book's archive:
+//! A history consists of these records in the book's archive:
 //!
 //! | record | content | changes |
 //! |---|---|---|
 //! | `RecentHistory` | the totals, and the latest hours and days | with every outcome |
 //! | `PastHistory` | earlier hours and days, the opening row, and the campaign once it is removed | about once an hour |
 //! | `ChangeLog` | who changed what, and the plan before each change | with every change |
+//! | `PeriodHistory` | the tracks and the listeners of one month, one week or all time | after some hundred outcomes or hours |
 //!
-//! This file reads them. `rows` encodes rows, and `recent` adds an outcome.
+//! This file reads them. `rows` encodes rows, and `recent` adds an outcome. `span` names the periods, `period` fills and
+//! reads them, and `sketch` counts their listeners.
 
 pub(crate) mod buckets;
+pub(crate) mod period;
 pub(crate) mod recent;
 pub(crate) mod rows;
+pub(crate) mod sketch;
+pub(crate) mod span;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use andante_machine::mutant;
 
-pub use self::rows::{Dimension, Tally};
 use self::{
     buckets::Buckets,
     recent::Recent,
     rows::{OTHER, RowKey, Rows},
+    span::Span,
+};
+pub use self::{
+    period::OwnerPart,
+    rows::{Dimension, Tally},
+    sketch::Audience,
+    span::Spans,
 };
 use crate::{
     book::keys::{TRACK_MASK, track_key},
@@ -44,6 +55,8 @@ pub struct History {
     rows: Rows,
     recent: Arc<Recent>,
     former_tracks: Vec<String>,
+    /// The encoded `PeriodHistory` records, sorted by span.
+    by_span: Vec<(Span, Arc<[u8]>)>,
 }
 
 /// The outcomes that a campaign had before its history began. They belong to no day, track, surface, market or arm.
@@ -87,6 +100,7 @@ impl History {
         past: PastHistory,
         recent: Option<Arc<Recent>>,
         changes: Vec<Change>,
+        by_span: Vec<(Span, Arc<[u8]>)>,
     ) -> Result<Self, String> {
         let opening = match recent {
             Some(_) => {
@@ -102,7 +116,7 @@ impl History {
         let (recent, mut rows) = (recent.unwrap_or_default(), Rows::decode(&past.rows)?);
         rows.merge(&recent.rows);
         let opening = Some(opening).filter(|opening| !opening.tally.is_empty());
-        Ok(Self { campaign, opening, changes, rows, recent, former_tracks: past.former_tracks })
+        Ok(Self { campaign, opening, changes, rows, recent, former_tracks: past.former_tracks, by_span })
     }
 
     /// The name of the campaign.
@@ -183,6 +197,6 @@ impl History {
                 return Err(format!("its history by {dimension:?} has {sum:?}, but its ledger has {ledger:?}"));
             }
         }
-        Ok(())
+        self.by_span.iter().try_for_each(|(_, bytes)| period::check(bytes))
     }
 }

@@ -59,6 +59,17 @@ pub const HISTORY_HOURS: u64 = 48;
 /// How much longer than the purge age the history of a removed campaign with billings is kept. The statements of a
 /// whole year can then still be printed.
 pub const HISTORY_KEPT_MS: u64 = 400 * 24 * 3_600_000;
+/// Days after its end for which a campaign keeps the tracks and the listeners of a month. The history of a removed
+/// campaign lasts as long by default.
+pub const MONTH_KEPT_DAYS: u32 = 490;
+/// The same for a week. Reports offer the current week and the five before it, and one more allows for time zones.
+pub const WEEK_KEPT_DAYS: u32 = 42;
+/// Owners that one month or week of a campaign tells apart. The plays of further owners are left out of it.
+pub const PERIOD_OWNERS_MAX: usize = 8;
+/// Rows, and listeners, that a campaign collects before it enters them in its months and weeks.
+pub const PENDING_MAX: usize = 512;
+/// Former tracks whose ids a campaign keeps only because a month or a week has a row for them.
+pub const PERIOD_TRACK_IDS_MAX: usize = 8_192;
 /// Bytes of a campaign's change log, which is some 700 changes of a budget. Beyond that the oldest changes are dropped.
 pub const CHANGE_LOG_BYTES_MAX: usize = 64 << 10;
 /// A campaign that has this many records of its tokens' terms cannot change its owner until some have expired. From half

@@ -20,6 +20,7 @@
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
+//! | `periods` | Keeps each campaign's tracks and listeners by month and by week. |
 //! | `archive` | The map of encoded records that holds the histories, the tails, the feed and the journal. |
 //! | `by_owner` | Finds the campaigns and the histories of an owner. |
 //! | `plays` | Counts the recent plays of each track. |
@@ -82,6 +83,7 @@ pub(crate) mod keys;
 mod late;
 pub mod ledger;
 pub(crate) mod limits;
+mod periods;
 pub(crate) mod plan;
 pub mod plays;
 mod records;
@@ -128,6 +130,8 @@ pub struct Book {
     next_incarnation: u32,
     /// Writes with a stamp up to this one are refused.
     fence: u64,
+    /// Whether the histories of removed campaigns keep their labels.
+    keeps_labels: bool,
     /// The backup from which the book is being restored, or was restored.
     restoration: Option<Restoration>,
     /// The campaigns. A campaign keeps its position, and a freed position is reused.
@@ -193,6 +197,7 @@ impl Book {
             shard_time_ms: 0,
             next_incarnation: 1,
             fence: 0,
+            keeps_labels: false,
             restoration: None,
             slots: Vec::new(),
             deletions: delete::Deletions::default(),

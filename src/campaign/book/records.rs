@@ -12,6 +12,7 @@
 //! | 8, campaign, page | `HeardGroup`, from feature level 3 on |
 //! | 9, campaign | `Campaign` with a final ledger, from feature level 3 on |
 //! | 10, campaign, incarnation, part | A record of a history, from feature level 4 on |
+//! | 10, campaign, incarnation, 4, span | `PeriodHistory`, from feature level 5 on |
 //! | 11, campaign, incarnation, number | `Tail`, from feature level 4 on |
 //! | 12, position | `FeedChunk`, from feature level 4 on |
 //! | 13, hash | `JournalEntry`, from feature level 5 on |
@@ -342,6 +343,7 @@ impl Book {
             shard_time_ms: self.shard_time_ms,
             next_incarnation: self.next_incarnation,
             fence: self.fence,
+            keeps_labels: self.keeps_labels,
             format: FORMAT,
             restoration: self.restoration.clone(),
             feed: Some(self.feed.state()).filter(|feed| **feed != Default::default()).cloned(),

@@ -12,6 +12,7 @@ mod lift;
 mod limits;
 mod model;
 mod ops;
+mod periods;
 mod plans;
 mod plays;
 mod properties;

@@ -284,6 +284,7 @@ impl Maker {
                     now_ms: if newest { now_ms } else { 0 },
                     overflows: newest,
                     pages_plays: newest,
+                    by_period: newest,
                 })
             }
             Op::Close { step, aim, margin, retry, purge } => {

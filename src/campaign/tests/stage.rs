@@ -32,6 +32,8 @@ pub(crate) struct Stage {
     pub(crate) now_ms: u64,
     /// Whether the cluster has the feature level that keeps histories.
     pub(crate) archives: bool,
+    /// Whether histories also count tracks and listeners by month and by week.
+    pub(crate) by_period: bool,
 }
 
 pub(crate) fn spec(daily_cap_micros: u64) -> Spec {
@@ -52,7 +54,8 @@ pub(crate) fn spec(daily_cap_micros: u64) -> Spec {
 
 impl Stage {
     pub(crate) fn new(daily_cap_micros: u64) -> Self {
-        let mut stage = Self { book: Book::new(), now_ms: u64::from(FIRST_DAY) * DAY_MS, archives: true };
+        let mut stage =
+            Self { book: Book::new(), now_ms: u64::from(FIRST_DAY) * DAY_MS, archives: true, by_period: false };
         assert_eq!(stage.create(&[], spec(daily_cap_micros)).refusal(), Refusal::Unspecified);
         stage
     }
@@ -125,14 +128,28 @@ impl Stage {
     pub(crate) fn settle(&mut self, outcomes: Vec<Outcome>) -> Vec<OutcomeStatus> {
         let (surfaces, now_ms, archives) =
             ((1..).zip(SURFACES.map(str::to_owned)).collect(), self.now_ms, self.archives);
-        let settle =
-            Settle { outcomes, one_play: true, now_ms, overflows: true, pages_plays: true, archives, surfaces };
+        let settle = Settle {
+            outcomes,
+            one_play: true,
+            now_ms,
+            overflows: true,
+            pages_plays: true,
+            archives,
+            surfaces,
+            by_period: self.by_period,
+        };
         self.apply(command::Kind::Settle(settle)).outcomes().collect()
     }
 
     /// Reverses the play of an outcome's token.
     pub(crate) fn reverse(&mut self, outcome: Outcome) -> OutcomeStatus {
-        let tokens = Settle { outcomes: vec![outcome], now_ms: self.now_ms, archives: true, ..Settle::default() };
+        let tokens = Settle {
+            outcomes: vec![outcome],
+            now_ms: self.now_ms,
+            archives: true,
+            by_period: self.by_period,
+            ..Settle::default()
+        };
         let reverse = Reverse { tokens: Some(tokens), reason: "fraud".into(), author: "auditor".into() };
         self.apply(command::Kind::Reverse(reverse)).outcomes().next().unwrap()
     }

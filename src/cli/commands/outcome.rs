@@ -52,9 +52,12 @@ pub(crate) struct Args {
     /// money is freed at once.
     #[arg(long)]
     last: bool,
-    /// Read the outcomes from a JSON or CSV file with the fields token, kind, stream_ms and last. Use `-` for standard
-    /// input.
-    #[arg(long, short, conflicts_with_all = ["tokens", "kind", "stream_ms", "last"])]
+    /// Mark the listener as new to the track's artist. It counts for the audience in reports if the play is a stream.
+    #[arg(long, requires = "stream_ms")]
+    new_listener: bool,
+    /// Read the outcomes from a JSON or CSV file with the fields token, kind, stream_ms, last and new_listener. Use `-`
+    /// for standard input.
+    #[arg(long, short, conflicts_with_all = ["tokens", "kind", "stream_ms", "last", "new_listener"])]
     file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) common: Common,
@@ -131,7 +134,8 @@ impl Args {
             }
             (None, Some(kind)) => {
                 let (kind, stream_ms) = (kind.into(), self.stream_ms.unwrap_or(0));
-                let event = |token| OutcomeEvent { token, kind, stream_ms, last: self.last };
+                let event =
+                    |token| OutcomeEvent { token, kind, stream_ms, last: self.last, new_listener: self.new_listener };
                 let tokens = typed_tokens(&self.tokens).map_err(Failure::usage)?;
                 tokens.iter().map(|token| token_from_text(token).map(event)).collect()
             }
@@ -193,9 +197,9 @@ fn read_table(text: String) -> Result<Vec<OutcomeEvent>, String> {
     Ok(events)
 }
 
-/// Every cell is text, but `last` must be a JSON boolean. A cell that is not recognised gets the usual error later.
+/// Every cell is text, but a flag must be a JSON boolean. A cell that is not recognised gets the usual error later.
 fn cell_to_json(column: String, cell: String) -> (String, Value) {
-    let is_flag = column.trim().eq_ignore_ascii_case("last");
+    let is_flag = matches!(&*column.to_lowercase().replace([' ', '_', '-'], ""), "last" | "newlistener");
     let value = match cell.trim().to_lowercase().as_str() {
         "true" | "yes" | "1" | "1.0" if is_flag => true.into(),
         "false" | "no" | "0" | "0.0" if is_flag => false.into(),
@@ -236,7 +240,7 @@ mod tests {
     const TABLE: &str = "token,kind,stream_ms\n-_8AAQ,STREAM,187000\n";
 
     fn event(kind: OutcomeKind, stream_ms: u64) -> OutcomeEvent {
-        OutcomeEvent { token: vec![0xfb, 0xff, 0, 1], kind: kind.into(), stream_ms, last: false }
+        OutcomeEvent { token: vec![0xfb, 0xff, 0, 1], kind: kind.into(), stream_ms, last: false, new_listener: false }
     }
 
     fn read(bytes: &[u8]) -> Result<Vec<OutcomeEvent>, String> {
@@ -295,6 +299,16 @@ mod tests {
             (table(""), false),
         ] {
             let expected = OutcomeEvent { last, ..event(OutcomeKind::Stream, 187_000) };
+            assert_eq!(read(text.as_bytes()), Ok(vec![expected]), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_new_listener_is_read_in_any_spelling() {
+        let table = |column: &str| format!("token,kind,stream_ms,{column}\n-_8AAQ,STREAM,187000,yes\n");
+        let json = PLAIN.replace('}', ", \"new_listener\": true}");
+        for text in [json, table("new_listener"), table("New listener"), table("newListener")] {
+            let expected = OutcomeEvent { new_listener: true, ..event(OutcomeKind::Stream, 187_000) };
             assert_eq!(read(text.as_bytes()), Ok(vec![expected]), "{text}");
         }
     }

@@ -7,6 +7,7 @@ use std::{io::Cursor, process::ExitCode};
 use andante_api::v1::{GetReportRequest, ReportDimension};
 
 use crate::shared::{
+    audience,
     campaign::sheet::cell::Dialect,
     connect::Common,
     look::bar,
@@ -20,10 +21,13 @@ use crate::shared::{
   andante report yesterday
   andante report 2027-03 --statement --owner northlight --format csv
   andante report this-month --by day --campaign spring-ep
-  andante report --by track --owner northlight")]
+  andante report last-week --by track --owner northlight
+  andante report last-month --by artist --owner northlight
+  andante report --by campaign --audience --label album=spring")]
 pub(crate) struct Args {
-    /// The days to include: today, yesterday, this-month, last-month, a day such as 2027-03-14, a month such as
-    /// 2027-03, a year, or a range such as 2027-03-01..2027-03-15. Default: all time.
+    /// The days to include: today, yesterday, this-week, last-week, this-month, last-month, a day such as 2027-03-14,
+    /// a week such as 2027-W11, a month such as 2027-03, a year, or a range such as 2027-03-01..2027-03-15. Default: all
+    /// time.
     #[arg(value_parser = typed::filter)]
     period: Option<String>,
     /// What to group by. You can combine owner and campaign with each other and with one other dimension.
@@ -31,7 +35,7 @@ pub(crate) struct Args {
     by: Vec<ReportDimension>,
     /// Print a statement of the period. It lists each owner's billed campaigns with their credits and the amount due,
     /// and says whether it is final.
-    #[arg(long, requires = "period", conflicts_with_all = ["by", "campaign"])]
+    #[arg(long, requires = "period", conflicts_with_all = ["by", "campaign", "label", "audience"])]
     statement: bool,
     /// Include only the spend of this owner.
     #[arg(long, value_parser = typed::filter)]
@@ -39,6 +43,13 @@ pub(crate) struct Args {
     /// Include only the campaign with this name.
     #[arg(long, value_name = "NAME", value_parser = typed::filter)]
     campaign: Option<String>,
+    /// Include only campaigns with this label, written as `key` or `key=value`.
+    #[arg(long, value_parser = typed::label_filter)]
+    label: Option<String>,
+    /// Also estimate the listeners, the new ones and those who saved. A report by artist always does. The period must
+    /// consist of whole months, or of whole weeks among the last six.
+    #[arg(long)]
+    audience: bool,
     /// The time zone that decides which date `today` and `yesterday` are. Default: this machine's.
     #[arg(long, value_name = "ZONE", value_parser = typed::time_zone)]
     time_zone: Option<String>,
@@ -72,7 +83,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut group_by = if args.statement { STATEMENT.into() } else { args.by };
     group_by.sort();
     group_by.dedup();
-    let has_filter = args.owner.is_some() || args.campaign.is_some();
+    let has_filter = args.owner.is_some() || args.campaign.is_some() || args.label.is_some();
     let own_zone = || typed::time_zone(jiff::tz::TimeZone::try_system().ok()?.iana_name()?).ok();
     let request = GetReportRequest {
         group_by: group_by.iter().map(|dimension| i32::from(*dimension)).collect(),
@@ -80,6 +91,8 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         time_zone: args.time_zone.or_else(own_zone).unwrap_or_default(),
         owner: args.owner.unwrap_or_default(),
         campaign: args.campaign.unwrap_or_default(),
+        label: args.label.unwrap_or_default(),
+        audience: args.audience || group_by.contains(&ReportDimension::Artist),
     };
     let waiting = bar(output.is_json(), None, "{spinner} reading the campaigns {elapsed}");
     waiting.enable_steady_tick(std::time::Duration::from_millis(200));
@@ -88,7 +101,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let report = Report::new(group_by, answer?);
     if has_filter && report.rows.is_empty() {
         output
-            .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner or the campaign");
+            .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner, the campaign or the label");
     }
     let report = if args.statement { report.into_statement() } else { report };
     let dialect = match args.format {
@@ -101,6 +114,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     };
     Output::copy(&mut Cursor::new(csv(&report, dialect, args.statement)))?;
-    remarks(&report.summary, time::show).into_iter().for_each(|remark| output.note(remark));
+    let of_audience = audience::remarks(&report.group_by, &report.summary, &report.rows);
+    of_audience.into_iter().chain(remarks(&report.summary, time::show)).for_each(|remark| output.note(remark));
     Ok(ExitCode::SUCCESS)
 }

@@ -13,7 +13,7 @@ mod spend;
 use std::time::Duration;
 
 use andante_api::v1::{GetReportRequest, ReportDimension};
-use axum::routing::get;
+use axum::{http::StatusCode, routing::get};
 
 use super::{
     Routes,
@@ -33,6 +33,18 @@ pub(super) fn routes() -> Routes {
         .route("/owners", get(owner::show_all))
         .route("/owner", get(owner::show))
         .route("/owner/statement", get(owner::download))
+}
+
+/// A report with its audience. It is `None` if the cluster does not count listeners yet, or not for this period.
+async fn read_audience(
+    visit: &Visit,
+    by: Vec<ReportDimension>,
+    request: GetReportRequest,
+) -> Result<Option<Report>, Problem> {
+    match read_report(visit, by, GetReportRequest { audience: true, ..request }).await {
+        Err(problem) if problem.needs_upgrade() || problem.status == StatusCode::BAD_REQUEST => Ok(None),
+        report => report.map(Some),
+    }
 }
 
 async fn read_report(visit: &Visit, by: Vec<ReportDimension>, request: GetReportRequest) -> Result<Report, Problem> {

@@ -10,6 +10,7 @@ use andante_campaign::explain::Pace;
 use serde::{Serialize, Serializer};
 
 use super::{
+    audience,
     campaign::sheet::cell::{self, Dialect, MARK},
     json,
     look::money,
@@ -147,6 +148,8 @@ pub(crate) fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
         (ReportDimension::Owner, _) => &row.owner,
         (ReportDimension::Campaign, ReportRowKind::Adjustment) => "(adjustment)",
         (ReportDimension::Campaign, _) => &row.campaign,
+        (ReportDimension::Track | ReportDimension::Artist, ReportRowKind::Adjustment) => "(adjustment)",
+        (_, ReportRowKind::Unrecorded) => "(not recorded)",
         (_, ReportRowKind::Opening) => "(opening)",
         (_, ReportRowKind::Other) => "(other)",
         (_, ReportRowKind::Unknown) => "(unknown)",
@@ -192,6 +195,9 @@ pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> Stri
     header.extend(
         if is_statement { of_statement.into() } else { Vec::from_iter(figures) }.into_iter().map(str::to_owned),
     );
+    let (has_tracks, has_audience) = (group_by.contains(&ReportDimension::Track), summary.audience.is_some());
+    header.extend(["title", "artist"].into_iter().filter(|_| has_tracks).map(str::to_owned));
+    header.extend(audience::CSV_COLUMNS.into_iter().filter(|_| has_audience).map(str::to_owned));
     let mut text = format!("{MARK}{}\n", cell::line(header, dialect));
     let dues = report.by_owner().flat_map(|(rows, due)| iter::repeat_n(due.amount_due.as_deref(), rows.len()));
     for (row, amount_due) in rows.iter().zip(dues.chain(iter::repeat(None))) {
@@ -199,6 +205,9 @@ pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> Stri
         let cell_of = |dimension: &ReportDimension| match dimension {
             // These cells hold no user's text, and a spreadsheet should read them as dates and numbers.
             ReportDimension::Day | ReportDimension::Hour | ReportDimension::Arm => group(row, *dimension).to_owned(),
+            ReportDimension::Campaign if row.opt_in && !group_by.contains(&ReportDimension::Owner) => {
+                format!("(opt-in of {})", row.owner)
+            }
             _ => cell::write(group(row, *dimension)),
         };
         let mut cells: Vec<String> = group_by.iter().map(cell_of).collect();
@@ -231,6 +240,10 @@ pub(crate) fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> Stri
             cells.push(amount(f.planned_micros));
             cells.extend(counts.map(|count| count.to_string()));
         }
+        cells.extend([&row.title, &row.artist].into_iter().filter(|_| has_tracks).map(|text| cell::write(text)));
+        if has_audience {
+            cells.extend(row.audience.map(|audience| audience::csv_cells(&audience, dialect)).unwrap_or_default());
+        }
         text += &cell::line(cells, dialect);
         text.push('\n');
     }
@@ -257,6 +270,9 @@ pub(crate) fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> 
     }
     if summary.total.is_some_and(|total| total.unfunded > 0) {
         remarks.push("Unfunded plays were reported late, when no money was left. They cost nothing.".to_owned());
+    }
+    if summary.lacks_titles {
+        remarks.push("Some titles and artists are missing, because the track register did not answer.".to_owned());
     }
     if summary.undated_micros > 0 {
         remarks.push(format!(

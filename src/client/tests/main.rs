@@ -74,7 +74,13 @@ fn refusal(code: Code, reason: &str) -> Status {
 }
 
 fn event(token: u8) -> OutcomeEvent {
-    OutcomeEvent { token: vec![token], kind: OutcomeKind::Stream as i32, stream_ms: 30_000, last: false }
+    OutcomeEvent {
+        token: vec![token],
+        kind: OutcomeKind::Stream as i32,
+        stream_ms: 30_000,
+        last: false,
+        new_listener: false,
+    }
 }
 
 /// A reply with placements whose tokens begin with `mark`, and a missing shard if there is a reason.

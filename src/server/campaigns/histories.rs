@@ -5,15 +5,19 @@
 
 use std::future::ready;
 
-use andante_api::v1::GetReportResponse;
+use andante_api::v1::{GetReportResponse, ReportDimension};
 use andante_campaign::{history::History, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::{sync::Mutex, time::Instant};
+use tokio::{
+    sync::Mutex,
+    time::{Duration, Instant},
+};
 
 use super::{Campaigns, Read, ReadError, reads::unavailable, report::Report};
 use crate::{
     peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart},
+    register::Lookup,
     work::checkpoint,
 };
 
@@ -27,6 +31,9 @@ const LOGS_MAX: usize = 10;
 const SHARDS_AT_ONCE: usize = 4;
 /// The most rows of a report. A spreadsheet holds about as many.
 const ROWS_MAX: usize = 1_000_000;
+/// How long one part waits for the register. A report by track can do without it, and one by artist cannot.
+const TITLES_WAIT: Duration = Duration::from_secs(4);
+const ARTISTS_WAIT: Duration = Duration::from_secs(15);
 
 /// Why there is no report.
 #[derive(Debug, thiserror::Error)]
@@ -69,12 +76,8 @@ impl Campaigns {
         let merge = |part: ReportPart| {
             let report = &report;
             async move {
-                let rows = report.lock().await.merge(part.report.into()).await;
-                if rows.map_err(|error| unavailable(error.to_string()))? > ROWS_MAX {
-                    Err(ReportError::TooLarge)
-                } else {
-                    Ok(())
-                }
+                let rows = report.lock().await.merge(part).await;
+                if rows.map_err(unavailable)? > ROWS_MAX { Err(ReportError::TooLarge) } else { Ok(()) }
             }
         };
         self.read_parts(&query, &merge, deadline).await?;
@@ -123,6 +126,9 @@ impl Campaigns {
                 None => self.report_here(&query).await,
             };
             let mut part = part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the report")))?;
+            if !part.failure.is_empty() {
+                return Err(unavailable(part.failure).into());
+            }
             let until = part.until.take();
             take(part).await?;
             match until {
@@ -153,6 +159,9 @@ impl Campaigns {
                 lift += if is_owned_by(&history, &query.owners) { history.lift() } else { Lift::default() };
                 continue;
             }
+            if !has_label(&history, query) {
+                continue;
+            }
             let week = shard.week(history.campaign.spec.as_ref().map_or(&[], |spec| &spec.markets));
             report.add(query, &history, &week);
             state.inspect(|state| report.add_unsettled(query, state, &history, first_window_end_ms));
@@ -161,9 +170,34 @@ impl Campaigns {
                 break;
             }
         }
-        let (report, lift) = (report.into_part().await, if query.lift { lift.to_numbers() } else { Vec::new() });
-        self.topology.host.has_replica(shard.id).then_some(ReportPart { report, until, lift })
+        let needs_artists = query.detail == i32::from(ReportDimension::Artist);
+        match self.registered(&report.track_ids(), needs_artists).await {
+            Err(error) if needs_artists => {
+                let failure = format!("the track register, which names the artists, does not answer: {error}");
+                return Some(ReportPart { failure, ..ReportPart::default() });
+            }
+            register => report.add_tracks(query, register.ok().as_ref()).await,
+        }
+        let (part, lift) = (report.into_part(query).await, if query.lift { lift.to_numbers() } else { Vec::new() });
+        self.topology.host.has_replica(shard.id).then_some(ReportPart { until, lift, ..part })
     }
+
+    /// What the register has for the tracks of one part. A report waits only briefly unless it needs the answer.
+    async fn registered(&self, ids: &[&str], is_needed: bool) -> Result<Lookup, ReadError> {
+        if ids.is_empty() || !self.may_have_register() {
+            return Ok(Lookup::default());
+        }
+        let wait = if is_needed { ARTISTS_WAIT } else { TITLES_WAIT };
+        Box::pin(self.look_up_ids(ids, Instant::now() + wait)).await
+    }
+}
+
+/// Whether a campaign has the label that a query asks for. A former owner must not learn the labels of a later one.
+fn has_label(history: &History, query: &ReadReport) -> bool {
+    let (key, value) = query.label.split_once('=').map_or((&*query.label, None), |(key, value)| (key, Some(value)));
+    let found = history.campaign.spec.as_ref().and_then(|spec| spec.labels.get(key));
+    let matches = found.is_some_and(|found| value.is_none_or(|value| value == found));
+    query.label.is_empty() || matches && is_owned_by(history, &query.bound_to)
 }
 
 /// Whether a campaign's latest owner is among these. An empty list admits all.

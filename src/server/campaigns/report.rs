@@ -1,4 +1,9 @@
 //! Turns the histories of campaigns into the rows of a report. Nothing here reads a node's state.
+//!
+//! `tracks` makes the rows by track and by artist, and `audiences` gathers the listeners of rows.
+
+mod audiences;
+mod tracks;
 
 use std::{
     cmp::Reverse,
@@ -6,10 +11,12 @@ use std::{
     ops::{Range, RangeInclusive},
 };
 
-use andante_api::v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+use andante_api::v1::{
+    Audience, GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary,
+};
 use andante_campaign::{
     book::{CampaignState, Journal},
-    history::{Dimension, History, Member, Tally},
+    history::{Dimension, History, Member, Opening, OwnerPart, Spans, Tally},
     limits::HISTORY_HOURS,
     proto::{Adjustment, Plan, Spec},
     request::admits,
@@ -17,9 +24,20 @@ use andante_campaign::{
     traffic::{HOUR_MS, Shape},
 };
 use bytes::Bytes;
-use prost::{DecodeError, Message as _};
+use prost::Message as _;
 
-use crate::{calendar, peer::v1::ReadReport, work::checkpoint};
+use self::{
+    audiences::{Audiences, Listeners},
+    tracks::Tracks,
+};
+use crate::{
+    calendar,
+    peer::v1::{ReadReport, ReportPart},
+    work::checkpoint,
+};
+
+/// Stands for the names of all campaigns that carry an owner's opt-in. No campaign can have this name.
+const OPT_IN: &str = "(opt-in)";
 
 /// The owner, the campaign, the kind and the key of a row.
 type Group = (String, String, ReportRowKind, String);
@@ -30,6 +48,10 @@ pub(super) struct Report {
     rows: BTreeMap<Group, Sum>,
     /// The rows by owner and day, which many campaigns share. They get their keys as text only at the end.
     days: BTreeMap<String, BTreeMap<u32, ReportFigures>>,
+    /// The totals by track that wait for the register.
+    tracks: Vec<Tracks>,
+    audiences: Audiences,
+    lacks_titles: bool,
     undated_micros: u64,
     /// The time until which tokens of the period may still bill or be reversed, or 0.
     open_until_ms: u64,
@@ -46,11 +68,24 @@ struct EncodedPart {
 }
 
 /// What has been added up for one group.
+#[derive(Default)]
 struct Sum {
     display_name: String,
     /// Whether all campaigns of the row have been deleted.
     deleted: bool,
     figures: ReportFigures,
+    title: String,
+    artist: String,
+    audience: Option<Audience>,
+}
+
+/// What the rows of one campaign and one owner have in common.
+struct Heading {
+    owner: String,
+    campaign: String,
+    display_name: String,
+    deleted: bool,
+    counts_plays: bool,
 }
 
 /// Adds the rows of one campaign to a report.
@@ -63,17 +98,26 @@ struct Rows<'a> {
 }
 
 impl Report {
+    /// The number of rows. Listeners count as the rows that take as much memory.
     pub(super) fn len(&self) -> usize {
-        self.rows.len() + self.days.values().map(BTreeMap::len).sum::<usize>()
+        let waiting: usize = self.tracks.iter().map(Tracks::weight).sum();
+        self.rows.len() + self.days.values().map(BTreeMap::len).sum::<usize>() + waiting + self.audiences.weight()
     }
 
     /// Adds a campaign. `week` is the expected shape of its traffic.
     pub(super) fn add(&mut self, query: &ReadReport, history: &History, week: &Shape) {
         let Some(spec) = &history.campaign.spec else { return };
         let mut rows = Rows { report: self, query, history, spec, week };
+        let has_tracks = matches!(detail(query), ReportDimension::Track | ReportDimension::Artist);
+        let spans = query.days.map_or(Some(Spans::ALL_TIME), |days| Spans::of_days(days.first..=days.last));
+        let spans = spans.filter(|_| query.audience || has_tracks && query.days.is_some());
+        let parts = spans.map_or_else(Vec::new, |spans| history.parts(&spans));
+        if query.audience {
+            rows.add_listeners(&parts);
+        }
         match detail(query) {
             ReportDimension::Hour => rows.add_hours(),
-            ReportDimension::Track => rows.add_totals(Dimension::Track),
+            ReportDimension::Track | ReportDimension::Artist => rows.add_tracks(&parts),
             ReportDimension::Surface => rows.add_totals(Dimension::Surface),
             ReportDimension::Market => rows.add_totals(Dimension::Market),
             ReportDimension::Arm => rows.add_totals(Dimension::Arm),
@@ -95,53 +139,62 @@ impl Report {
         self.open_until_ms = self.open_until_ms.max(period.open_until_ms(state, history, first_window_end_ms));
     }
 
-    /// Adds the journal of a shard. An adjustment has an owner and a day, but no campaign, hour, track or surface.
+    /// Adds the journal of a shard. An adjustment has an owner and a day, but no campaign, label, hour or surface.
+    /// A period by track or by artist has one row for them, so that it adds up to its statement.
     pub(super) fn add_journal(&mut self, query: &ReadReport, journal: Journal) {
         let days = days(query);
         self.may_be_incomplete |= journal.lost.iter().any(|lost| statement::concerns(lost, &days));
-        if !query.campaign.is_empty() || !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day) {
+        let has_tracks =
+            query.days.is_some() && matches!(detail(query), ReportDimension::Track | ReportDimension::Artist);
+        let has_rows = has_tracks || matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day);
+        if !has_rows || !query.campaign.is_empty() || !query.label.is_empty() {
             return;
         }
         let is_included = |one: &Adjustment| days.contains(&one.day()) && admits(&query.owners, &one.owner);
         for adjustment in journal.adjustments.into_iter().filter(is_included) {
             let (key, display_name) = match (detail(query), query.by_campaign) {
                 (ReportDimension::Day, _) => (calendar::date(adjustment.day()).to_string(), String::new()),
-                (_, true) => (adjustment.id, adjustment.reason),
-                (_, false) => Default::default(),
+                (ReportDimension::Unspecified, true) => (adjustment.id, adjustment.reason),
+                _ => Default::default(),
             };
             let owner = if query.by_owner { adjustment.owner } else { String::new() };
-            let kind = if query.by_campaign { ReportRowKind::Adjustment } else { ReportRowKind::Named };
+            let kind = if query.by_campaign || has_tracks { ReportRowKind::Adjustment } else { ReportRowKind::Named };
             let (spent_micros, credited_micros) = (count(adjustment.amount_micros), count(-adjustment.amount_micros));
             let figures = ReportFigures { spent_micros, credited_micros, ..ReportFigures::default() };
-            self.add_row((owner, String::new(), kind, key), Sum { display_name, deleted: false, figures });
+            self.add_row((owner, String::new(), kind, key), Sum { display_name, figures, ..Sum::default() });
         }
     }
 
     /// Adds a result of [`Report::into_part`], and returns the number of rows.
-    pub(super) async fn merge(&mut self, part: Bytes) -> Result<usize, DecodeError> {
-        let part = EncodedPart::decode(part)?;
+    pub(super) async fn merge(&mut self, part: ReportPart) -> Result<usize, String> {
+        self.audiences.merge(part.audience, part.audiences).await?;
+        let part = EncodedPart::decode(Bytes::from(part.report)).map_err(|error| error.to_string())?;
         let summary = part.summary.unwrap_or_default();
         self.undated_micros = self.undated_micros.saturating_add(summary.undated_micros);
         self.open_until_ms = self.open_until_ms.max(summary.final_from_ms);
         self.may_be_incomplete |= summary.may_be_incomplete;
+        self.lacks_titles |= summary.lacks_titles;
         for row in part.rows {
             checkpoint().await;
-            let row = ReportRow::decode(row)?;
+            let row = ReportRow::decode(row).map_err(|error| error.to_string())?;
             let kind = row.kind();
-            let ReportRow { owner, campaign, display_name, deleted, key, figures, .. } = row;
+            let ReportRow { owner, campaign, display_name, deleted, key, figures, title, artist, audience, .. } = row;
             self.add_row(
                 (owner, campaign, kind, key),
-                Sum { display_name, deleted, figures: figures.unwrap_or_default() },
+                Sum { display_name, deleted, figures: figures.unwrap_or_default(), title, artist, audience },
             );
         }
         Ok(self.len())
     }
 
     fn add_row(&mut self, group: Group, added: Sum) {
-        let empty = || Sum { display_name: String::new(), deleted: true, figures: ReportFigures::default() };
-        let sum = self.rows.entry(group).or_insert_with(empty);
+        let sum = self.rows.entry(group).or_insert_with(|| Sum { deleted: true, ..Sum::default() });
         sum.display_name = added.display_name;
         sum.deleted &= added.deleted;
+        // Only some campaigns may know the artist, and the order of the parts must not matter.
+        sum.title = added.title.max(std::mem::take(&mut sum.title));
+        sum.artist = added.artist.max(std::mem::take(&mut sum.artist));
+        sum.audience = added.audience;
         add_figures(&mut sum.figures, &added.figures);
     }
 
@@ -151,50 +204,65 @@ impl Report {
             for (day, figures) in days {
                 checkpoint().await;
                 let group = (owner.clone(), String::new(), ReportRowKind::Named, calendar::date(day).to_string());
-                self.add_row(group, Sum { display_name: String::new(), deleted: false, figures });
+                self.add_row(group, Sum { figures, ..Sum::default() });
             }
         }
-        let row = |((owner, campaign, kind, key), Sum { display_name, deleted, figures }): (Group, Sum)| ReportRow {
+        let row = |((owner, campaign, kind, key), sum): (Group, Sum)| ReportRow {
+            opt_in: campaign == OPT_IN,
             owner,
             campaign,
-            display_name,
-            deleted,
+            display_name: sum.display_name,
+            deleted: sum.deleted,
             kind: kind.into(),
             key,
-            figures: Some(figures),
+            figures: Some(sum.figures),
+            title: sum.title,
+            artist: sum.artist,
+            audience: sum.audience,
         };
         let summary = ReportSummary {
             undated_micros: self.undated_micros,
             final_from_ms: self.open_until_ms,
             may_be_incomplete: self.may_be_incomplete,
+            lacks_titles: self.lacks_titles,
             ..Default::default()
         };
         (summary, self.rows.into_iter().map(row))
     }
 
-    /// The encoded rows, as [`ReportPart`](crate::peer::v1::ReportPart) has them.
-    pub(super) async fn into_part(self) -> Vec<u8> {
+    /// The encoded rows with their listeners.
+    pub(super) async fn into_part(mut self, query: &ReadReport) -> ReportPart {
+        let mut audiences = std::mem::take(&mut self.audiences);
         let (summary, rows) = self.into_rows().await;
         let mut part = GetReportResponse { summary: Some(summary), rows: Vec::new() }.encode_to_vec();
-        for row in rows {
+        for mut row in rows {
             checkpoint().await;
+            // No other part has rows of the same campaign, so their sketches need not travel.
+            if has_audience(query, &row) && is_one_campaign(&row) {
+                row.audience = audiences.take(&row);
+            }
             // Two encoded messages in a row are one message with the fields of both.
             GetReportResponse { summary: None, rows: vec![row] }.encode(&mut part).expect("a vector grows");
         }
-        part
+        let (audience, audiences) = audiences.into_part().await;
+        ReportPart { report: part, audience: query.audience.then_some(audience), audiences, ..ReportPart::default() }
     }
 
     /// The rows in their final order, with their total.
-    pub(super) async fn finish(self, query: &ReadReport) -> GetReportResponse {
+    pub(super) async fn finish(mut self, query: &ReadReport) -> GetReportResponse {
         let is_ranked =
             !matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Day | ReportDimension::Hour);
+        let mut audiences = std::mem::take(&mut self.audiences);
         let (summary, unranked) = self.into_rows().await;
         let (mut rows, mut total) = (Vec::with_capacity(unranked.len()), ReportFigures::default());
         // The rows of one owner and campaign. Unlike a sort, filling a map can be interrupted.
         let mut ranked = BTreeMap::new();
         let mut unranked = unranked.peekable();
-        while let Some(row) = unranked.next() {
+        while let Some(mut row) = unranked.next() {
             checkpoint().await;
+            if has_audience(query, &row) && !is_one_campaign(&row) {
+                row.audience = audiences.take(&row);
+            }
             let figures = row.figures.unwrap_or_default();
             add_figures(&mut total, &figures);
             let ends_group = !is_ranked
@@ -206,28 +274,61 @@ impl Report {
                 checkpoint().await;
             }
         }
-        GetReportResponse { summary: Some(ReportSummary { total: Some(total), ..summary }), rows }
+        let audience = query.audience.then(|| audiences.total());
+        GetReportResponse { summary: Some(ReportSummary { total: Some(total), audience, ..summary }), rows }
     }
 }
 
-impl Rows<'_> {
+impl Heading {
+    fn row(&self, (kind, key): (ReportRowKind, String), tally: Tally, planned: u64) -> (Group, Sum) {
+        let (display_name, figures) = (self.display_name.clone(), figures(tally, planned, self.counts_plays));
+        let sum = Sum { display_name, deleted: self.deleted, figures, ..Sum::default() };
+        ((self.owner.clone(), self.campaign.clone(), kind, key), sum)
+    }
+}
+
+impl<'a> Rows<'a> {
     fn covers(&self, owner: &str) -> bool {
         admits(&self.query.owners, owner)
     }
 
     /// Adds outcomes and planned spend to the row of this owner and key.
-    fn add(&mut self, owner: &str, (kind, key): (ReportRowKind, String), tally: Tally, planned: u64) {
+    fn add(&mut self, owner: &str, key: (ReportRowKind, String), tally: Tally, planned: u64) {
         if !self.covers(owner) || tally.is_empty() && planned == 0 {
             return;
         }
-        let (ReadReport { by_owner, by_campaign, .. }, spec) = (self.query, self.spec);
+        let (group, sum) = self.heading(owner).row(key, tally, planned);
+        self.report.add_row(group, sum);
+    }
+
+    fn heading(&self, owner: &str) -> Heading {
+        let (ReadReport { by_owner, by_campaign, campaign, .. }, spec) = (self.query, self.spec);
         let text = |is_shown: bool, text: &str| if is_shown { text.to_owned() } else { String::new() };
-        let group = (text(*by_owner, owner), text(*by_campaign, &spec.name), kind, key);
+        let is_opt_in = *by_campaign && spec.opt_in.is_some() && campaign.is_empty();
         // A former owner keeps its own rows, but does not see what has become of the campaign.
-        let is_described = *by_campaign && self.covers(&spec.owner);
-        let deleted = is_described && self.history.campaign.deleted_ms > 0;
-        let figures = figures(tally, planned, spec.counts_plays);
-        self.report.add_row(group, Sum { display_name: text(is_described, &spec.display_name), deleted, figures });
+        let is_described = *by_campaign && !is_opt_in && self.covers(&spec.owner);
+        Heading {
+            owner: text(*by_owner || is_opt_in, owner),
+            campaign: text(*by_campaign, if is_opt_in { OPT_IN } else { &spec.name }),
+            display_name: text(is_described, &spec.display_name),
+            deleted: is_described && self.history.campaign.deleted_ms > 0,
+            counts_plays: spec.counts_plays,
+        }
+    }
+
+    /// Adds each owner's listeners to the total, and to its row if the report has no other dimension.
+    fn add_listeners(&mut self, parts: &[OwnerPart<'_>]) {
+        let undated = self.undated().filter(|opening| has_listeners(&opening.tally));
+        let of_opening = undated.map(|opening| (opening.owner.as_str(), Listeners::missed()));
+        for (owner, listeners) in parts.iter().map(|part| (part.owner, Listeners::of(part))).chain(of_opening) {
+            if self.covers(owner) {
+                self.report.audiences.add_to_total(&listeners);
+                if detail(self.query) == ReportDimension::Unspecified {
+                    let heading = self.heading(owner);
+                    self.report.audiences.add(&heading, String::new(), &listeners);
+                }
+            }
+        }
     }
 
     /// Like [`Rows::add`], for the row of a day, or for that of the whole period if the report has no days.
@@ -258,12 +359,7 @@ impl Rows<'_> {
             return;
         }
         for (member, tally) in self.history.totals(dimension) {
-            let key = match member {
-                Member::Named(name) => (ReportRowKind::Named, name),
-                Member::Other => (ReportRowKind::Other, String::new()),
-                Member::Unknown => (ReportRowKind::Unknown, String::new()),
-            };
-            self.add(&self.spec.owner, key, tally, 0);
+            self.add(&self.spec.owner, key_of(member), tally, 0);
         }
         let opening = self.history.opening.as_ref().map(|opening| opening.tally).unwrap_or_default();
         self.add(&self.spec.owner, (ReportRowKind::Opening, String::new()), opening, 0);
@@ -310,15 +406,24 @@ impl Rows<'_> {
                 starts_ms = ends_ms;
             }
         }
-        let Some(opening) = self.history.opening.as_ref().filter(|opening| self.covers(&opening.owner)) else { return };
-        let campaign = &self.history.campaign;
-        let ran_until_ms = opening.until_ms.unwrap_or(self.query.now_ms).min(self.spec.end_ms);
-        let ran = calendar::day_at(&zone, campaign.created_ms)..=calendar::day_at(&zone, ran_until_ms);
         if self.query.days.is_none() {
             self.add_opening();
-        } else if ran.start() <= days.end() && days.start() <= ran.end() {
-            self.report.undated_micros = self.report.undated_micros.saturating_add(count(opening.tally.micros));
         }
+        self.add_undated();
+    }
+
+    fn add_undated(&mut self) {
+        let micros = self.undated().map_or(0, |opening| count(opening.tally.micros));
+        self.report.undated_micros = self.report.undated_micros.saturating_add(micros);
+    }
+
+    /// The opening row, if the report has a period to which some of it may belong.
+    fn undated(&self) -> Option<&'a Opening> {
+        let (days, opening) = self.query.days.zip(self.history.opening.as_ref())?;
+        let zone = calendar::stored_zone(&self.spec.time_zone);
+        let ran_until_ms = opening.until_ms.unwrap_or(self.query.now_ms).min(self.spec.end_ms);
+        let [first, last] = [self.history.campaign.created_ms, ran_until_ms].map(|ms| calendar::day_at(&zone, ms));
+        (self.covers(&opening.owner) && first <= days.last && days.first <= last).then_some(opening)
     }
 
     /// The plans that have begun, each with the times for which it counts so far.
@@ -344,6 +449,30 @@ fn days(query: &ReadReport) -> RangeInclusive<u32> {
 
 fn detail(query: &ReadReport) -> ReportDimension {
     ReportDimension::try_from(query.detail).unwrap_or_default()
+}
+
+fn key_of(member: Member) -> (ReportRowKind, String) {
+    match member {
+        Member::Named(name) => (ReportRowKind::Named, name),
+        Member::Other => (ReportRowKind::Other, String::new()),
+        Member::Unknown => (ReportRowKind::Unknown, String::new()),
+    }
+}
+
+/// Whether the listeners of such a row can be known, and were asked for.
+fn has_audience(query: &ReadReport, row: &ReportRow) -> bool {
+    query.audience
+        && matches!(detail(query), ReportDimension::Unspecified | ReportDimension::Artist)
+        && matches!(row.kind(), ReportRowKind::Named | ReportRowKind::Unknown)
+}
+
+fn is_one_campaign(row: &ReportRow) -> bool {
+    !row.campaign.is_empty() && !row.opt_in
+}
+
+/// Whether these outcomes add to an audience.
+fn has_listeners(tally: &Tally) -> bool {
+    tally.streams > 0 || tally.saves > 0 || tally.unfunded > 0
 }
 
 /// A count of a row. A skip that was counted before the history began and taken back afterwards can make it negative.

@@ -4,12 +4,16 @@ use andante_api::{
     minor_unit,
     v1::{self, ReportDimension},
 };
-use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
+use andante_campaign::{history::Spans, limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
 use futures::{Stream, StreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{call::Api, error::ApiError};
+use super::{
+    call::Api,
+    error::ApiError,
+    validate::{self, Violations},
+};
 use crate::{
     calendar,
     campaigns::ReportError,
@@ -21,6 +25,8 @@ use crate::{
 
 /// The rows of one message. Encoding them takes about as long as one piece of bulk work may.
 const MESSAGE_ROWS: usize = 250;
+/// The weeks, including the current one, for which tracks and listeners can be reported.
+const WEEKS_OFFERED: u32 = 6;
 
 /// The pool of a report about this campaign, or about many if the name is empty. One campaign has about a thousand rows
 /// at most.
@@ -37,6 +43,16 @@ pub(super) async fn run(
     let now_ms = api.node.agreed_ms();
     let query = query(request, caller, now_ms)?;
     api.require_level(feature::HISTORY, "reports")?;
+    for (is_used, what) in [
+        (query.audience, "audience figures"),
+        (!query.label.is_empty(), "reports by label"),
+        (query.detail == i32::from(ReportDimension::Artist), "reports by artist"),
+        (query.detail == i32::from(ReportDimension::Track) && query.days.is_some(), "reports by track for a period"),
+    ] {
+        if is_used {
+            api.require_level(feature::AUDIENCES, what)?;
+        }
+    }
     let days = query.days;
     let report = api.node.campaigns().report(query, deadline).await?;
     let mut summary = report.summary.unwrap_or_default();
@@ -49,8 +65,11 @@ pub(super) async fn run(
     if let Some(Days { first, last }) = days {
         let finality = statement::finality(last, summary.final_from_ms, now_ms);
         [summary.first_day, summary.last_day] = [first, last].map(|day| calendar::date(day).to_string());
-        (summary.is_final, summary.final_from_ms) = (finality.is_final, finality.from_ms);
+        // A campaign's labels can change at any time, so a sum by label is never final.
+        (summary.is_final, summary.final_from_ms) =
+            if request.label.is_empty() { (finality.is_final, finality.from_ms) } else { (false, 0) };
     }
+    summary.label.clone_from(&request.label);
     let (mut summary, mut rows) = (Some(summary), report.rows.into_iter());
     let messages = stream::iter(std::iter::from_fn(move || {
         let message =
@@ -74,9 +93,16 @@ impl From<ReportError> for ApiError {
 
 /// Checks a request, and limits it to the owners that the caller may see.
 pub(super) fn query(request: &v1::GetReportRequest, caller: &Caller, now_ms: u64) -> Result<ReadReport, ApiError> {
-    let v1::GetReportRequest { group_by, period, time_zone, owner, campaign } = request;
-    let mut query =
-        ReadReport { campaign: campaign.clone(), owners: caller.owners.clone(), now_ms, ..Default::default() };
+    let v1::GetReportRequest { group_by, period, time_zone, owner, campaign, label, audience } = request;
+    let mut query = ReadReport {
+        campaign: campaign.clone(),
+        owners: caller.owners.clone(),
+        bound_to: caller.owners.clone(),
+        label: label.clone(),
+        audience: *audience,
+        now_ms,
+        ..Default::default()
+    };
     let mut detail = None;
     for (position, number) in group_by.iter().enumerate() {
         match ReportDimension::try_from(*number).unwrap_or_default() {
@@ -87,26 +113,41 @@ pub(super) fn query(request: &v1::GetReportRequest, caller: &Caller, now_ms: u64
             ReportDimension::Campaign => query.by_campaign = true,
             other if detail.replace(other).is_none_or(|earlier| earlier == other) => query.detail = other.into(),
             _ => {
-                let why = "can have only one of day, hour, track, surface, market and arm, because the history keeps \
-                           each of them by itself";
+                let why = "can have only one of day, hour, track, artist, surface, market and arm, because the history \
+                           keeps each of them by itself";
                 return Err(ApiError::invalid("group_by", why));
             }
         }
     }
     let zone = calendar::zone(time_zone).map_err(|why| ApiError::invalid("time_zone", why))?;
     if !period.is_empty() {
-        let days = calendar::period(period, calendar::day_at(&zone, now_ms))
-            .map_err(|why| ApiError::invalid("period", why))?;
+        let today = calendar::day_at(&zone, now_ms);
+        let days = calendar::period(period, today).map_err(|why| ApiError::invalid("period", why))?;
         query.days = Some(Days { first: *days.start(), last: *days.end() });
         let covered = match detail {
-            None | Some(ReportDimension::Day) => None,
+            None | Some(ReportDimension::Day | ReportDimension::Track | ReportDimension::Artist) => None,
             Some(ReportDimension::Hour) => Some("a report by hour always covers the last 48 hours"),
-            Some(_) => Some("totals by track, surface, market and arm always cover the whole flight"),
+            Some(_) => Some("totals by surface, market and arm always cover the whole flight"),
         };
         if let Some(covered) = covered {
             return Err(ApiError::invalid("period", format!("must be left out, because {covered}")));
         }
+        let needs_spans = *audience || matches!(detail, Some(ReportDimension::Track | ReportDimension::Artist));
+        if needs_spans && Spans::of_days(days).is_none_or(|spans| spans.has_week_before_last(WEEKS_OFFERED, today)) {
+            let why = format!(
+                "tracks, artists and listeners are kept for whole months and for the last {WEEKS_OFFERED} weeks. Write \
+                 this-month, last-month, a month like 2027-03, a range like 2027-01..2027-03, a year, this-week, \
+                 last-week or a week like 2027-W11"
+            );
+            return Err(ApiError::invalid("period", why));
+        }
     }
+    if *audience && detail == Some(ReportDimension::Hour) {
+        return Err(ApiError::invalid("audience", "must be left out, because listeners are not kept by the hour"));
+    }
+    let mut bad = Violations::default();
+    validate::label_filter(&mut bad, label);
+    bad.finish().map_err(ApiError::Invalid)?;
     if !campaign.is_empty() && !is_name(campaign) {
         return Err(ApiError::invalid("campaign", "must be the name of a campaign, as the list of campaigns shows it"));
     }

@@ -246,6 +246,16 @@ pub(crate) fn check_etag(bad: &mut Violations, etag: &str) -> u64 {
     revision.unwrap_or(0)
 }
 
+/// Checks the field `label` of a list or a report.
+pub(super) fn label_filter(bad: &mut Violations, label: &str) {
+    let (key, value) = label.split_once('=').unwrap_or((label, ""));
+    bad.check(
+        key.len() <= LABEL_BYTES_MAX && value.len() <= LABEL_BYTES_MAX && (!key.is_empty() || label.is_empty()),
+        || "label".into(),
+        || format!("must be written as key or key=value, and each part must have at most {LABEL_BYTES_MAX} bytes"),
+    );
+}
+
 /// Checks the filter of a list, but not its page token. Returns the page size.
 pub(crate) fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<FieldViolation>> {
     let mut bad = Violations::default();
@@ -257,12 +267,7 @@ pub(crate) fn list(request: &v1::ListCampaignsRequest) -> Result<usize, Vec<Fiel
     );
     bad.bytes("owner", &request.owner, 0, OWNER_BYTES_MAX);
     bad.bytes("track_id", &request.track_id, 0, TRACK_BYTES_MAX);
-    let (key, value) = request.label.split_once('=').unwrap_or((&request.label, ""));
-    bad.check(
-        key.len() <= LABEL_BYTES_MAX && value.len() <= LABEL_BYTES_MAX && (!key.is_empty() || request.label.is_empty()),
-        || "label".into(),
-        || format!("must be written as key or key=value, and each part must have at most {LABEL_BYTES_MAX} bytes"),
-    );
+    label_filter(&mut bad, &request.label);
     let state = request.state;
     bad.check(
         v1::CampaignState::try_from(state).is_ok(),

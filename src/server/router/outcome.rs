@@ -51,8 +51,8 @@ impl Router {
                 Ok(token) => {
                     let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
                     group.positions.push(i);
-                    let (kind, stream_ms, last) = (kind.into(), event.stream_ms, event.last);
-                    let outcome = proto::Outcome { kind, stream_ms, last, ..outcome_of(&token) };
+                    let (kind, &v1::OutcomeEvent { stream_ms, last, new_listener, .. }) = (kind.into(), event);
+                    let outcome = proto::Outcome { kind, stream_ms, last, new_listener, ..outcome_of(&token) };
                     group.outcomes.push(feature::outcome(level, outcome));
                 }
                 // Most likely the keys were rotated and this node has not received the new one yet.

@@ -28,6 +28,7 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
         token: token.to_vec(),
         kind: kind as i32,
         stream_ms,
+        new_listener: false,
     };
     let mut flipped = placement.token.clone();
     flipped[9] ^= 1;
@@ -38,7 +39,7 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
         event(&flipped, OutcomeKind::Stream, 45_000),
         event(&[], OutcomeKind::Stream, 45_000),
         event(&placement.token, OutcomeKind::Unspecified, 0),
-        v1::OutcomeEvent { last: false, token: placement.token.clone(), kind: 77, stream_ms: 0 },
+        v1::OutcomeEvent { last: false, token: placement.token.clone(), kind: 77, stream_ms: 0, new_listener: false },
     ];
     let answer = served.outcome().report(v1::ReportRequest { events }).await.unwrap().into_inner();
     let statuses: Vec<OutcomeStatus> = answer.results.iter().map(v1::OutcomeResult::status).collect();
@@ -223,6 +224,7 @@ async fn an_outcome_that_is_repeated_after_its_campaign_went_learns_its_fate() {
             token: placement.token.clone(),
             kind: OutcomeKind::Stream as i32,
             stream_ms: 45_000,
+            new_listener: false,
         };
         let answer = served.outcome().report(v1::ReportRequest { events: vec![event] }).await.unwrap().into_inner();
         statuses.push(answer.results[0].status());

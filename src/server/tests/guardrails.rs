@@ -40,7 +40,13 @@ async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
         for v1::Placement { track_id, token, .. } in results.into_iter().filter_map(|result| result.placement) {
             is_placed |= track_id == "disliked";
             let stream_ms = if track_id == "loved" { 60_000 } else { 5_000 };
-            let events = vec![v1::OutcomeEvent { token, kind: OutcomeKind::Skip.into(), stream_ms, last: true }];
+            let events = vec![v1::OutcomeEvent {
+                token,
+                kind: OutcomeKind::Skip.into(),
+                stream_ms,
+                last: true,
+                new_listener: false,
+            }];
             router.report(&v1::ReportRequest { events }, deadline()).await;
         }
         assert_ne!(reply.decisions[0].reason(), DecisionReason::HeldBack);

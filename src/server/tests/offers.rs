@@ -62,7 +62,8 @@ async fn place(served: &Served, quote: &[u8], hold_out: bool) -> v1::Placement {
 }
 
 async fn finish(served: &Served, token: &[u8], kind: OutcomeKind, stream_ms: u64) -> (OutcomeStatus, u64) {
-    let events = vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: true }];
+    let events =
+        vec![v1::OutcomeEvent { token: token.to_vec(), kind: kind.into(), stream_ms, last: true, new_listener: false }];
     let result = served
         .outcome()
         .report(patient(v1::ReportRequest { events }))

@@ -131,9 +131,13 @@ impl<'a> Caller<'a> {
             }
             GetReport => {
                 let mut seen = String::new();
-                for detail in
-                    [ReportDimension::Day, ReportDimension::Hour, ReportDimension::Track, ReportDimension::Market]
-                {
+                for detail in [
+                    ReportDimension::Day,
+                    ReportDimension::Hour,
+                    ReportDimension::Track,
+                    ReportDimension::Artist,
+                    ReportDimension::Market,
+                ] {
                     for (campaign, owner) in [("", ""), (&*name, ""), ("", SECRET)] {
                         let group_by =
                             [ReportDimension::Owner, ReportDimension::Campaign, detail].map(Into::into).into();
@@ -141,6 +145,7 @@ impl<'a> Caller<'a> {
                             group_by,
                             campaign: campaign.into(),
                             owner: owner.into(),
+                            audience: detail != ReportDimension::Hour,
                             ..Default::default()
                         };
                         seen += &self.sees::<v1::GetReportResponse>(method, request).await;

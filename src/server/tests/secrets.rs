@@ -221,7 +221,8 @@ async fn no_secret_appears_in_a_log() {
     let mut outcome =
         v1::outcome_service_client::OutcomeServiceClient::with_interceptor(served.channel.clone(), authorize);
     let kind = OutcomeKind::Stream as i32;
-    let event = v1::OutcomeEvent { last: false, token: placement.token.clone(), kind, stream_ms: 45_000 };
+    let event =
+        v1::OutcomeEvent { last: false, token: placement.token.clone(), kind, stream_ms: 45_000, new_listener: false };
     let damaged = v1::OutcomeEvent { token: placement.token[..40].to_vec(), ..event.clone() };
     outcome.report(v1::ReportRequest { events: vec![event, damaged] }).await.expect("reports");
 

@@ -185,7 +185,13 @@ impl Live<'_> {
                     Kind::Skip => OutcomeKind::Skip,
                     _ => OutcomeKind::NotUsed,
                 };
-                let event = v1::OutcomeEvent { token, kind: kind.into(), stream_ms: fate.stream_ms, last: fate.last };
+                let event = v1::OutcomeEvent {
+                    token,
+                    kind: kind.into(),
+                    stream_ms: fate.stream_ms,
+                    last: fate.last,
+                    new_listener: false,
+                };
                 state.outcomes.push((now_ms + fate.delay_ms, event));
             }
         }

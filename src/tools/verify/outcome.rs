@@ -60,7 +60,13 @@ impl Event {
 
     /// The message that reports this event for a token.
     pub fn for_token(self, token: &[u8]) -> OutcomeEvent {
-        OutcomeEvent { token: token.to_vec(), kind: self.kind.into(), stream_ms: self.stream_ms, last: self.last }
+        OutcomeEvent {
+            token: token.to_vec(),
+            kind: self.kind.into(),
+            stream_ms: self.stream_ms,
+            last: self.last,
+            new_listener: false,
+        }
     }
 
     /// The answer to the first report, for a campaign that bills streams of the default length.

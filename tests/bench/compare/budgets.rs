@@ -265,7 +265,7 @@ impl Caller {
         let events = claimed.results.into_iter().filter_map(|result| result.placement).map(|placement| {
             let is_stream = self.placements.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
             let (kind, stream_ms) = if is_stream { (OutcomeKind::Stream, 180_000) } else { (OutcomeKind::Skip, 5_000) };
-            OutcomeEvent { token: placement.token, kind: kind.into(), stream_ms, last: true }
+            OutcomeEvent { token: placement.token, kind: kind.into(), stream_ms, last: true, new_listener: false }
         });
         let report = ReportRequest { events: events.collect() };
         if !report.events.is_empty() {

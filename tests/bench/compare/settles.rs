@@ -118,7 +118,13 @@ impl Settled {
                     tokens.split_off(left)
                 };
                 let kind = OutcomeKind::Stream.into();
-                let events = own.into_iter().map(|token| OutcomeEvent { token, kind, stream_ms: 60_000, last: false });
+                let events = own.into_iter().map(|token| OutcomeEvent {
+                    token,
+                    kind,
+                    stream_ms: 60_000,
+                    last: false,
+                    new_listener: false,
+                });
                 let mut request = Request::new(ReportRequest { events: events.collect() });
                 request.set_timeout(DEADLINE);
                 let results = client.report(request).await?.into_inner().results;

@@ -144,6 +144,7 @@ fn history_entry<'a>(token: &Token, outcome: &Outcome, tally: Tally, is_late: bo
         hour: (token.issued_ms / HOUR_MS) as u32,
         day: token.day,
         late_in_hour: is_late.then_some((rules.now_ms / HOUR_MS) as u32),
+        by_period: rules.by_period,
         track: outcome.track,
         surface: rules.surfaces.get(&outcome.surface).map_or("", String::as_str),
         market: outcome.market as u16,

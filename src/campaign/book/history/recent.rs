@@ -6,6 +6,7 @@ use crate::{
     book::{
         history::{
             buckets::Buckets,
+            period::{Listener, Pending},
             rows::{Dimension, OTHER, OWNERS_MAX, RowKey, Rows, Tally},
         },
         keys::TRACK_MASK,
@@ -34,6 +35,8 @@ pub(crate) struct Entry<'a> {
     pub(crate) tally: Tally,
     /// The current hour, if this is a late outcome or a reversal.
     pub(crate) late_in_hour: Option<u32>,
+    /// Whether it also counts for its month and its week.
+    pub(crate) by_period: bool,
 }
 
 /// A decoded [`RecentHistory`].
@@ -45,6 +48,7 @@ pub(crate) struct Recent {
     pub(crate) past_until_day: u32,
     /// The counts for lift.
     pub(crate) buckets: Buckets,
+    pub(crate) pending: Pending,
 }
 
 impl Recent {
@@ -52,8 +56,10 @@ impl Recent {
     /// caller must pass to [`add_to_past`].
     pub(crate) fn add(&mut self, owner: &str, entry: &Entry<'_>) -> Option<Rows> {
         let Entry { hour, day, ref tally, late_in_hour, .. } = *entry;
-        // Beyond the limit, a row without a known owner keeps the sums right.
-        let owner = position(&mut self.owners, owner, OWNERS_MAX - 1).unwrap_or(OWNERS_MAX - 1);
+        let owner = self.owner(owner);
+        if entry.by_period {
+            self.pending.add_tally(owner, day, entry.track & TRACK_MASK, tally);
+        }
         let is_too_old = late_in_hour.is_some_and(|now| u64::from(now.saturating_sub(hour)) > HISTORY_HOURS);
         let hour = RowKey::of_period(Dimension::Hour, owner, hour);
         let mut older = None;
@@ -75,6 +81,19 @@ impl Recent {
         older
     }
 
+    /// Counts a listener of a placement that was made for this owner on this day.
+    #[inline]
+    pub(crate) fn add_listener(&mut self, owner: &str, day: u32, listener: Listener) {
+        let owner = self.owner(owner);
+        self.pending.add_listener(owner, day, listener);
+    }
+
+    /// The position of an owner. Beyond the limit, a row without a known owner keeps the sums right.
+    #[inline]
+    fn owner(&mut self, owner: &str) -> usize {
+        position(&mut self.owners, owner, OWNERS_MAX - 1).unwrap_or(OWNERS_MAX - 1)
+    }
+
     #[inline]
     fn add_total(&mut self, dimension: Dimension, id: u64, rows_max: usize, tally: &Tally) {
         if !self.rows.add_to_existing(RowKey::new(dimension, id), tally) {
@@ -94,7 +113,7 @@ impl Recent {
     }
 
     pub(crate) fn to_proto(&self) -> RecentHistory {
-        let Self { rows, owners, surfaces, past_until_day, buckets } = self;
+        let Self { rows, owners, surfaces, past_until_day, buckets, pending } = self;
         RecentHistory {
             rows: rows.encode(),
             owners: owners.clone(),
@@ -102,13 +121,15 @@ impl Recent {
             past_until_day: *past_until_day,
             buckets: buckets.plain.clone(),
             weighted_buckets: buckets.weighted.clone(),
+            pending: pending.to_proto(),
         }
     }
 
     pub(crate) fn from_proto(record: RecentHistory) -> Result<Self, String> {
-        let RecentHistory { rows, owners, surfaces, past_until_day, buckets, weighted_buckets } = record;
+        let RecentHistory { rows, owners, surfaces, past_until_day, buckets, weighted_buckets, pending } = record;
+        let pending = Pending::from_proto(pending)?;
         let buckets = Buckets { plain: buckets, weighted: weighted_buckets };
-        Ok(Self { rows: Rows::decode(&rows)?, owners, surfaces, past_until_day, buckets })
+        Ok(Self { rows: Rows::decode(&rows)?, owners, surfaces, past_until_day, buckets, pending })
     }
 }
 

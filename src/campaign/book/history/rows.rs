@@ -214,6 +214,10 @@ impl Rows {
         self.keys[range.clone()].iter().copied().zip(&self.tallies[range])
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
     pub(crate) fn contains(&self, key: RowKey) -> bool {
         self.keys.binary_search(&key).is_ok()
     }

@@ -1,11 +1,21 @@
 //! The accountant. It keeps a plain list of placements, and uses no code of the book.
 
-use std::{collections::BTreeMap, ops::RangeInclusive};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use andante_campaign::proto::Outcome;
 
 /// The micros that each owner owes for each day. Amounts of 0 are left out.
 pub(super) type Dues = BTreeMap<(String, u32), i64>;
+
+/// What each owner owes for each track in some days, and how many listeners streamed. Amounts of 0 are left out.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Reach {
+    pub(super) dues: BTreeMap<(String, String), i64>,
+    pub(super) listeners: BTreeMap<String, u64>,
+}
 
 /// One placement, with the terms under which it was made.
 #[derive(Debug, Clone)]
@@ -13,6 +23,9 @@ pub(super) struct Play {
     /// The position of its campaign in [`Books::campaigns`].
     pub(super) campaign: usize,
     pub(super) token: Outcome,
+    pub(super) track: &'static str,
+    /// Whether a report of its stream came in time, even if no money was free.
+    pub(super) is_heard: bool,
     pub(super) owner: String,
     pub(super) price_micros: u64,
     pub(super) day: u32,
@@ -122,6 +135,21 @@ impl Books {
             play.cap_micros = play.cap_micros.max(new.cap_micros);
         }
         self.plays.push(new);
+    }
+
+    /// The tracks and the listeners of these days. `is_kept` says whether a campaign still has its history.
+    pub(super) fn reach(&self, days: &RangeInclusive<u32>, is_kept: impl Fn(&Play) -> bool) -> Reach {
+        let (mut reach, mut heard) = (Reach::default(), BTreeSet::new());
+        for play in self.plays.iter().filter(|play| days.contains(&play.day)) {
+            if play.fate == Fate::Billed {
+                *reach.dues.entry((play.owner.clone(), play.track.into())).or_default() +=
+                    play.price_micros.cast_signed();
+            }
+            if play.is_heard && is_kept(play) && heard.insert((&play.owner, play.token.listener)) {
+                *reach.listeners.entry(play.owner.clone()).or_default() += 1;
+            }
+        }
+        reach
     }
 
     pub(super) fn dues(&self) -> Dues {

@@ -12,6 +12,7 @@ use andante_campaign::{
         Adjustment, Create, Delete, FeedRow, Kind, Outcome, OutcomeStatus as Status, Refusal, SetState, Spec, State,
         Update, command, feed_command::Action, owner_command::Command,
     },
+    token::{TRACK_MASK, track_key},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
@@ -21,7 +22,7 @@ use super::{
     product::{FIRST_READER, Product},
     require,
 };
-use crate::stage::{self, FIRST_DAY};
+use crate::stage::{self, FIRST_DAY, TRACKS};
 
 const STEPS: usize = 260;
 const NAMES: [&str; 2] = ["a", "b"];
@@ -29,6 +30,8 @@ const OWNERS: [&str; 3] = ["north", "south", "west"];
 const MINUTE_MS: u64 = 60_000;
 /// The days of one statement.
 const PERIOD_DAYS: u32 = 5;
+/// The first days of March to August 2027. The histories begin on Tuesday, 23 March.
+const MONTHS: [u32; 6] = [20_878, 20_909, 20_939, 20_970, 21_000, 21_031];
 
 /// What the histories must reach together.
 pub(super) const SITUATIONS: [&str; 16] = [
@@ -111,10 +114,14 @@ impl History {
             if step % 10 == 9 {
                 self.compare_statements();
             }
+            if step % 50 == 49 {
+                self.compare_tracks_and_listeners();
+            }
         }
         self.compare_feeds();
         self.product.wait(38 * DAY_MS);
         self.compare_statements();
+        self.compare_tracks_and_listeners();
         let remains =
             self.product.book.campaigns().any(|state| state.state == State::Deleting && state.open.is_empty());
         require(!remains, "a deleted campaign outlasts its late window", String::new)?;
@@ -263,8 +270,11 @@ impl History {
         let cap_micros = cap_micros(&spec);
         for sequence in 0..granted.n {
             let issued_ms = self.pick(&[now_ms, granted.issue_until_ms]);
+            let track = TRACKS[(granted.number + sequence) as usize % TRACKS.len()];
             self.books.place(Play {
                 campaign: at,
+                track,
+                is_heard: false,
                 token: Outcome {
                     campaign: granted.campaign,
                     incarnation: granted.incarnation,
@@ -272,6 +282,8 @@ impl History {
                     sequence,
                     kind: Kind::Stream.into(),
                     stream_ms: 60_000,
+                    track: track_key(track) & TRACK_MASK,
+                    listener: self.books.plays.len() as u64 % 90,
                     issued_s: (issued_ms / 1_000) as u32,
                     ..Outcome::default()
                 },
@@ -373,6 +385,7 @@ impl History {
         };
         require(fate == expected, kind, details)?;
         self.books.plays[position].fate = fate;
+        self.books.plays[position].is_heard |= !is_reversal && fate != play.fate;
         self.see("late play", status == Status::BilledLate);
         self.see("late play of a former owner", status == Status::BilledLate && has_changed_hands);
         self.see("late play of a deleted campaign", status == Status::BilledLate && campaign.is_deleted);
@@ -472,6 +485,30 @@ impl History {
                 }
             }
         }
+    }
+
+    /// Compares each month, all of them together, and each of the last six weeks.
+    fn compare_tracks_and_listeners(&mut self) {
+        if !self.product.is_level_5 {
+            return;
+        }
+        let today = (self.product.now_ms / DAY_MS) as u32;
+        let monday = today - (today - (FIRST_DAY - 1)) % 7;
+        let weeks = (0..6).map(|back| monday - 7 * back..=monday - 7 * back + 6);
+        let months = MONTHS.windows(2).map(|month| month[0]..=month[1] - 1).chain([MONTHS[0]..=MONTHS[5] - 1]);
+        // A removed campaign that has never billed loses its history, and with it the listeners of unfunded plays.
+        let is_kept = |play: &Play| {
+            let is_latest = self.named.iter().any(|(name, at)| *at == play.campaign && self.spec(name).is_some());
+            is_latest || self.books.sum(play.campaign, Play::is_spent) > 0
+        };
+        let statements = self.product.statements();
+        let compare = |days: RangeInclusive<u32>| {
+            let (found, expected) = (statements.reach(&days), self.books.reach(&days, is_kept));
+            let details = || format!("{days:?}: {found:?} instead of {expected:?}");
+            require(found == expected, "the tracks or the listeners of a period differ", details).err()
+        };
+        let fault = weeks.chain(months).find_map(compare);
+        self.faults.extend(fault);
     }
 
     fn compare_feeds(&mut self) {

@@ -1,11 +1,11 @@
 //! The real book, with the commands that a node of one feature level proposes and the statements that it reads.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use andante_campaign::{
     book::{Book, CampaignState, Loss},
     day::{DAY_MS, HOUR_MS},
-    history::{Dimension, History},
+    history::{Audience, Dimension, History, Member, Spans},
     proto::{
         Allowance, Caller, CloseExpired, Command, Day, FeedCommand, FeedRow, Grant, Holder, LostTime, Outcome,
         OutcomeStatus, OwnerCommand, Refusal, Reply, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse,
@@ -14,7 +14,7 @@ use andante_campaign::{
     statement::{self, Period},
 };
 
-use super::books::{Dues, add_up};
+use super::books::{Dues, Reach, add_up};
 
 /// The reader that is as old as the book.
 pub(super) const FIRST_READER: &str = "first";
@@ -92,7 +92,14 @@ impl Product {
 
     pub(super) fn report(&mut self, token: Outcome, is_reversal: bool) -> OutcomeStatus {
         let (outcomes, now_ms) = (vec![token], self.now_ms);
-        let settle = Settle { outcomes, now_ms, one_play: true, archives: true, ..Settle::default() };
+        let settle = Settle {
+            outcomes,
+            now_ms,
+            one_play: true,
+            archives: true,
+            by_period: self.is_level_5,
+            ..Settle::default()
+        };
         let kind = match is_reversal {
             true => Kind::Reverse(Reverse { tokens: Some(settle), ..Reverse::default() }),
             false => Kind::Settle(settle),
@@ -152,6 +159,25 @@ impl Statements<'_> {
         let billed = days.map(|day| (day.owner.to_owned(), day.number, day.tally.micros - day.tally.credited_micros));
         let journal = self.product.book.journal();
         add_up(billed.chain(journal.adjustments.iter().map(|one| (one.owner.clone(), one.day(), one.amount_micros))))
+    }
+
+    /// Money that has no track gets the name of its row.
+    pub(super) fn reach(&self, days: &RangeInclusive<u32>) -> Reach {
+        let spans = Spans::of_days(days.clone()).expect("whole months or weeks");
+        let (mut reach, mut audiences) = (Reach::default(), BTreeMap::<&str, Audience>::new());
+        for (history, _) in &self.histories {
+            for part in history.parts(&spans) {
+                let name = |member| if let Member::Named(name) = member { name } else { format!("{member:?}") };
+                let tracks = history.tracks_in(&part).into_iter().map(|(member, tally)| (name(member), tally));
+                for (track, tally) in tracks.chain([("Unrecorded".into(), part.unrecorded)]) {
+                    *reach.dues.entry((part.owner.into(), track)).or_default() += tally.micros - tally.credited_micros;
+                }
+                audiences.entry(part.owner).or_default().merge(&part.audience);
+            }
+        }
+        reach.dues.retain(|_, micros| *micros != 0);
+        let counts = audiences.into_iter().map(|(owner, audience)| (owner.to_owned(), audience.figures().listeners));
+        Reach { listeners: counts.filter(|(_, count)| *count > 0).collect(), ..reach }
     }
 
     pub(super) fn is_final(&self, owner: &str, days: &RangeInclusive<u32>) -> bool {

@@ -127,6 +127,7 @@ fn rows(recorder: &mut Recorder) {
             now_ms: recorder.now_ms,
             overflows: round > 0,
             pages_plays: false,
+            by_period: false,
             archives: true,
             surfaces: (1..count.min(70)).map(|number| (number, name_of(number))).collect(),
         }));

@@ -333,6 +333,7 @@ impl Draw {
             },
             stream_ms: self.pick(&[0, 29_999, 30_000, 187_000, 187_000]),
             last: self.since(4, last),
+            new_listener: self.level >= 5 && self.one_in(4),
             usual_skips_permille: self.since(4, usual_skips_permille),
             ..outcome
         }
@@ -345,6 +346,7 @@ impl Draw {
             now_ms: self.since(3, self.recorder.now_ms),
             overflows: self.level >= 4,
             pages_plays: self.level >= 5,
+            by_period: self.level >= 5,
             archives: self.level >= 4,
             surfaces: self.since(4, (1..).zip(SURFACES.map(str::to_owned)).collect()),
         }

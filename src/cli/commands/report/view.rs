@@ -1,9 +1,9 @@
 //! Reports and statements as tables for people.
 
-use andante_api::v1::{ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
+use andante_api::v1::{Audience, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary};
 
 use crate::shared::{
-    json,
+    audience, json,
     look::{self, in_line},
     report::{Report, adjustment_title, due_micros, group, pace, remarks, signed, statement_figures},
     time,
@@ -75,34 +75,58 @@ pub(super) fn table(report: &Report) -> String {
     let Report { group_by, summary, rows, .. } = report;
     let total = summary.total.unwrap_or_default();
     let columns: Vec<&Column> = COLUMNS.iter().filter(|column| (column.is_needed)(&total)).collect();
-    let titles = group_by.iter().map(json::name).chain(columns.iter().map(|column| column.title.to_owned()));
+    let described: &[&str] = if rows.iter().any(is_described) { &["title", "artist"] } else { &[] };
+    let estimated = if summary.audience.is_some() { &audience::COLUMNS[..] } else { &[] };
+    let titles = described.iter().chain(columns.iter().map(|column| &column.title)).chain(estimated);
+    let titles = group_by.iter().map(json::name).chain(titles.map(|title| (*title).to_owned()));
+    let (texts, numbers) = (group_by.len() + described.len(), columns.len() + estimated.len());
     let mut table = look::table(titles.chain([String::new()]).collect::<Vec<_>>());
     let decimals = decimals(rows);
     // The bars compare money, unless the report has none.
     let size = |figures: &ReportFigures| if total.spent_micros > 0 { figures.spent_micros } else { figures.goal_plays };
     let largest = rows.iter().flat_map(|row| &row.figures).map(size).max().unwrap_or(0).max(1);
-    let cells = |figures: ReportFigures| columns.iter().map(move |column| (column.cell)(&figures, decimals));
+    let cells = |figures: ReportFigures, audience: Option<Audience>| {
+        let estimates = audience.as_ref().map(audience::cells).unwrap_or_default().into_iter().take(estimated.len());
+        columns.iter().map(move |column| (column.cell)(&figures, decimals)).chain(estimates)
+    };
     for row in rows {
         let figures = row.figures.unwrap_or_default();
         let groups = group_by.iter().map(|dimension| match dimension {
+            ReportDimension::Campaign if row.opt_in && !group_by.contains(&ReportDimension::Owner) => {
+                format!("(opt-in of {})", in_line(&row.owner))
+            }
             ReportDimension::Campaign => campaign(row),
             other => in_line(group(row, *other)).into_owned(),
         });
+        let description = [&row.title, &row.artist].map(|text| in_line(text).into_owned());
+        let groups = groups.chain(description.into_iter().take(described.len()));
         let bar = "█".repeat((u128::from(size(&figures)) * u128::from(BAR_CHARS)).div_ceil(largest.into()) as usize);
-        table.add_row(groups.chain(cells(figures)).chain([bar]).collect::<Vec<_>>());
+        table.add_row(groups.chain(cells(figures, row.audience)).chain([bar]).collect::<Vec<_>>());
     }
-    if rows.len() != 1 {
-        let label = (0..group_by.len()).map(|position| if position == 0 { "total".to_owned() } else { String::new() });
-        table.add_row(label.chain(cells(total)).collect::<Vec<_>>());
+    if rows.len() != 1 || rows[0].audience != summary.audience {
+        let label = (0..texts).map(|position| if position == 0 { "total".to_owned() } else { String::new() });
+        table.add_row(label.chain(cells(total, summary.audience)).collect::<Vec<_>>());
     }
-    look::align_right(&mut table, group_by.len()..group_by.len() + columns.len());
+    look::align_right(&mut table, texts..texts + numbers);
     let all_time = if group_by.contains(&ReportDimension::Hour) { "in the last 48 hours" } else { "so far" };
     let mut lines = vec![format!("Spend {}", heading(summary, all_time)), table.to_string()];
     if rows.iter().any(|row| row.kind() == ReportRowKind::Opening) {
         lines.push("The row (opening) has what was billed before the cluster began to keep a history.".into());
     }
+    if rows.iter().any(|row| row.kind() == ReportRowKind::Unrecorded) {
+        lines.push(
+            "The row (not recorded) has plays from before the cluster began to keep tracks by month, or from a month that \
+             is no longer kept."
+                .into(),
+        );
+    }
+    lines.extend(audience::remarks(group_by, summary, rows));
     lines.extend(remarks(summary, time::show));
     lines.join("\n")
+}
+
+fn is_described(row: &ReportRow) -> bool {
+    !row.title.is_empty() || !row.artist.is_empty()
 }
 
 pub(super) fn statement(report: &Report) -> String {

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use super::{
     PART_MAX,
-    figures::figures,
-    read_report,
+    figures::{audience, figures},
+    read_audience, read_report,
     results::Results,
     row::{Row, unit},
     spend::{Flight, Panel},
@@ -59,6 +59,7 @@ struct Data {
     explain: Option<ExplainCampaignResponse>,
     /// In the order of [`REPORTS`].
     reports: Vec<Option<Report>>,
+    audience: Option<Report>,
     lift: Option<GetLiftResponse>,
     changes: Option<ListCampaignChangesResponse>,
     missing: Vec<String>,
@@ -149,7 +150,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         trial_link: visit.may(Role::Score).then(|| trial::link_for(&spec)),
         switch,
         commands,
-        figures: figures(campaign, &spec, unit),
+        figures: [figures(campaign, &spec, unit), audience(data.audience.as_ref())].concat(),
         panels: totals.into_iter().chain(flight.hours(hours)).collect(),
         delivery: explain.as_ref().map(|explain| Delivery::new(explain, campaign, unit)),
         results: (2..REPORTS.len()).filter_map(|at| Some(results(at, rows(at)?))).collect(),
@@ -165,9 +166,10 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
     // Reports and lift without a name would cover all campaigns, so the name is checked first.
     let campaign = visit.campaign(name).await?;
     let request = || GetReportRequest { campaign: name.to_owned(), ..Default::default() };
-    let (explain, reports, lift, changes) = tokio::join!(
+    let (explain, reports, audience, lift, changes) = tokio::join!(
         within(PART_MAX, client.explain_campaign(ExplainCampaignRequest { name: name.to_owned() })),
         join_all(REPORTS.map(|(by, _)| within(PART_MAX, read_report(visit, vec![by], request())))),
+        within(PART_MAX, read_audience(visit, Vec::new(), request())),
         within(PART_MAX, client.lift(GetLiftRequest { campaign: name.to_owned(), owner: String::new() })),
         within(PART_MAX, client.list_campaign_changes(ListCampaignChangesRequest { name: name.to_owned() })),
     );
@@ -178,8 +180,9 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
         _ => "the results",
     });
     let reports = parts.zip(reports).map(|(part, report)| missing.note(part, report)).collect();
+    let audience = missing.note("the audience", audience).flatten();
     let (lift, changes) = (missing.note("the lift", lift), missing.note("the change log", changes));
-    Ok(Data { campaign, explain, reports, lift, changes, missing: missing.into_messages() })
+    Ok(Data { campaign, explain, reports, audience, lift, changes, missing: missing.into_messages() })
 }
 
 impl Delivery {

@@ -1,12 +1,14 @@
-//! A campaign's key figures in words.
+//! The key figures of a campaign and of an audience in words.
 
 use andante_api::v1::{BillableKind, Campaign, CampaignSpec};
 
 use crate::{
     console::{chart::Unit, text::count},
     shared::{
+        audience::share,
         campaign::list::progress,
         look::{counted, of_plan},
+        report::Report,
     },
 };
 
@@ -36,4 +38,16 @@ pub(super) fn figures(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> V
         figures.push(("Credited", unit.show(ledger.credited_micros), counted(ledger.reversed, "reversed play")));
     }
     figures
+}
+
+/// The figures of a report's audience, each with its title and a remark.
+pub(super) fn audience(report: Option<&Report>) -> Vec<(&'static str, String, String)> {
+    let Some(audience) = report.and_then(|report| report.summary.audience) else { return Vec::new() };
+    let estimate = if audience.is_partial { "estimated, without earlier plays" } else { "estimated" };
+    let savers = format!("{estimate}; {} saved", count(audience.estimated_savers));
+    vec![
+        ("Listeners", count(audience.estimated_listeners), estimate.to_owned()),
+        ("New listeners", count(audience.estimated_new_listeners), estimate.to_owned()),
+        ("Share who saved", share(&audience), savers),
+    ]
 }

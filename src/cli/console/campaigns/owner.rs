@@ -14,8 +14,9 @@ use serde::Serialize;
 
 use super::{
     PART_MAX,
+    figures::audience,
     list::Listed,
-    read_report,
+    read_audience, read_report,
     results::Results,
     row::Row,
     spend::{self, Panel},
@@ -40,8 +41,13 @@ use crate::{
 
 const DEFAULT_PERIOD: &str = "this-month";
 /// The periods that have a link, each with its title.
-const PERIODS: [(&str, &str); 4] =
-    [("today", "Today"), ("yesterday", "Yesterday"), (DEFAULT_PERIOD, "This month"), ("last-month", "Last month")];
+const PERIODS: [(&str, &str); 5] = [
+    ("today", "Today"),
+    ("yesterday", "Yesterday"),
+    ("last-week", "Last week"),
+    (DEFAULT_PERIOD, "This month"),
+    ("last-month", "Last month"),
+];
 /// The most rows of each table. The JSON and the statement's file have all rows of a report.
 const OWNERS_SHOWN: usize = 200;
 const CAMPAIGNS_SHOWN: u32 = 20;
@@ -141,6 +147,8 @@ pub(super) async fn show_all(visit: Visit) -> Answer {
 struct Data {
     days: Option<Report>,
     statement: Option<Report>,
+    /// By campaign. It is also null if the period does not consist of whole months or recent weeks.
+    audience: Option<Report>,
     list: Option<Listed>,
     missing: Vec<String>,
 }
@@ -155,6 +163,8 @@ struct Owner<'a> {
     /// The days in words, and a chart for money and one for plays.
     spend: Option<(String, Vec<Panel>)>,
     statement: Option<Statement>,
+    /// The opt-in's results in the period, if it has any.
+    opt_in: Option<String>,
     rows: Option<Vec<Row>>,
     all_link: Option<String>,
 }
@@ -194,9 +204,10 @@ fn request(visit: &Visit, owner: &str) -> GetReportRequest {
 pub(super) async fn show(visit: Visit) -> Answer {
     let name = owner(&visit)?;
     let (page_size, order) = (CAMPAIGNS_SHOWN, CampaignOrder::Behind.into());
-    let (days, statement, list) = tokio::join!(
+    let (days, statement, reached, list) = tokio::join!(
         within(PART_MAX, read_report(&visit, vec![ReportDimension::Day], request(&visit, &name))),
         within(PART_MAX, read_report(&visit, report::STATEMENT.into(), request(&visit, &name))),
+        within(PART_MAX, read_audience(&visit, vec![ReportDimension::Campaign], request(&visit, &name))),
         within(
             PART_MAX,
             Listed::read(&visit, ListCampaignsRequest { owner: name.clone(), page_size, order, ..Default::default() })
@@ -208,11 +219,13 @@ pub(super) async fn show(visit: Visit) -> Answer {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, None, Some(problem)),
         days => (missing.note("the spend by day", days), missing.note("the statement", statement), None),
     };
+    let reached = missing.note("the audience", reached).flatten();
     let list = missing.note("the campaigns", list);
     let mut missing = missing.into_messages();
     missing.extend(list.as_ref().and_then(Listed::missing));
     aside(move || {
-        let data = Data { days, statement: statement.map(Report::into_statement), list, missing };
+        let opt_in = reached.as_ref().or(statement.as_ref()).and_then(opt_in);
+        let data = Data { days, statement: statement.map(Report::into_statement), audience: reached, list, missing };
         let currency = &visit.info.currency;
         let spend = |report: &Report| {
             let days = [&*report.summary.first_day, &report.summary.last_day];
@@ -223,9 +236,10 @@ pub(super) async fn show(visit: Visit) -> Answer {
             name: &name,
             form: PeriodForm::new("/owner", &visit.query, refusal.as_ref()),
             missing: &data.missing,
-            figures: data.days.as_ref().map(figures).unwrap_or_default(),
+            figures: data.days.iter().flat_map(figures).chain(audience(data.audience.as_ref())).collect(),
             spend: data.days.as_ref().map(spend),
             statement: data.statement.as_ref().map(|statement| Statement::new(statement, &name)),
+            opt_in,
             rows: data.list.as_ref().map(|list| list.rows(currency)),
             all_link: data.list.as_ref().filter(|list| list.more).map(|_| link("/campaigns", &[("owner", &name)])),
         };
@@ -247,6 +261,15 @@ fn figures(report: &Report) -> Vec<(&'static str, String, String)> {
         ("Streams", count(total.streams), String::new()),
         ("Saves", count(total.saves), String::new()),
     ]
+}
+
+/// The opt-in's row of a report by campaign, as a sentence.
+fn opt_in(report: &Report) -> Option<String> {
+    let row = report.rows.iter().find(|row| row.opt_in)?;
+    let listeners =
+        row.audience.map(|audience| format!(" Estimated listeners: {}.", count(audience.estimated_listeners)));
+    let plays = Unit::Plays.show(row.figures?.goal_plays);
+    Some(format!("{plays} {}.{}", days_of(report), listeners.unwrap_or_default()))
 }
 
 impl Statement {

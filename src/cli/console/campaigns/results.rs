@@ -24,6 +24,8 @@ pub(super) struct Results {
 
 pub(super) struct Outcomes {
     pub(super) name: String,
+    /// A track's artist and id, as far as `name` does not show them.
+    pub(super) detail: String,
     pub(super) meter: Meter,
     pub(super) delivered: String,
     /// Streams, skips and saves.
@@ -45,8 +47,11 @@ impl Results {
         let largest = rows.first().map_or(0, |row| delivered(row));
         let outcomes = |row: &&ReportRow| {
             let figures = row.figures.unwrap_or_default();
+            let (name, id) = if row.title.is_empty() { (group(row, by), "") } else { (&*row.title, &*row.key) };
+            let detail: Vec<&str> = [&row.artist, id].into_iter().filter(|text| !text.is_empty()).collect();
             Outcomes {
-                name: group(row, by).to_owned(),
+                name: name.to_owned(),
+                detail: detail.join(" · "),
                 meter: Meter::share(delivered(row), largest),
                 delivered: unit.show(delivered(row)),
                 counts: [figures.streams, figures.skips, figures.saves].map(count),

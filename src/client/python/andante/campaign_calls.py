@@ -8,6 +8,7 @@ from contextlib import aclosing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, cast
 
+import grpc
 from google.protobuf.field_mask_pb2 import FieldMask
 
 from andante.campaign import (
@@ -20,7 +21,7 @@ from andante.campaign import (
     state_to_message,
     to_spec,
 )
-from andante.errors import AccessDeniedError, NotFoundError, TransientError
+from andante.errors import AccessDeniedError, NotFoundError, TransientError, UnsupportedError
 from andante.nodes import Nodes
 from andante.retry import FIRST_PAUSE_S, Effect, repeat
 from andante.units import duration_to_ms
@@ -205,22 +206,36 @@ class CampaignCalls:
         by: Sequence[str] = ("owner",),
         owner: str = "",
         campaign: str = "",
+        label: str = "",
+        audience: bool = False,
         time_zone: str = "",
         deadline_s: float = REPORT_DEADLINE_S,
     ) -> report_pb2.GetReportResponse:
         """Returns spend, plan and outcomes with all rows, for a period such as `yesterday` or `2027-03`.
 
-        `by` has `owner`, `campaign` or both, and at most one of `day`, `hour`, `track`, `surface`, `market` and `arm`.
+        `by` has `owner`, `campaign` or both, and at most one of `day`, `hour`, `track`, `artist`, `surface`, `market`
+        and `arm`. Write `label` as `key` or `key=value`. With `audience`, the summary has the estimated listeners, and so
+        has each row for which they are known. Check a row's `HasField("audience")`.
         """
         names = [by] if isinstance(by, str) else by
         group_by = [report_pb2.ReportDimension.Value(f"REPORT_DIMENSION_{name.upper()}") for name in names]
         request = report_pb2.GetReportRequest(
-            group_by=group_by, period=period, time_zone=time_zone, owner=owner, campaign=campaign
+            group_by=group_by,
+            period=period,
+            time_zone=time_zone,
+            owner=owner,
+            campaign=campaign,
+            label=label,
+            audience=audience,
         )
         report = report_pb2.GetReportResponse()
         async with aclosing(await self._call("GetReport", request, Effect.NONE, deadline_s)) as parts:
             async for part in parts:
                 report.MergeFrom(part)
+        # An older node ignores the fields that it does not know.
+        if report.summary.label != label or (audience and not report.summary.HasField("audience")):
+            message = "the node is too old for reports by label and audience figures. Upgrade all nodes"
+            raise UnsupportedError(grpc.StatusCode.UNIMPLEMENTED, message)
         return report
 
     async def lift(

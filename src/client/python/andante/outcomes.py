@@ -16,15 +16,20 @@ EVENTS_MAX = 1_000
 OPEN_STATUSES = (outcome_pb2.OUTCOME_STATUS_UNAVAILABLE, outcome_pb2.OUTCOME_STATUS_UNKNOWN)
 
 
-def last_report(placement: Placement | bytes, stream_ms: int | timedelta, *, skipped: bool = False) -> OutcomeEvent:
-    """The play is over and lasted `stream_ms` in total. It either bills, or its money is freed at once."""
+def last_report(
+    placement: Placement | bytes, stream_ms: int | timedelta, *, skipped: bool = False, new_listener: bool = False
+) -> OutcomeEvent:
+    """The play is over and lasted `stream_ms` in total. It either bills, or its money is freed at once.
+
+    `new_listener` marks a listener who is new to the track's artist.
+    """
     if isinstance(stream_ms, timedelta):
         # Rounding up could bill a play that was just too short.
         stream_ms = stream_ms // MILLISECOND
     if stream_ms < 0:
         raise ValueError(f"stream_ms must be at least 0, but is {stream_ms}")
     kind = outcome_pb2.OUTCOME_KIND_SKIP if skipped else outcome_pb2.OUTCOME_KIND_STREAM
-    return OutcomeEvent(token=token_of(placement), kind=kind, stream_ms=stream_ms, last=True)
+    return OutcomeEvent(token=token_of(placement), kind=kind, stream_ms=stream_ms, last=True, new_listener=new_listener)
 
 
 def impression(placement: Placement | bytes) -> OutcomeEvent:

@@ -154,7 +154,13 @@ async fn the_final_ledger_of_a_deleted_campaign_can_be_read() {
         async { served.campaign().get_campaign(request).await.map(|answer| answer.into_inner().campaign) }
     };
     assert!(read(true).await.is_err(), "it is still there");
-    let event = v1::OutcomeEvent { last: false, token, kind: OutcomeKind::Stream.into(), stream_ms: 45_000 };
+    let event = v1::OutcomeEvent {
+        last: false,
+        token,
+        kind: OutcomeKind::Stream.into(),
+        stream_ms: 45_000,
+        new_listener: false,
+    };
     served.outcome().report(v1::ReportRequest { events: vec![event] }).await.expect("settles");
 
     let missing = read(false).await.expect_err("it is gone");

@@ -237,6 +237,7 @@ pub(crate) fn events(events: &[(&[u8], OutcomeKind, u64)]) -> v1::ReportRequest 
         token: token.to_vec(),
         kind: (*kind).into(),
         stream_ms: *stream_ms,
+        new_listener: false,
     };
     v1::ReportRequest { events: events.iter().map(event).collect() }
 }

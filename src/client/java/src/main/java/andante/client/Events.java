@@ -44,6 +44,14 @@ public final class Events {
         return event(token, OutcomeKind.OUTCOME_KIND_NOT_USED, Duration.ZERO).build();
     }
 
+    /**
+     * Marks the listener of a play as new to the track's artist. Pass it {@link #playing}, {@link #played} or
+     * {@link #skipped}.
+     */
+    public static OutcomeEvent byNewListener(OutcomeEvent play) {
+        return play.toBuilder().setNewListener(true).build();
+    }
+
     private static OutcomeEvent.Builder event(ByteString token, OutcomeKind kind, Duration length) {
         if (length.isNegative()) {
             throw new IllegalArgumentException("the length of a play must not be negative, but it is " + length);
